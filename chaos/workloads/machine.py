@@ -14,7 +14,6 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from chaos.checkers.assumptions import LoadFloor
-from chaos.checkers.statediff import differing_parts
 from chaos.cluster.rpc import CallFailed
 from chaos.cluster.targets.base import Api
 from chaos.cluster.targets.machine import machine_hash, machine_problems, machine_snapshot
@@ -24,6 +23,7 @@ from chaos.workloads.base import Process, Setting, Workload
 from chaos.workloads.recording import Call, record_call
 from chaos.workloads.sending import CallSender
 from consensus import ConsensusError, OutcomeUnknown
+from consensus.backup.statediff import differing_parts
 from consensus.client import Client
 
 HASH_TIMEOUT_S: Final = 20.0

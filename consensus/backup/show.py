@@ -26,7 +26,7 @@ Each is a function of a snapshot's first ``START_BYTES`` or more, and of all its
 the parts of a JSON text, or None, without reading a chunk, if the snapshot has another format.
 """
 START_BYTES: Final = 1024
-_SQLITE: Final = b"SQLite format 3\0"
+SQLITE_MAGIC: Final = b"SQLite format 3\0"
 
 
 def write_backup_json(path: Path | str, output: TextIO) -> None:
@@ -58,7 +58,7 @@ def _not_shown(chunks: Iterable[bytes], only_name: str) -> list[str]:
         if not section.is_machine:
             for _ in remnants.scrubbed(section):
                 pass
-        elif next(section.chunks, b"").startswith(_SQLITE):
+        elif next(section.chunks, b"").startswith(SQLITE_MAGIC):
             name = section.name or only_name
             databases.append(f"deleted rows of {name}, unless the backup was scrubbed")
     return described(remnants.removed + remnants.kept) + databases

@@ -16,6 +16,7 @@ from consensus.cli.common import EXIT_UNKNOWN, fail
 from consensus.cli.console import console, dev
 from consensus.cli.consumers import consumer
 from consensus.cli.credential import credential
+from consensus.cli.diff import diff
 from consensus.cli.members import member
 from consensus.cli.output import protect_streams
 from consensus.cli.serve import serve
@@ -76,6 +77,7 @@ for command in (
     query,
     check,
     switch,
+    diff,
     member,
     consumer,
     credential,

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from consensus.codec import SCALARS
 from consensus.group.calls import headers
+from consensus.group.checks.capture import StateCapture
 from consensus.group.events.history import EventHistory
 from consensus.group.failures.votes import NO_EFFECT, UNKNOWN_EFFECT, effect_of
 from consensus.group.runs import PLAIN_CODEC, Run, RunBuilder
@@ -81,6 +82,7 @@ class GroupMachine(StateMachine):
         """Set when the time of the next timer or expiry may have changed."""
         self._expiring = sorted(name for name, each in router.adapters.items() if each.has_expiries)
         self.applied_index = 0
+        self.capture = StateCapture(group.parts, lambda: (self.applied_index, self.snapshot()))
         self._applied_ms = 0
         self._begun_index = 0
         self.changed_at: dict[str, int] = {}
@@ -120,7 +122,9 @@ class GroupMachine(StateMachine):
     def apply_steps(self, entries: Sequence[Entry]) -> Steps[list[Any]]:
         _, index, clock_ms, _ = entries[-1]
         self._begun_index = index
-        is_due = clock_ms >= self._hasher.due_ms or index >= self._replay.index
+        is_due = (
+            clock_ms >= min(self._hasher.due_ms, self.capture.due_ms) or index >= self._replay.index
+        )
         if is_due or len(entries) > self.part_entries or self._has_headers(entries):
             return self._apply_parts(entries)
         return self._apply_part(entries)
@@ -136,6 +140,10 @@ class GroupMachine(StateMachine):
             before = bisect.bisect_left(part, self._hasher.due_ms, key=_clock_of)
             if not before:
                 yield from self.begin_hashing()
+            part = part[:before] or part
+            before = bisect.bisect_left(part, self.capture.due_ms, key=_clock_of)
+            if not before:
+                yield from self.capture.steps()
             part = part[:before] or part
             before = bisect.bisect_right(part, self._replay.index, key=_index_of)
             part = part[:before] or part

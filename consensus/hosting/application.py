@@ -19,6 +19,7 @@ from consensus.errors import ConfigError, QueueFull, Stopped
 from consensus.hosting import metrics
 from consensus.hosting.browsing import StateBrowser
 from consensus.hosting.call_routes import CallRoutes
+from consensus.hosting.capturing import capture_state
 from consensus.hosting.operations import LocalOperations
 from consensus.hosting.reporter import without_timer_keys
 from consensus.hosting.routing import HttpRouter, Request, Response, json_response
@@ -140,6 +141,7 @@ class ClientApplication(MonitoringApplication):
             ("POST", "/snapshot"): self._snapshot,
             ("POST", "/leader"): self._transfer_leadership,
             ("POST", "/correct-time"): self._correct_time,
+            ("POST", "/capture"): partial(capture_state, runner.link),
             ("POST", "/rebuild"): self._rebuild,
             ("POST", "/activate"): self._activate_versions,
             ("POST", "/switch"): self._begin_switch,

@@ -17,10 +17,10 @@ from collections.abc import Iterator, Sequence
 from hashlib import blake2b
 from typing import Final
 
+from consensus.runtime.prefixes import common_prefix
 from kvstore.mvcc.backend import Backend
 from kvstore.mvcc.keyspace import Keyspace
 from kvstore.mvcc.records import Damaged, add_checksum, count_live, verify_checksum
-from kvstore.prefixes import common_prefix
 
 BLOCK_HEADS: Final = 256
 """Heads in a new block. A block is split at twice this size; two are merged at half of it."""

@@ -6,10 +6,10 @@ import asyncio
 import itertools
 from collections.abc import Sequence
 
+from consensus.runtime.prefixes import common_prefix
 from consensus.types import Consistency
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.pb import mvccpb_pb2 as mvcc
-from kvstore.prefixes import common_prefix
 from kvstore.v2.errors import INDEX_CLEARED, V2Error
 from kvstore.v2.nodes import Event, TreeNode
 from kvstore.v2.paths import is_hidden, marker, range_end

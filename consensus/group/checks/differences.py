@@ -4,11 +4,15 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Mapping
+from typing import Final
 
 from consensus.group.checks.programs import Program, changed_commands
 from consensus.group.checks.reports import REPORTED_HASHES, ReportTable, StateHashes
 from consensus.problems import Code, Problem
 from consensus.types import NodeId
+
+_CHANGED_PROGRAM: Final = "The likely cause is a changed program that was deployed without a switch"
+_NOT_DETERMINISTIC: Final = "Find the call that is not deterministic with checking=True"
 
 
 class StateDifferences:
@@ -25,13 +29,14 @@ class StateDifferences:
         hashes = {name: dict(report["hashes"]) for name, report in table.others.items()}
         own = hashes[table.node_id] = dict(table.own["hashes"])
         programs = table.programs()
+        cause = _CHANGED_PROGRAM if table.has_mixed_programs() else _NOT_DETERMINISTIC
         for name in table.others:
             if index := max(own.keys() & hashes[name].keys(), default=0):
                 at_index = {member: each[index] for member, each in hashes.items() if index in each}
                 self.compared_index = max(self.compared_index, index)
                 self._found_at[name] = index
                 self._found[name] = {
-                    f"{machine}.{part}": _describe(at_index, index, machine, part)
+                    f"{machine}.{part}": _describe(at_index, index, machine, part, cause)
                     for machine, part in _differing(at_index, programs, table.node_id, name)
                     if not _is_left_over(at_index, table, name, machine, part)
                 }
@@ -84,7 +89,9 @@ def hash_equally(one: Mapping[str, list[str]], other: Mapping[str, list[str]]) -
     return all(one[name] == other[name] for name in one.keys() & other.keys())
 
 
-def _describe(hashes: Mapping[NodeId, StateHashes], index: int, machine: str, part: str) -> Problem:
+def _describe(
+    hashes: Mapping[NodeId, StateHashes], index: int, machine: str, part: str, cause: str
+) -> Problem:
     by_hash = defaultdict(list)
     for member in sorted(hashes):
         if machine in hashes[member]:
@@ -93,9 +100,8 @@ def _describe(hashes: Mapping[NodeId, StateHashes], index: int, machine: str, pa
     return Problem(
         Code.STATE_DIFFERS,
         f"the state differs between members at index {index}: {machine}{part and '.'}{part} on "
-        f"{fewest} is not as on {' or '.join(others)}. Find the call that is not deterministic "
-        "with checking=True, and correct it. A rebuild discards a member's state, and the "
-        "majority is not always right: first back up every member",
+        f"{fewest} is not as on {' or '.join(others)}. {cause}. `raftyard diff` shows the "
+        "values. The majority is not always right: before a rebuild, back up every member",
         [f"{machine}.{part}"],
     )
 

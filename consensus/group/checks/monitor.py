@@ -115,6 +115,7 @@ class Monitor(Service):
             self.replay.cancel()
         else:
             self.changed_commands = set(changed_commands(self._previous, program))
+            self._table.own["has_changed"] = bool(self._previous) and self._previous != program
         for name, adapter in self._adapters.items():
             adapter.description = program[name]
         changes = changed_classes(self._previous, program)

@@ -48,6 +48,8 @@ class MemberReport(TypedDict):
     """The latest indexes, with a hash of the pending timers of each command."""
     label: NotRequired[str]
     """The label of the member's program. Release 0.4.0 does not report it."""
+    has_changed: NotRequired[bool]
+    """Whether the member's last run had another program with the same label."""
     switch: NotRequired[Sequence[Any]]
     """The fields of the member's ``SwitchProgress``. The file omits them."""
 
@@ -80,6 +82,12 @@ class ReportTable:
 
     def _has_own_label(self, report: MemberReport) -> bool:
         return report.get("label", "") == self.own.get("label", "")
+
+    def has_mixed_programs(self) -> bool:
+        """Return whether different programs run with this member's label, or have run lately."""
+        reports = [self.own, *self.with_own_label().values()]
+        program = self.own["program"]
+        return any(report.get("has_changed") or report["program"] != program for report in reports)
 
     def with_own_label(self) -> dict[NodeId, MemberReport]:
         """Return the reports of the other members that run the same commands as this member."""

@@ -10,9 +10,9 @@ import sqlite3
 import pytest
 
 from chaos.checkers.durability import check_convergence
-from chaos.checkers.statediff import PARTS_MAX, differing_parts
 from chaos.history.format import History, MemberState
 from consensus import MethodMachine
+from consensus.backup.statediff import PARTS_MAX, differing_parts
 
 
 @pytest.mark.parametrize(

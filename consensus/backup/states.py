@@ -12,11 +12,11 @@ from typing import Any
 
 import attrs
 
+from consensus.backup.show import SQLITE_MAGIC
 from consensus.codec.columns import contents_of
 from consensus.codec.conversions import CONVERSIONS
 from consensus.codec.levels import TRAILERS
 from consensus.group.snapshots import machine_states
-from statemachines.sqlite.store.directory import MAGIC
 
 _BUILT_IN = {kind.__name__: conversion.value_of for kind, conversion in CONVERSIONS.items()}
 
@@ -48,7 +48,7 @@ def read_state(snapshot: bytes) -> Any:
 
 
 def _read(data: bytes) -> Any:
-    if data.startswith(MAGIC):
+    if data.startswith(SQLITE_MAGIC):
         with contextlib.suppress(sqlite3.Error), tempfile.TemporaryDirectory() as directory:
             path = Path(directory, "state.db")
             path.write_bytes(data)
@@ -102,6 +102,13 @@ def _object_of(shared: dict[int, Any], pairs: list[tuple[str, Any]]) -> Any:
             return [
                 _object_of(shared, [("$", name), ("$", row)]) for _, row in contents_of(content)
             ]
+        case "rows":  # a group of the pairs of a table
+            return tuple(content)
+        case "graph":
+            return json.loads(content[1], object_pairs_hook=functools.partial(_object_of, {}))
+        case "table":
+            groups = [part if type(part) is tuple else [part] for part in content]
+            return dict(pair for group in groups for pair in group)
         case "factory" | "defaultdict":
             return content[1]
     with contextlib.suppress(KeyError, TypeError):

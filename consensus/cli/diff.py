@@ -1,0 +1,35 @@
+"""``raftyard diff`` shows where the states of members differ."""
+
+from __future__ import annotations
+
+import sys
+
+import click
+
+from consensus.cli.common import EXIT_FAILED, timeout_s, with_client
+from consensus.remote.client import SyncClient
+from consensus.remote.states import read_states
+
+
+@click.command()
+@with_client
+def diff(client: SyncClient) -> None:
+    """Show the first values that differ between the members at --endpoints.
+
+    The members are compared at one index, while the group applies commands. The machines' classes
+    are not needed, but all states must fit into this host's memory. Exits with 1 if they differ.
+    """
+    from consensus.backup.statediff import differing_parts  # it needs sqlite3
+
+    reading = read_states(client._operations, timeout_s())
+    index, snapshots = client._get_dispatcher().portal.run(reading, writes=False)
+    parts = differing_parts(snapshots, falls_back_to_bytes=False)
+    paths = next(iter(parts.values()))
+    verdict = "differ" if paths else "have the same values"
+    click.echo(f"the states of {', '.join(parts)} {verdict} at index {index}")
+    for path in paths:
+        click.echo(f"\n{path}")
+        for member, values in parts.items():
+            click.echo(f"  {member}: {values[path]}")
+    if paths:
+        sys.exit(EXIT_FAILED)
