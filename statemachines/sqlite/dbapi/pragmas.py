@@ -33,7 +33,7 @@ def _result(**row: int) -> Answer:
 
 
 def _milliseconds(value: str) -> int:
-    """Read a timeout as SQLite does: anything but a positive 32-bit number means 0."""
+    """Read a timeout as SQLite 3.40 does: anything but a positive 32-bit number means 0."""
     match = re.match(r"\+?(?:0x([0-9a-f]+)|0*([0-9]{1,11}))", value)
     if match is None:
         return 0

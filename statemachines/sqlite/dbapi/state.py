@@ -294,7 +294,8 @@ class ConnectionState:
 
     def _prepared(self, statement: Statement) -> Statement:
         """Return a statement with the settings and the counters of the connection."""
-        return self._pragmas.applied(statement)._replace(counters=self.counters.current)
+        sql = self._pragmas.applied(statement).sql
+        return Statement(sql, statement.parameters, statement.is_many, False, self.counters.current)
 
     @property
     def _wants_types(self) -> bool:

@@ -241,10 +241,16 @@ class Writer(StoreSession):
         finally:
             self._total_before = self._raw.total_changes
 
-    def counters_after(self, before: Counters) -> Counters:
-        """Return the counters after the statement that has followed ``set_counters(before)``."""
-        with self.storage_errors():
-            ((rowid, changes),) = self.run("SELECT last_insert_rowid(), changes()")
+    def counters_after(
+        self, before: Counters, rowid: int | None = None, changes: int = -1
+    ) -> Counters:
+        """Return the counters after the statement that has followed ``set_counters(before)``.
+
+        ``rowid`` and ``changes`` are the ``lastrowid`` and ``rowcount`` of its cursor, if any.
+        """
+        if rowid is None or changes <= 0:
+            with self.storage_errors():
+                ((rowid, changes),) = self.run("SELECT last_insert_rowid(), changes()")
         total = self._total_changes()
         if changes and total == before.total_changes:  # the statement has not set ``changes()``
             return Counters(rowid, before.changes, total)

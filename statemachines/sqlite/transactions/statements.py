@@ -47,7 +47,7 @@ def _run_on_writer(
         if writer.failure is None or isinstance(error, sqlite3.IntegrityError):
             setattr(error, COUNTERS_ATTRIBUTE, list(writer.counters_after(counters)))
         raise
-    answer.counters = list(writer.counters_after(counters))
+    answer.counters = list(writer.counters_after(counters, answer.lastrowid, answer.rowcount))
     return answer
 
 

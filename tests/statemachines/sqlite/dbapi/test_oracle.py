@@ -124,6 +124,7 @@ class Program:
 
     def compare(self, pair, *call):
         self.trace.append(repr(call))
+        pair[0].execute("SELECT 1").fetchall()  # an empty statement may repeat the last error
         expected = outcome(pair[0], *call)
         if "SQLITE_BUSY_SNAPSHOT" in expected:  # the driver fails only if its reads have changed
             self.compare(pair, "rollback")
