@@ -34,7 +34,8 @@ class StateCapture:
         """Return the frozen state before that timestamp. The caller releases the snapshot."""
         if self._result is not None:
             raise QueueFull("this member takes part in another comparison")
-        self._result = result = asyncio.get_running_loop().create_future()
+        result: asyncio.Future[Captured] = asyncio.get_running_loop().create_future()
+        self._result = result
         self.due_ms = clock_ms
         try:
             wait_s = (clock_ms - self._parts.clock.now_ms()) / 1000 + IDLE_DELAY_S
