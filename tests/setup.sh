@@ -182,6 +182,7 @@ install_from_conda() { # NAME COMMAND PACKAGE...
 command -v kube-apiserver >/dev/null ||
     install_from_conda kubernetes kube-apiserver kubernetes-{server,client}="$KUBERNETES_VERSION"
 install_package openssl openssl openssl
+command -v actionlint >/dev/null || install_from_conda actionlint actionlint actionlint
 
 # --- Valkey: the example of another system under chaos, and a peer in benchmarks -----------------
 
