@@ -19,6 +19,7 @@ from consensus import (
     StorageError,
     with_options,
 )
+from consensus.group.time.comparison import timer_hash
 from consensus.machines.adapter import adapter_of
 from consensus.problems import Code
 from consensus.testing import ReplicaGroup, check_release
@@ -143,6 +144,20 @@ class Trial:
         self.group.settle()
         return state_differences(self.group.replicas, self.group.names)
 
+    def timer_hashes(self):
+        """Return the hash of each member's pending timers."""
+
+        async def total(node):
+            adapters = node.group.router.with_methods
+            return sum(
+                timer_hash(timer, adapters[name].table.codec)
+                for name, timers in node.group.machine.schedule.timers.items()
+                for timer in timers.pending.values()
+            )
+
+        self.group.settle()
+        return [replica._run(total) for replica in self.group.replicas.values()]
+
     def exchange_programs(self):
         """End the seconds after a restart in which a follower does not know the new program."""
 
@@ -248,6 +263,8 @@ def run(cell):
             trial.upgrade_and_roll_back(former, later)
             assert obstacles or not trial.refusal, f"the check has missed: {trial.refusal}"
         assert not (trial.refusal and place in refactoring.allowed), f"refused: {trial.refusal}"
+        if deployment == "switch" or not obstacles:
+            assert len(set(trial.timer_hashes())) == 1, "the pending timers differ"
         trial.verify()
         problems = group.problems()
         assert all(map(group.is_live, group.names)), f"a member has halted: {problems}"

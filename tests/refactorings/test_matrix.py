@@ -27,3 +27,9 @@ def test_a_change_that_splits_a_rolling_restart_gets_a_warning_and_can_be_switch
     cells = {str(cell): cell for cell in CELLS}
     assert run(cells[f"{change} / row / rolling / {records}"]).name == "split"
     assert run(cells[f"{change} / row / switch / {records}"]).name == "kept"
+
+
+@pytest.mark.slow
+def test_timers_with_a_record_stay_equal_when_the_record_gains_a_field():
+    (cell,) = (cell for cell in CELLS if str(cell) == "add a field / timer call / rolling / attrs")
+    assert run(cell).name == "kept"

@@ -38,7 +38,7 @@ class ScheduleService(Service):
         self.state = Schedule(router, time)
 
     def start(self) -> None:
-        comparison = TimerComparison(self._monitor, self.state.take_frozen)
+        comparison = TimerComparison(self._monitor, self._router, self.state.take_frozen)
         self._tasks.run_once("compare timers", comparison.run)
 
     def new_state(self) -> Schedule:

@@ -191,7 +191,7 @@ async def test_a_joiner_that_cannot_load_the_state_blocks_no_command(joiner, adv
         group.settle()
         group.join("d", machines=(joiner,), wait=False)
         await wait_until(lambda: bool(group.replicas["d"].status().halted), 30)
-        assert advice in group.problems()[0]
+        assert advice in " ".join(group.problems())  # it may still report that it joins
 
         async def receive_report(node):
             table = node.group.monitor.exchange.table
