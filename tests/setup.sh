@@ -113,6 +113,7 @@ install_package fuse fusermount3 fuse3
 
 install_package iproute2 ip iproute2
 install_package nftables nft nftables
+install_package haproxy haproxy haproxy
 
 install_package zsh zsh zsh
 install_package fish fish fish
