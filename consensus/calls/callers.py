@@ -75,6 +75,11 @@ class LoopDispatcher:
         self._dispatcher: Dispatcher | None = None
         self._by_thread: dict[Portal, Dispatcher] = {}
 
+    @property
+    def last(self) -> Dispatcher | None:
+        """The dispatcher that was used last, if any."""
+        return self._dispatcher
+
     def bind(self, dispatcher: Dispatcher) -> Dispatcher:
         """Use the dispatcher of a ``LoopThread``. Concurrent calls return the same dispatcher."""
         self._dispatcher = self._by_thread.setdefault(dispatcher.portal, dispatcher)
@@ -83,9 +88,13 @@ class LoopDispatcher:
     def get(self) -> Dispatcher:
         """Return the dispatcher; a new one after a fork or the end of the loop."""
         found = self._dispatcher
-        if found is not None and not found.portal.is_forked and found.portal.loop.is_running():
-            return found
-        if (loop := asyncio._get_running_loop()) is None:
+        loop = asyncio._get_running_loop()
+        if found is not None:
+            portal = found.portal
+            is_own_loop = portal.loop is loop and not portal.closed
+            if is_own_loop or (not portal.is_forked and portal.loop.is_running()):
+                return found
+        if loop is None:
             raise TypeError(
                 "a Client or Node needs its running event loop: create the proxy in a "
                 "coroutine, or use SyncClient or SyncNode"

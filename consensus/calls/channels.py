@@ -44,10 +44,14 @@ _WRITERS: Final[dict[type, Callable[[Any], str]]] = {
 _SHORT_LIST_ITEMS: Final = 16
 
 
+class _NeedsCodec(ValueError):
+    """A value does not fit into a template."""
+
+
 def _write_list(items: list[Any]) -> str:
     """Return a short list of scalars as JSON, such as the parameters of an SQL statement."""
     if len(items) > _SHORT_LIST_ITEMS or not SCALARS.issuperset(map(type, items)):
-        raise ValueError("the list needs the codec")
+        raise _NeedsCodec
     return f"[{','.join([_WRITERS[type(item)](item) for item in items])}]"
 
 
@@ -199,8 +203,11 @@ class MachineChannel(Channel):
         if known is not None:
             try:
                 return as_sent(known[0](values)), known[1]
-            except ValueError:  # an integer with too many digits for JSON, or a list with objects
+            except _NeedsCodec:
                 pass
+            except ValueError as error:
+                if "integer string conversion" not in str(error):  # too many digits for JSON
+                    raise
         call = method.oldest_names(self.bind(method, args, named))
         call.encode_result = as_text
         return as_sent(call.encode(self.machine._raftyard_methods.codec)), False

@@ -200,7 +200,7 @@ class Dispatcher:
                 try:
                     link = self._only_link or await self.route.choose(retry.left_s)
                     outcomes = await self._attempt(batch, link, retry)
-                except Exception as error:
+                except self.route.attempt_error as error:
                     outcomes = [error] * len(batch.commands)
                 if self._settle(batch, outcomes, retry) and link is not None:
                     self.route.failed(link)

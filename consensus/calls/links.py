@@ -60,6 +60,8 @@ class Route(abc.ABC):
     """Chooses the link of each attempt."""
 
     is_remote = False
+    attempt_error: type[Exception] = Exception
+    """The exceptions that are the outcome of an attempt. Others come from the caller's thread."""
 
     @abc.abstractmethod
     async def choose(self, timeout_s: float) -> Link:

@@ -8,25 +8,28 @@ A call takes a dispatcher from a pool, and runs that dispatcher's coroutines wit
 - An exception during a transfer ends the connection, because a part of a frame may be lost. The
   member then cancels the request.
 - The client's event loop establishes the connections, so a slow handshake continues while the call
-  tries another member. All dispatchers of a client use the same member.
+  tries another member. All dispatchers of a client use the same endpoint.
 """
 
 from __future__ import annotations
 
 import asyncio
+import json
 import math
 import socket
 import ssl
 import time
-from collections.abc import Callable, Coroutine, Sequence
-from functools import cached_property
+from collections.abc import Coroutine, Sequence
+from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 from consensus.calls.dispatcher import CommandBatch, Dispatcher, PendingCommand, Target
 from consensus.calls.links import Link, Outcome, Poll, PollResult
 from consensus.calls.options import CallOptions
+from consensus.errors import ConsensusError
 from consensus.remote.connection import CHECK_S, ClientConnection, PendingRequest
 from consensus.remote.endpoints import ClientConfig, Endpoints
+from consensus.remote.frames import MalformedFrame
 from consensus.remote.socket_transport import SocketTransport
 from consensus.runtime.blocking import block, run_blocking
 from consensus.runtime.portal import CoroutineJob, Portal
@@ -50,46 +53,60 @@ class PoolDispatcher(Dispatcher):
         shared = Endpoints(config)
         super().__init__(shared, portal)
         self._routes = [_BlockingEndpoints(shared, portal) for _ in range(POOL_SIZE)]
-        self._idle = [Dispatcher(route, portal) for route in self._routes]
-        self._batched: list[None] = []
-        """An item for each blocking call in the event loop. Unlike a counter, it needs no lock."""
+        self._pool = [Dispatcher(route, portal) for route in self._routes]
+        self._users: dict[Dispatcher, object] = {}
+        """The call that has each dispatcher. One atomic step takes a dispatcher and records its
+        user, so ``_release`` finds it wherever an exception has ended the call."""
+        self._batched: set[object] = set()
+        """The blocking calls in the event loop."""
 
     def read_blocking(self, target: Target, request: Any, options: CallOptions) -> Any:
-        if (own := self._take()) is None:
-            return self._in_batch(super().read_blocking, target, request, options)
+        call = object()
         try:
-            return run_blocking(own.read(target, request, options))
-        finally:
-            self._idle.append(own)
+            if (own := self._take(call)) is None:
+                answer = super().read_blocking(target, request, options)
+                self._batched.discard(call)
+            else:
+                answer = run_blocking(own.read(target, request, options))
+                del self._users[own]
+        except BaseException:
+            self._release(call)
+            raise
+        return answer
 
     def replicate_blocking(self, command: PendingCommand) -> None:
-        if (own := self._take()) is None:
-            return self._in_batch(super().replicate_blocking, command)
         try:
-            return run_blocking(own.replicate(CommandBatch(command.kind, [command])))
-        finally:
-            self._idle.append(own)
+            if (own := self._take(command)) is None:
+                super().replicate_blocking(command)
+                self._batched.discard(command)
+            else:
+                run_blocking(own.replicate(CommandBatch(command.kind, [command])))
+                del self._users[own]
+        except BaseException:
+            self._release(command)
+            raise
 
     async def close(self) -> None:
         await asyncio.gather(*(route.close() for route in self._routes))
         await super().close()
 
-    def _in_batch(self, call: Callable[..., T], *arguments: Any) -> T:
-        try:
-            self._batched.append(None)
-            return call(*arguments)
-        finally:
-            self._batched.pop()
+    def _take(self, call: object) -> Dispatcher | None:
+        """Return a free dispatcher, or None if the call goes through the portal."""
+        is_refused = self.portal.closed or asyncio._get_running_loop() is self.portal.loop
+        # Joining a large batch costs less than a request.
+        if not is_refused and len(self._batched) < POOL_SIZE:
+            for dispatcher in self._pool:
+                if self._users.setdefault(dispatcher, call) is call:
+                    return dispatcher
+        self._batched.add(call)
+        return None
 
-    def _take(self) -> Dispatcher | None:
-        if len(self._batched) >= POOL_SIZE:
-            return None  # joining a large batch costs less than a request
-        if self.portal.closed or asyncio._get_running_loop() is self.portal.loop:
-            return None  # the portal refuses the call
-        try:
-            return self._idle.pop()
-        except IndexError:
-            return None
+    def _release(self, call: object) -> None:
+        self._batched.discard(call)
+        for dispatcher in self._pool:
+            if self._users.get(dispatcher) is call:
+                dispatcher._first_sequences.clear()
+                del self._users[dispatcher]
 
 
 class BlockingConnection(ClientConnection):
@@ -108,6 +125,9 @@ class BlockingConnection(ClientConnection):
         if not self.transport.is_closing():
             self.transport.write(frame)
 
+    def drain(self) -> None:
+        self.transport.abort()  # it is replaced only between two requests
+
     def refresh(self) -> None:
         """Notice that the member has closed the idle connection, before a command is sent."""
         try:
@@ -125,6 +145,8 @@ class BlockingConnection(ClientConnection):
         self, connected: socket.socket, tls: ssl.SSLContext | None, host: str
     ) -> None:
         await SocketTransport(connected, self, tls, host).establish(self._greeted.is_set)
+        # From now on callers read the frames, and any other exception is the caller's own.
+        self.frame_errors = (MalformedFrame, json.JSONDecodeError, UnicodeDecodeError)
 
     def _schedule_check(self) -> None:
         if self._check_due_s is None:
@@ -163,10 +185,10 @@ class _BlockingEndpoints(Endpoints):
     """The connections of one dispatcher of the pool."""
 
     connection_class = BlockingConnection
+    attempt_error = ConsensusError
 
     def __init__(self, shared: Endpoints, portal: Portal) -> None:
-        super().__init__(shared._config)
-        self._current = shared._current
+        super().__init__(shared._config, shared)
         self._shared = shared
         self._portal = portal
 
@@ -175,13 +197,19 @@ class _BlockingEndpoints(Endpoints):
         return self._shared.http
 
     async def choose(self, timeout_s: float) -> Link:
-        link: Link | None = self._usable(self._current.place)
-        if type(link) is BlockingConnection:
-            await block(link.refresh)
-            if not link.transport.is_closing():
-                return link
+        dialer = self._dialers[self._current.place]
+        if type(known := dialer.link) is BlockingConnection:
+            await block(known.refresh)
+            if dialer.current() is known:
+                return known
         link = await _in_loop(self._portal, super().choose(timeout_s), writes=False)
-        return link if type(link) is BlockingConnection else _LoopLink(link, self._portal)
+        if type(link) is not BlockingConnection:
+            return _LoopLink(link, self._portal)
+        await block(link.refresh)  # its dial may have ended long ago
+        return link
+
+    def _start_dial(self, place: int) -> None:
+        self._portal.call_soon(partial(super()._start_dial, place))
 
     def failed(self, link: Link) -> None:
         super().failed(link.link if isinstance(link, _LoopLink) else link)

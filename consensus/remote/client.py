@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ssl
+import weakref
 from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
@@ -73,6 +74,7 @@ class Client(RemoteOperations):
         self._timeout_s = operation_timeout_s
         self._config = config = _configure(self._endpoints, files, secret)
         self._dispatcher = LoopDispatcher(lambda: Endpoints(config))
+        weakref.finalize(self, _close_dropped, self._dispatcher).atexit = False
 
     async def __aenter__(self) -> Client:
         return self
@@ -82,9 +84,7 @@ class Client(RemoteOperations):
 
     async def close(self) -> None:
         """Close all connections."""
-        await self._get_dispatcher().leave()
-        await self._route.close()
-        await self._get_dispatcher().close()
+        await _close(self._get_dispatcher())
 
     async def propose(self, command: bytes, timeout_s: float = PROPOSE_TIMEOUT_S) -> Applied:
         """Replicate a command and return its result.
@@ -136,6 +136,21 @@ class Client(RemoteOperations):
     def _http(self) -> httpx.AsyncClient:
         self._route.check_open()
         return self._route.http
+
+
+async def _close(dispatcher: Dispatcher) -> None:
+    await dispatcher.leave()
+    await cast(Endpoints, dispatcher.route).close()
+    await dispatcher.close()
+
+
+def _close_dropped(dispatchers: LoopDispatcher) -> None:
+    """Close a client that nothing refers to. A finalizer runs in any thread, and must not wait."""
+    dispatcher = dispatchers.last
+    if isinstance(dispatcher, PoolDispatcher):
+        cast(LoopThread, dispatcher.portal).close_soon(_close(dispatcher))
+    elif dispatcher is not None:
+        dispatcher.portal.call_soon(cast(Endpoints, dispatcher.route).abort)
 
 
 def _configure(endpoints: list[str], files: TlsFiles, secret: str | bytes | None) -> ClientConfig:
@@ -203,9 +218,7 @@ class SyncClient(BlockingCaller, BlockingOperations):
     rebuild = blocking(Client.rebuild)
 
     def _get_dispatcher(self) -> Dispatcher:
-        portal = self._dispatcher.portal
-        # A server in C may fork without Python's hooks. Its workers must not share a socket.
-        if portal.is_forked or not (portal.closed or portal is self._threads.get()):
+        if self._dispatcher.portal.is_forked:
             self._bind()
         return self._dispatcher
 

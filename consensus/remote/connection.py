@@ -23,9 +23,11 @@ from consensus.remote.frames import (
     UPGRADE_REQUEST,
     UPGRADE_RESPONSE,
     FrameProtocol,
+    MalformedFrame,
     encode_frame,
     query_digest,
 )
+from consensus.remote.history import EndpointHistory
 from consensus.types import Applied, Consistency
 
 CHECK_S: Final = 0.5
@@ -36,6 +38,7 @@ DEAD_CHECKS: Final = 40
 """Checks without an answer after which the connection is replaced."""
 FRAME_BYTES: Final = 1 << 20
 _CHECK_NUMBER: Final = 0
+_RESPONSE_FIELDS: Final = 4
 _NO_LEADER: Final = "has no leader"
 
 
@@ -57,15 +60,26 @@ class ClientConnection(FrameProtocol, Link):
 
     Args:
         endpoint: its URL.
-        has_alternatives: whether the client knows other members.
+        has_alternatives: whether the client has other endpoints. Otherwise calls leave only once a
+            new connection works, because this member may be the only one.
+        history: of the endpoint.
     """
 
-    def __init__(self, endpoint: str, has_alternatives: bool) -> None:
+    def __init__(
+        self, endpoint: str, has_alternatives: bool, history: EndpointHistory | None = None
+    ) -> None:
         super().__init__()
         self.endpoint = endpoint
+        self.address = ""
+        self.generation = 0
         self.leave: Callable[[Link], None] = lambda _: None
-        """Directs the later calls of the client to another member."""
+        """Directs the later calls of the client to another connection."""
+        self.find_successor: Callable[[bool], bool] = lambda _: False
+        """Returns whether a new connection is open, and dials otherwise. With True, the new
+        connection counts only if it ``serves``."""
         self._has_alternatives = has_alternatives
+        self._history = history or EndpointHistory(endpoint)
+        self._is_replaced = False
         self._greeted = asyncio.Event()
         self._pending: dict[int, PendingRequest] = {}
         self._number = _CHECK_NUMBER
@@ -79,6 +93,7 @@ class ClientConnection(FrameProtocol, Link):
         self._round_trips_s = 0.0, 0.0
         """Of the last two checks. One alone may be long because the member was frozen."""
         self._silent_checks = self._leaderless_checks = 0
+        self._silent_checks_min = FAILOVER_CHECKS
         self._silent_checks_max = FAILOVER_CHECKS
 
     async def open(self, connected: socket.socket, tls: ssl.SSLContext | None, host: str) -> bool:
@@ -90,7 +105,7 @@ class ClientConnection(FrameProtocol, Link):
         """
         await self._establish(connected, tls, host)
         if self._member:
-            self._reset_silence_limit()
+            self.generation = self._history.generation
             return True
         self.transport.abort()
         if self._refusal is not None:
@@ -110,6 +125,34 @@ class ClientConnection(FrameProtocol, Link):
         except BaseException:
             self.transport.abort()
             raise
+
+    def answers(self) -> bool:
+        """Return whether it is open, and has received a frame since its endpoint was silent."""
+        return self._clock[1] > self._history.silent_s and not self.transport.is_closing()
+
+    def serves(self) -> bool:
+        """Return whether the member has last reported a leader and no long query."""
+        return bool(self._member.get("has_leader")) and not self._member.get("busy_with")
+
+    def retire(self) -> bool:
+        """Retire the client's connections to the endpoint; return False if this one was retired."""
+        if self._is_replaced or self.generation != self._history.generation:
+            return False
+        self._history.avoid(self.address)
+        self._history.generation += 1
+        return True
+
+    def drain(self) -> None:
+        """Move the subscriptions to the successor, and close when the other requests have ended."""
+        self._is_replaced = True
+        for pending in self._pending.values():
+            if pending.ends_s == math.inf:
+                self._fail(pending, "has a new connection")
+        self._schedule_check()
+
+    def inherit_silence_limit(self) -> None:
+        """Continue with the limit of the previous connection, so that a long call ends at last."""
+        self._silent_checks_max = max(self._silent_checks_min, self._history.silent_checks_max)
 
     def machines(self) -> Collection[str]:
         names: list[str] = self._member["machines"]
@@ -180,6 +223,8 @@ class ClientConnection(FrameProtocol, Link):
             self.transport.abort()
 
     def frame_received(self, fields: list[Any], data: bytes) -> None:
+        if type(fields) is not list or len(fields) != _RESPONSE_FIELDS:
+            raise MalformedFrame("not a response")
         number, clock_ms, answer, error = fields
         self._clock = clock_ms, time.monotonic()
         if number == _CHECK_NUMBER:
@@ -189,11 +234,12 @@ class ClientConnection(FrameProtocol, Link):
             self._greeted.set()
             has_leader = self._member.get("has_leader")
             self._leaderless_checks = 0 if has_leader else self._leaderless_checks + 1
-            if self._has_alternatives and (digest := self._member.get("busy_with")):
+            if digest := self._member.get("busy_with"):
                 self._leave_busy_member(digest)
         elif (pending := self._pending.pop(number, None)) and not pending.response.done():
             if error is None:
-                self._reset_silence_limit()
+                self._silent_checks_max = self._silent_checks_min
+                self._history.silent_checks_max = 0
                 pending.response.set_result(answer)
             else:
                 pending.response.set_exception(wire.client_error(error, write=pending.is_write))
@@ -224,7 +270,14 @@ class ClientConnection(FrameProtocol, Link):
         for pending in self._pending.values():
             is_running = query_digest(pending.data[-digest[0] :]) == digest
             if pending.repeatable and pending.operation != "describe" and not is_running:
+                if not self._can_move(needs_service=True):
+                    return
                 self._fail(pending, "is busy with a long query")
+
+    def _can_move(self, *, needs_service: bool) -> bool:
+        """Retire this connection; return whether its calls have another one to go to."""
+        self.leave(self)
+        return self._has_alternatives or self._is_replaced or self.find_successor(needs_service)
 
     async def _request(
         self, fields: list[Any], data: bytes, timeout_s: float, *, repeatable: bool = True
@@ -272,37 +325,44 @@ class ClientConnection(FrameProtocol, Link):
     def _note_round_trip(self) -> None:
         if self._check_sent_s is not None:
             self._round_trips_s = self._round_trips_s[1], time.monotonic() - self._check_sent_s
+            self._silent_checks_min = FAILOVER_CHECKS + int(min(self._round_trips_s) / CHECK_S)
 
     def _check(self) -> None:
         """End the requests that are overdue, or that another member would answer sooner."""
         self._timer = None
         if not self._pending:
             self._leaderless_checks = 0
+            if self._is_replaced:
+                self.transport.abort()
             return
         self._schedule_check()
         self._silent_checks += 1
         if not self._checking:
             self._send_check()
-        problem = self._problem() if self._has_alternatives else ""
+        problem = self._reason_to_move()
         answers_alone = problem == _NO_LEADER and self._member.get("answers_alone")
         now_s = time.monotonic()
         for pending in self._pending.values():
-            if answers_alone and pending.is_local and now_s < pending.ends_s:
-                self.leave(self)  # the query continues: the others may have no leader either
-            elif now_s >= pending.ends_s or (problem and pending.repeatable):
+            stays = answers_alone and pending.is_local  # the others may have no leader either
+            if now_s >= pending.ends_s or (problem and pending.repeatable and not stays):
                 self._fail(pending, problem or "did not answer in time")
-        waiting = (each for each in self._pending.values() if not each.response.done())
-        if self._silent_checks >= DEAD_CHECKS and all(each.repeatable for each in waiting):
+        if self._silent_checks >= DEAD_CHECKS and all(
+            pending.repeatable or pending.response.done() for pending in self._pending.values()
+        ):
             self.transport.abort()
 
-    def _reset_silence_limit(self) -> None:
-        self._silent_checks_max = FAILOVER_CHECKS + int(min(self._round_trips_s) / CHECK_S)
-
-    def _problem(self) -> str:
+    def _reason_to_move(self) -> str:
+        """Retire a bad connection; return why its repeatable calls move now, or "" if they stay."""
         if self._silent_checks >= self._silent_checks_max:
-            self._silent_checks_max = 2 * self._silent_checks  # a long command may be the cause
-            return "does not answer"
-        return _NO_LEADER if self._leaderless_checks >= FAILOVER_CHECKS else ""
+            if not self._is_replaced:
+                self._history.silent_s = time.monotonic()
+            if self._can_move(needs_service=False):
+                self._silent_checks_max = 2 * self._silent_checks  # a long command may be the cause
+                self._history.silent_checks_max = self._silent_checks_max
+                return "does not answer"
+        elif self._leaderless_checks >= FAILOVER_CHECKS and self._can_move(needs_service=True):
+            return _NO_LEADER
+        return ""
 
     def _fail(self, pending: PendingRequest, reason: str) -> None:
         if not pending.response.done():

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import ssl
 import time
 from collections.abc import Sequence
-from functools import cached_property
+from functools import cached_property, partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 from urllib.parse import urlsplit
 
@@ -18,7 +19,9 @@ from consensus.errors import (
     Stopped,
 )
 from consensus.remote.connection import ClientConnection
+from consensus.remote.dialer import CONNECT_TIMEOUT_S, Dial, Dialer, RemoteLink
 from consensus.remote.frames import DEAD_HOST_S
+from consensus.remote.history import EndpointHistory
 from consensus.remote.http import HttpLink, new_pool, reason_of
 from consensus.runtime.connections import open_socket
 from consensus.runtime.resolver import resolve
@@ -26,13 +29,8 @@ from consensus.runtime.resolver import resolve
 if TYPE_CHECKING:
     import httpx
 
-CONNECT_TIMEOUT_S: Final = 1.0
-"""Seconds that a call waits for a new connection before it tries another member."""
 DIAL_TIMEOUT_S: Final = 10.0
-"""Seconds for the lookup and the handshakes, unless the call has a longer timeout. After
-``CONNECT_TIMEOUT_S`` they continue while calls try another member."""
-HTTP_ONLY_S: Final = 10.0
-"""Seconds until a member that answered HTTP only is asked again: it may have been upgraded."""
+"""Seconds for the lookup and the handshakes, unless the call has a longer timeout."""
 
 
 class ClientConfig(NamedTuple):
@@ -44,9 +42,11 @@ class ClientConfig(NamedTuple):
 
 
 class _Current:
-    """The place of the member that a client uses, in the list of its endpoints."""
+    """The place of the endpoint that a client uses, and the history of each endpoint."""
 
-    place = 0
+    def __init__(self, endpoints: Sequence[str]) -> None:
+        self.place = 0
+        self.histories = [EndpointHistory(endpoint) for endpoint in endpoints]
 
 
 class Endpoints(Route):
@@ -55,12 +55,13 @@ class Endpoints(Route):
     is_remote = True
     connection_class = ClientConnection
 
-    def __init__(self, config: ClientConfig) -> None:
+    def __init__(self, config: ClientConfig, shared: Endpoints | None = None) -> None:
         self._config = config
-        self._current = _Current()
-        self._links: dict[int, ClientConnection | HttpLink] = {}
-        self._dialling: dict[int, asyncio.Task[None]] = {}
-        self._failures: dict[int, str] = {}
+        self._current: _Current = shared._current if shared else _Current(config.endpoints)
+        self._dialers = [
+            Dialer(history, partial(self._dial, place))
+            for place, history in enumerate(self._current.histories)
+        ]
         self._closed = False
 
     @cached_property
@@ -77,31 +78,31 @@ class Endpoints(Route):
         if self._closed:
             self.check_open()
         place = self._current.place
-        if (link := self._usable(place)) is not None:
-            return link
-        dialling = self._dialling.get(place)
-        if dialling is None or dialling.done():
-            dialling = self._dialling[place] = asyncio.create_task(self._dial(place, timeout_s))
-        await asyncio.wait([dialling], timeout=min(timeout_s, CONNECT_TIMEOUT_S))
-        if (link := self._usable(place)) is not None:
-            return link
-        self._leave(place)
-        failure = self._failures.get(place, "cannot be reached: no answer in time")
-        raise NotLeader(None, f"{self._config.endpoints[place]} {failure}")
+        dialer = self._dialers[place]
+        try:
+            return dialer.current() or await dialer.connect(timeout_s)
+        except NotLeader:
+            self._leave(place)
+            raise
 
     def failed(self, link: Link) -> None:
-        if self._links.get(place := self._current.place) is link:
+        if isinstance(link, ClientConnection) and not link.retire():
+            return
+        place = self._current.place
+        if self._dialers[place].link is link:
             self._leave(place)
+
+    def abort(self) -> None:
+        """Close the connections of calls at once; further calls raise ``Stopped``."""
+        self._closed = True
+        for dialer in self._dialers:
+            dialer.abort()
 
     async def close(self) -> None:
         """Close all connections; further calls raise ``Stopped``."""
-        self._closed = True
-        for task in self._dialling.values():
-            task.cancel()
-        await asyncio.gather(*self._dialling.values(), return_exceptions=True)
-        for link in self._links.values():
-            if isinstance(link, ClientConnection):
-                link.transport.abort()
+        self.abort()
+        dials = [task for dialer in self._dialers for task in dialer.dials]
+        await asyncio.gather(*dials, return_exceptions=True)
         if "http" in vars(self):
             await self.http.aclose()
         await asyncio.sleep(0)
@@ -110,37 +111,49 @@ class Endpoints(Route):
         if self._current.place == place:  # once for all calls that fail together
             self._current.place = (place + 1) % len(self._config.endpoints)
 
-    def _usable(self, place: int) -> ClientConnection | HttpLink | None:
-        link = self._links.get(place)
-        if isinstance(link, HttpLink):
-            return link if time.monotonic() < link.created_s + HTTP_ONLY_S else None
-        return None if link is None or link.transport.is_closing() else link
+    def _find_successor(self, place: int, needs_service: bool) -> bool:
+        successor = self._dialers[place].successor
+        if (
+            isinstance(successor, ClientConnection)
+            and not successor.transport.is_closing()
+            and (successor.serves() or not needs_service)
+        ):
+            return True
+        self._start_dial(place)
+        return False
 
-    async def _dial(self, place: int, timeout_s: float) -> None:
-        endpoint = self._config.endpoints[place]
-        timeout_s = min(max(DIAL_TIMEOUT_S, timeout_s), DEAD_HOST_S)
+    def _start_dial(self, place: int) -> None:
+        if not self._closed:
+            self._dialers[place].dial()
+
+    async def _dial(self, place: int, dial: Dial) -> RemoteLink | str:
+        timeout_s = min(max(DIAL_TIMEOUT_S, dial.timeout_s), DEAD_HOST_S)
         try:
             async with asyncio.timeout(timeout_s):
-                self._links[place] = await self._connect(endpoint, timeout_s)
-            self._failures.pop(place, None)
+                return await self._connect(place, dial, timeout_s)
         except ConnectionResetError:
-            secure = endpoint.startswith("https:")
+            secure = self._config.endpoints[place].startswith("https:")
             hint = self._config.credentials_hint if secure else "TLS (cacert or secret)"
-            self._failures[place] = (
-                f"closed the connection; it may require {hint}, or be a peer port"
-            )
+            return f"closed the connection; it may require {hint}, or be a peer port"
         except (OSError, ValueError, ConsensusError) as error:
-            self._failures[place] = f"cannot be reached: {reason_of(error)}"
+            return f"cannot be reached: {reason_of(error)}"
 
-    async def _connect(self, endpoint: str, timeout_s: float) -> ClientConnection | HttpLink:
-        url, began_s = urlsplit(endpoint), time.monotonic()
-        connection = self.connection_class(endpoint, len(self._config.endpoints) > 1)
+    async def _connect(self, place: int, dial: Dial, timeout_s: float) -> RemoteLink:
+        began_s = time.monotonic()
+        history = self._current.histories[place]
+        endpoint = history.endpoint
+        url = urlsplit(endpoint)
+        connection = self.connection_class(endpoint, len(self._dialers) > 1, history)
         connection.leave = self.failed
+        connection.find_successor = partial(self._find_successor, place)
         tls = self._config.tls if url.scheme == "https" else None
         host = url.hostname or ""
         # TCP's handshake is one of four round trips, and a new one notices a repaired link sooner.
         tcp_timeout_s = max(DIAL_TIMEOUT_S / 2, timeout_s / 4)
-        connected = await open_socket(await resolve(host), url.port or 0, tcp_timeout_s)
+        addresses = history.sort(await resolve(host))
+        connected = await open_socket(addresses, url.port or 0, tcp_timeout_s)
+        with contextlib.suppress(OSError):  # the handshake reports a connection that was reset
+            dial.address = connection.address = connected.getpeername()[0]
         if await connection.open(connected, tls, host):
             return connection
         return HttpLink(self.http, endpoint, CONNECT_TIMEOUT_S + time.monotonic() - began_s)

@@ -57,10 +57,16 @@ def query_digest(request: bytes) -> list[int]:
     return [len(request), zlib.crc32(request)]
 
 
+class MalformedFrame(ValueError):
+    """The other end does not follow the protocol."""
+
+
 class FrameProtocol(asyncio.Protocol):
     """One end of a connection. It is closed when a frame is malformed or too long."""
 
     text_bytes_max = data_bytes_max = 2**32
+    frame_errors: tuple[type[Exception], ...] = (ValueError, TypeError, RecursionError)
+    """The exceptions that mean a malformed frame."""
     transport: asyncio.Transport
 
     def __init__(self) -> None:
@@ -87,7 +93,7 @@ class FrameProtocol(asyncio.Protocol):
         try:
             while self.upgraded and self.received and self._read_frame():
                 pass
-        except (ValueError, TypeError, RecursionError):
+        except self.frame_errors:
             self.transport.abort()
 
     def read_upgrade(self) -> None:
@@ -130,7 +136,7 @@ class FrameProtocol(asyncio.Protocol):
             return False
         text_bytes, data_bytes = _LENGTHS.unpack_from(received)
         if text_bytes > self.text_bytes_max or data_bytes > self.data_bytes_max:
-            raise ValueError("the frame is too long")
+            raise MalformedFrame("the frame is too long")
         middle = _LENGTHS.size + text_bytes
         end = middle + data_bytes
         if len(received) < end:
@@ -139,6 +145,6 @@ class FrameProtocol(asyncio.Protocol):
         del received[:end]
         fields, parsed = _parse(text)
         if parsed != len(text):
-            raise ValueError("the frame has text after its list")
+            raise MalformedFrame("the frame has text after its list")
         self.frame_received(fields, data)
         return True

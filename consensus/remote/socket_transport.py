@@ -98,10 +98,10 @@ class SocketTransport(asyncio.Transport):
 
     def abort(self) -> None:
         """End the connection, and wake the thread that waits for it."""
-        connected, self._socket = self._socket, None
+        connected = self._socket
+        self._socket = None
         if connected is not None:
-            with contextlib.suppress(OSError):
-                connected.shutdown(socket.SHUT_RDWR)
+            self._try(connected.shutdown, socket.SHUT_RDWR)
 
     async def _round_trip(self, connected: socket.socket) -> bytes:
         loop = asyncio.get_running_loop()

@@ -9,6 +9,9 @@ so that objects in the child cannot reach other files through them.
 The epoll object of an event loop is also shared with children, which could unregister descriptors
 of the parent. It is replaced by an empty one.
 
+A server in C, such as uWSGI, forks without Python's hooks. The same then happens when the child
+first uses or creates a member or client, which calls ``notice_fork``.
+
 Executed programs inherit nothing: all descriptors are closed on exec.
 """
 
@@ -27,14 +30,6 @@ from typing import Any, Final, Protocol
 _CAN_FORK: Final = hasattr(os, "register_at_fork")
 """False on Windows, where only clients run."""
 
-_descriptors: Final[dict[int, tuple[int, int]]] = {}
-"""Device and inode of each descriptor, to recognize numbers that belong to another file now."""
-
-_process = os.getpid()
-"""This process. Each write to a log checks it, and a system call would slow the write down."""
-
-_loops: Final[weakref.WeakSet[asyncio.AbstractEventLoop]] = weakref.WeakSet()
-
 
 class Forkable(Protocol):
     """An object whose copy in a forked child must stop."""
@@ -43,14 +38,27 @@ class Forkable(Protocol):
         """Stop, without an effect outside of this process's memory."""
 
 
-_objects: Final[weakref.WeakSet[Forkable]] = weakref.WeakSet()
+class _Registry:
+    """What one process has registered."""
+
+    def __init__(self) -> None:
+        self.process = os.getpid()
+        self.descriptors: dict[int, tuple[int, int]] = {}
+        """Device and inode of each, to recognize numbers that belong to another file now."""
+        self.loops: weakref.WeakSet[asyncio.AbstractEventLoop] = weakref.WeakSet()
+        self.objects: weakref.WeakSet[Forkable] = weakref.WeakSet()
+
+
+_registry = _Registry()
+_functions: Final[list[Callable[[], object]]] = []
 
 
 def close_in_children(descriptor: int) -> int:
     """Close a descriptor in forked children; return it. Call ``forget`` before closing it."""
     if _CAN_FORK and descriptor >= 0:
         found = os.fstat(descriptor)
-        _descriptors[descriptor] = found.st_dev, found.st_ino
+        notice_fork()
+        _registry.descriptors[descriptor] = found.st_dev, found.st_ino
     return descriptor
 
 
@@ -63,51 +71,66 @@ def close_connection_in_children(transport: asyncio.BaseTransport) -> None:
 
 def forget(descriptor: int) -> None:
     """Unregister a descriptor that is about to be closed."""
-    _descriptors.pop(descriptor, None)
+    _registry.descriptors.pop(descriptor, None)
 
 
 def check_process(process: int) -> None:
     """Raise ``OSError`` unless this is the process with the id ``process``."""
-    if process != _process:
+    if process == _registry.process:  # a system call would slow down each write to a log
+        return
+    if process != os.getpid():
         raise OSError(errno.EPERM, f"it belongs to process {process}, and this one was forked")
 
 
 def detach_children(loop: asyncio.AbstractEventLoop) -> None:
     """Replace the epoll object of ``loop`` in forked children."""
-    _loops.add(loop)
+    notice_fork()
+    _registry.loops.add(loop)
 
 
 def notify_in_children(member: Forkable) -> None:
     """Call ``member.forked`` in forked children, as long as the object exists."""
-    _objects.add(member)
+    notice_fork()
+    _registry.objects.add(member)
 
 
 def call_in_children(function: Callable[[], object]) -> None:
     """Call a function in each forked child."""
-    if _CAN_FORK:
-        os.register_at_fork(after_in_child=function)
+    notice_fork()
+    _functions.append(function)
 
 
-def _after_fork_in_child() -> None:
-    global _process
-    _process = os.getpid()
+def notice_fork() -> None:
+    """Detach this process from its parent, if it was forked and has not done so yet."""
+    global _registry
+    inherited = _registry
+    if inherited.process == os.getpid():
+        return
+    created = _Registry()
+    if _registry is not inherited:  # no other thread runs between this test and the assignment
+        return
+    _registry = created
+    with contextlib.ExitStack() as later:  # each function runs, even if an earlier one fails
+        for function in reversed(_functions):
+            later.callback(function)
+        _detach(inherited)
+
+
+def _detach(inherited: _Registry) -> None:
     null = os.open(os.devnull, os.O_RDONLY | os.O_CLOEXEC)
-    for descriptor, identity in _descriptors.items():
+    for descriptor, identity in inherited.descriptors.items():
         with contextlib.suppress(OSError):
             found = os.fstat(descriptor)
             if (found.st_dev, found.st_ino) == identity:
                 os.dup2(null, descriptor, inheritable=False)
     os.close(null)
-    _descriptors.clear()
-    for loop in _loops:
+    for loop in inherited.loops:
         descriptor = -1 if loop.is_closed() else _epoll_of(loop)
         if descriptor >= 0:
             with select.epoll() as empty:
                 os.dup2(empty.fileno(), descriptor, inheritable=False)
-    _loops.clear()
-    for member in tuple(_objects):
+    for member in tuple(inherited.objects):
         member.forked()
-    _objects.clear()
 
 
 def _epoll_of(loop: Any) -> int:
@@ -120,4 +143,5 @@ def _epoll_of(loop: Any) -> int:
     return int(selector.fileno()) if isinstance(selector, selectors.EpollSelector) else -1
 
 
-call_in_children(_after_fork_in_child)
+if _CAN_FORK:
+    os.register_at_fork(after_in_child=notice_fork)

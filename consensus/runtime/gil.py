@@ -63,12 +63,19 @@ class GilKeepingLoop(asyncio.SelectorEventLoop):
     def call_soon_threadsafe(  # type: ignore[override]
         self, callback: Callable[..., object], *args: Any, context: Context | None = None
     ) -> asyncio.Handle:
-        if (event := self._event) is None or write_with_gil is None or self.get_debug():
+        if self._event is None or write_with_gil is None or self.get_debug():
             return super().call_soon_threadsafe(callback, *args, context=context)
         # Both methods append to a deque. Only in debug mode does this one check its thread.
         handle = self.call_soon(callback, *args, context=context)
-        write_with_gil(event.number, _ONE, len(_ONE))
+        self.wake()
         return handle
+
+    def wake(self) -> bool:
+        """End the wait for events; return False if that needs asyncio's own wake-up."""
+        if (event := self._event) is None or write_with_gil is None:
+            return False
+        write_with_gil(event.number, _ONE, len(_ONE))
+        return True
 
     def close(self) -> None:
         super().close()

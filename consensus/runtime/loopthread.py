@@ -30,6 +30,7 @@ class LoopThread(Portal):
     """Runs coroutines for other threads; ``name`` is the name of the thread."""
 
     def __init__(self, name: str, loop_class: LoopClass = asyncio.SelectorEventLoop) -> None:
+        forksafety.notice_fork()
         self.closed_reason = f"the {name} was stopped or closed: create a new one"
         self._ended = Flag()
         self._errors: list[BaseException] = []
@@ -47,24 +48,25 @@ class LoopThread(Portal):
 
         Further calls, also concurrent ones, only wait for that.
         """
-        is_first = not self.closed and self._last.setdefault("call", last) is last  # atomic
-        if last is not None and not is_first:
-            last.close()
-        if self.is_forked:
-            return
-        self.call_soon(self._closing.set)
-        if self.would_block():
+        self.close_soon(last)
+        if self._process != os.getpid() or self.would_block():
             return
         if self._ended.wait(WAIT_IN_LOGGING_S if _inside_logging() else None):
             self._join()
             if self._errors:
                 raise self._errors.pop()
 
+    def close_soon(self, last: Coroutine[Any, Any, object] | None = None) -> None:
+        """Like ``close``, without waiting."""
+        is_open = not (self.is_forked or self.closed)
+        is_first = is_open and self._last.setdefault("call", last) is last  # atomic
+        if last is not None and not is_first:
+            last.close()
+        self.call_soon(self._closing.set)
+
     def forked(self) -> None:
         super().forked()
         self.turns = None
-        self._ended = Flag()
-        self._ended.set()
 
     def _run_thread(self, started: Flag, loop_class: LoopClass) -> None:
         try:

@@ -2,6 +2,20 @@
 
 Waking a thread costs more than replicating a command, so jobs that arrive together share one
 wake-up in each direction. There are no locks: a signal handler may call while it interrupts a call.
+
+Each step on shared data is one atomic operation. Between any two steps of a caller, another thread
+or a signal handler may run, or an exception may be raised. The order of the steps makes that safe:
+
+- No job is forgotten. A caller appends its job and then sends the wake-up; the loop resets the
+  wake-up and then takes jobs. So a caller that finds a wake-up under way has appended in time.
+- No job waits for a ``LoopThread`` that has ended. The thread sets ``closed`` and then refuses all
+  jobs; a caller appends and then reads ``closed``. So at least one of the two sees the job.
+- A job is started or refused once, by the thread whose ``popleft`` returns it.
+- No outcome is lost. It is set before the job's own waiter is woken, and a waiter remembers a
+  ``put`` that precedes its ``get``.
+- An exception in a caller ends only that call. The caller sends the wake-up again, because others
+  may rely on it. Only the state of the loop closes the portal, never the type of an exception.
+- A forked child has no loop, and refuses a job before it would be appended.
 """
 
 from __future__ import annotations
@@ -12,12 +26,15 @@ import contextvars
 from collections import defaultdict, deque
 from collections.abc import Callable, Coroutine, Iterable
 from concurrent.futures import CancelledError
+from functools import partial
+from os import getpid
 from typing import Any, Final, TypeVar, cast
 
 from consensus.errors import ConsensusError, Halted, OutcomeUnknown, Stopped
 from consensus.runtime import forksafety
-from consensus.runtime.threads import Waiter, new_waiter, thread_id, unpatched
+from consensus.runtime.threads import Waiter, new_waiter, unpatched
 from consensus.runtime.turns import Turns
+from consensus.runtime.wakeup import Wakeup
 
 T = TypeVar("T")
 Loop = asyncio.AbstractEventLoop
@@ -83,18 +100,29 @@ class Portal:
         self.closed = False
         self.runs_query: Callable[[], bool] = lambda: False
         """Whether the calling thread runs a query, for which the loop's commands wait."""
-        self.is_forked = False
-        """Whether this is the copy in a forked child, where the loop does not run."""
+        self._process = getpid()
+        self._is_forked = False
         self._jobs: deque[Job] = deque()
-        self._tasks: set[asyncio.Task[Any]] = set()
-        self._woken_by: int | None = None
         self._waking_loops: set[Loop] = set()
-        self._finished: list[Job] = []
+        """The loops of callers that will send a wake-up. Each loop adds and removes only itself."""
         self._resuming: set[Waiter] = set()
-        """The threads that were woken together and have not run since."""
+        """The threads that were woken together and have not run since. An entry that an exception
+        leaves behind costs ``GATHER_PAUSES_MAX`` pauses, once."""
         self._context = contextvars.Context()
         """Jobs do not inherit the context variables of a caller."""
+        self._wakeup = Wakeup(loop, self._start_jobs, self._context)
+        # Only the loop uses these two.
+        self._tasks: set[asyncio.Task[Any]] = set()
+        self._finished: list[Job] = []
         forksafety.notify_in_children(self)
+
+    @property
+    def is_forked(self) -> bool:
+        """Whether this is the copy of an open portal in a forked child, where no loop runs."""
+        if self._process != getpid() and not self.closed:
+            self.forked()
+            forksafety.notice_fork()
+        return self._is_forked
 
     @property
     def has_jobs(self) -> bool:
@@ -108,6 +136,9 @@ class Portal:
 
     def wait(self, job: Job) -> None:
         """Start a job and block until it is finished."""
+        if self.is_forked:
+            job.refuse(self.closed_error())
+            return
         if self.would_block():
             job.refuse(RuntimeError(_WOULD_BLOCK))
             return
@@ -130,14 +161,18 @@ class Portal:
         if loop is self.loop and not self.closed:
             job.start()
             return future
-        if self.runs_query() or (self.turns and self.turns.is_own()):  # in a query's own loop
+        is_first = loop not in self._waking_loops
+        if is_first and self.is_forked:
+            job.refuse(self.closed_error())
+            future.set_result(None)
+        elif self.runs_query() or (self.turns and self.turns.is_own()):  # in a query's own loop
             job.refuse(RuntimeError(_WOULD_BLOCK))
             future.set_result(None)
-            return future
-        self._jobs.append(job)
-        if loop not in self._waking_loops:  # once, after all callers of this iteration
-            self._waking_loops.add(loop)
-            loop.call_soon(self._wake_from, loop)
+        else:
+            if is_first:  # one wake-up, after all callers of this iteration
+                loop.call_soon(self._wake_from, loop)
+                self._waking_loops.add(loop)
+            self._jobs.append(job)
         return future
 
     def run(self, call: Coroutine[Any, Any, T], *, writes: bool = True) -> T:
@@ -155,9 +190,8 @@ class Portal:
 
     def call_soon(self, function: Callable[[], object]) -> None:
         """Call a function in the loop, unless the portal is closed by then."""
-        if not self.closed:
-            with contextlib.suppress(RuntimeError):
-                self.loop.call_soon_threadsafe(self._call_if_open, function, context=self._context)
+        if not (self.is_forked or self.closed):
+            Wakeup(self.loop, partial(self._call_if_open, function), self._context).send()
 
     def _call_if_open(self, function: Callable[[], object]) -> None:
         if not self.closed:  # a task that it starts during the loop's last iteration would not run
@@ -200,25 +234,27 @@ class Portal:
         return Stopped(self.closed_reason)
 
     def forked(self) -> None:
-        self.is_forked, self.closed = self.is_forked or not self.closed, True
+        if not self.closed:
+            self._is_forked = True
+        self.closed = True
         self._jobs.clear()
         _inherited.append(self)
 
     def _wake_from(self, loop: Loop) -> None:
-        self._waking_loops.discard(loop)
-        self._wake()
+        try:
+            self._waking_loops.discard(loop)
+            self._wake()
+        except BaseException:
+            self._waking_loops.discard(loop)
+            self._wake()
+            raise
 
     def _wake(self) -> None:
-        if self.closed:
+        if not self.closed:
+            self._wakeup.send()
+        if self.closed or self.loop.is_closed():
+            self.closed = True
             self._refuse_jobs()
-        elif self._woken_by in (None, thread := thread_id()):
-            # If this thread has set the mark, a signal may have interrupted it after that.
-            self._woken_by = thread
-            try:
-                self.loop.call_soon_threadsafe(self._start_jobs, context=self._context)
-            except RuntimeError:
-                self.closed = True
-                self._refuse_jobs()
 
     def _start_jobs(self, pauses: int = 0) -> None:
         if self._resuming:
@@ -227,7 +263,7 @@ class Portal:
                 self.loop.call_soon(self._start_jobs, pauses + 1)
                 return
             self._resuming.clear()
-        self._woken_by = None
+        self._wakeup.reset()
         if self.turns:
             self.turns.keeps_gil = len(self._jobs) == 1
         while self._jobs and not self.closed:
@@ -251,7 +287,8 @@ class Portal:
         self._finished.append(job)
 
     def _finish_collected(self) -> None:
-        jobs, self._finished = self._finished, []
+        jobs = self._finished
+        self._finished = []
         self.finish(jobs)
 
 

@@ -35,8 +35,26 @@ REPEAT_S: Final = 2.0
 
 THREADS_PER_NAME_MAX: Final = 8
 NAMES_MAX: Final = 1024
+AVOIDED_MAX: Final = 64
 
 LookUp = Callable[[str], list[str]]
+
+
+class AddressOrder:
+    """The order in which a client dials the addresses of a name."""
+
+    def __init__(self) -> None:
+        self._avoided: list[str] = []
+
+    def avoid(self, address: str) -> None:
+        """Put an address behind all others."""
+        others = [other for other in self._avoided[-AVOIDED_MAX:] if other != address]
+        self._avoided = [*others, address]
+
+    def sort(self, addresses: list[str]) -> list[str]:
+        """Return the addresses, with the most recently avoided one last."""
+        places = {address: place for place, address in enumerate(self._avoided)}
+        return sorted(addresses, key=lambda address: places.get(address, -1))
 
 
 @attrs.define(eq=False)

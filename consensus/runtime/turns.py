@@ -58,12 +58,13 @@ class Turns:
         try:  # a KeyboardInterrupt can follow any call, also that of ``acquire``
             if not self.lock.acquire(False):
                 return None
-            return function(*args)
-        finally:
-            try:  # noqa: SIM105
+            result = function(*args)
+            self.lock.release()
+        except BaseException:
+            if self.is_own():
                 self.lock.release()
-            except RuntimeError:
-                pass
+            raise
+        return result
 
     def close(self) -> None:
         """Give up the turn of a loop that has ended: a new thread may get its identifier."""

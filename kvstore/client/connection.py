@@ -25,6 +25,7 @@ from typing import Any, Final
 
 import grpc
 
+from consensus.runtime.forksafety import notice_fork
 from kvstore.client.endpoints import DEFAULT_ENDPOINT, Dialer, Endpoint, Tls, plain_reason
 from kvstore.client.errors import OutcomeUnknown
 from kvstore.client.failover import Failures, HedgedCall, Unreachable, is_etcd_message
@@ -46,6 +47,8 @@ BACKOFF_S: Final = 0.05
 BACKOFF_MAX_S: Final = 0.5
 HEDGE_DELAY_S: Final = 1.0
 """A call that may be sent twice is also sent to the next endpoint after this time."""
+CONNECTIONS_PER_CALL: Final = 3
+"""With one endpoint, such a call is sent on new connections, which may reach other members."""
 
 _UNKNOWN_OUTCOMES: Final = frozenset(
     {Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.UNKNOWN, Code.INTERNAL, Code.CANCELED}
@@ -125,7 +128,9 @@ class Connection:
                     "this client is in use in another event loop, which still runs: "
                     "make a client for each event loop"
                 )
-            self._loop, self._process_id = loop, process_id
+            notice_fork()
+            self._loop = loop
+            self._process_id = process_id
             self._dialer = Dialer(self._tls, self.dial_timeout_s)
         return self._dialer
 
@@ -181,7 +186,7 @@ class Connection:
     ) -> Response | None:
         """Make a repeatable call. Returns None if every endpoint failed."""
         if len(candidates) == 1:
-            candidates = [*candidates, *candidates]  # again on a new connection
+            candidates = [*candidates] * CONNECTIONS_PER_CALL
         delay_s = min(HEDGE_DELAY_S, (deadline - _now()) / (2 * len(candidates)))
 
         async def ask(candidate: Endpoint, is_first: bool) -> Response:
@@ -195,6 +200,7 @@ class Connection:
             token = (("token", self._token),) if self._token else ()
             if await link.serves(delay_s, token):
                 return True
+            link.is_retired = True
             link.start_check()
             return False
 
@@ -257,7 +263,7 @@ class Connection:
                     self._set_current(endpoint)
                 return answer
             if status.code in (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED):
-                self._fail_over(endpoint)
+                self._fail_over(link)
             raise call_error(status, endpoint, repeatable, limit_s)
         raise AssertionError("unreachable")
 
@@ -286,7 +292,7 @@ class Connection:
             with link.guarded(call):
                 yield call
         except MemberSilent as error:
-            self._fail_over(link.endpoint)
+            self._fail_over(link)
             raise call_error(error.status, link.endpoint, True, 0.0) from None
         except EtcdError as error:
             self._needs_new_token(error.status, credentials)
@@ -295,7 +301,7 @@ class Connection:
             status = status_of(error)
             self._needs_new_token(status, credentials)
             if status.code is Code.UNAVAILABLE:
-                self._fail_over(link.endpoint)
+                self._fail_over(link)
             raise call_error(status, link.endpoint, True, timeout_s or 0.0) from None
         finally:
             call.cancel()
@@ -311,6 +317,7 @@ class Connection:
             link = await self._first_reachable(endpoint, _now() + self.timeout_s)
             metadata = await self._metadata(link, _now() + self.timeout_s)
             call = link.channel.unary_stream(*rpc.stub_args)(request, metadata=metadata)
+            link.calls += 1
             try:
                 async for answer in call:
                     yield answer
@@ -320,6 +327,7 @@ class Connection:
                 if last or not self._needs_new_token(status, metadata):
                     raise call_error(status, link.endpoint, True, 0.0) from None
             finally:
+                link.calls -= 1
                 call.cancel()
 
     async def _first_reachable(self, endpoint: str | None, deadline: float) -> Link:
@@ -353,8 +361,9 @@ class Connection:
         if endpoint in self.endpoints:
             self._current = self.endpoints.index(endpoint)
 
-    def _fail_over(self, endpoint: Endpoint) -> None:
-        if endpoint == self.endpoints[self._current]:
+    def _fail_over(self, link: Link) -> None:
+        link.is_retired = True
+        if link.endpoint == self.endpoints[self._current]:
             self._current = (self._current + 1) % len(self.endpoints)
 
     def check_reason(self, reason: str) -> None:
@@ -394,8 +403,9 @@ class Connection:
             if status == AUTH_NOT_ENABLED:
                 return NO_TOKEN
             if status.code is Code.DEADLINE_EXCEEDED:
-                self._fail_over(link.endpoint)
                 status = Status(Code.UNAVAILABLE, "it did not authenticate the client in time")
+            if status.code is Code.UNAVAILABLE:
+                self._fail_over(link)
             raise _NotSent(status) from None
         return answer.token
 

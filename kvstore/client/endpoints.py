@@ -1,17 +1,26 @@
-"""Connections to endpoints, opened when they are needed."""
+"""Connections to endpoints, opened when they are needed.
+
+A load balancer or a name can hide several members behind an endpoint. So a connection whose member
+has failed a call is *retired*: the next call dials again, beginning with another address, and uses
+the retired connection only if that dial is slow or fails. A replaced connection closes when its
+calls have ended.
+"""
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import re
 import ssl
 import time
+from collections import defaultdict
 from typing import Final
 
 import attrs
 import grpc
 
 from consensus.runtime.addresses import split_address
+from consensus.runtime.resolver import AddressOrder, resolve
 from kvstore.client.addresses import DEFAULT_ENDPOINT, Endpoint, Tls
 from kvstore.client.errors import TlsProblem
 from kvstore.client.failover import Unreachable
@@ -30,6 +39,11 @@ KEEPALIVE_TIME_S: Final = 6.0
 KEEPALIVE_TIMEOUT_S: Final = 4.0
 RETIRED_S: Final = 60.0
 """Time that calls to an unresponsive member may still take."""
+REPLACE_TIMEOUT_S: Final = 0.25
+"""Time that a call waits for the successor of a retired connection."""
+REDIAL_S: Final = 0.5
+"""A retired connection is kept so long after a dial, or each refusal would cost a handshake."""
+DRAIN_CHECK_S: Final = 1.0
 
 
 async def _trust_server(endpoint: Endpoint, tls: Tls) -> Tls:
@@ -54,6 +68,9 @@ class Dialer:
         self._tls = tls
         self._dial_timeout_s = dial_timeout_s
         self._channels: dict[Endpoint, grpc.aio.Channel] = {}
+        """The channels that are not connected yet."""
+        self._orders: dict[Endpoint, AddressOrder] = defaultdict(AddressOrder)
+        self._dialed_s: dict[Endpoint, float] = {}
         self._links: dict[Endpoint, Link] = {}
         self._dials: dict[Endpoint, asyncio.Task[Link]] = {}
         self._retired: dict[asyncio.Task[None], grpc.aio.Channel] = {}
@@ -75,6 +92,13 @@ class Dialer:
         """
         end = time.monotonic() + timeout_s
         link = self.current(endpoint)
+        if link is not None and link.is_retired:
+            if endpoint in self._dials or time.monotonic() > self._dialed_s[endpoint] + REDIAL_S:
+                with contextlib.suppress(Unreachable):
+                    return await self._new_link(endpoint, min(timeout_s / 2, REPLACE_TIMEOUT_S))
+                timeout_s = max(end - time.monotonic(), 0.0)
+            link.is_retired = False
+            link = self.current(endpoint)
         if link is not None:
             if not checked or link.is_fresh or await link.answers(timeout_s):
                 return link
@@ -82,8 +106,14 @@ class Dialer:
                 raise Unreachable(f"it is connected, but did not answer within {timeout_s:.3g} s")
             # Only this connection may be broken: try a new one.
             timeout_s = max(end - time.monotonic(), 0.0)
+            if (successor := self.current(endpoint)) is not None:
+                return successor
+        return await self._new_link(endpoint, timeout_s)
+
+    async def _new_link(self, endpoint: Endpoint, timeout_s: float) -> Link:
         dial = self._dials.get(endpoint)
         if dial is None:
+            self._dialed_s[endpoint] = time.monotonic()
             dial = asyncio.create_task(self._dial(endpoint))
             self._dials[endpoint] = dial
             dial.add_done_callback(lambda done: self._dialed(endpoint, done))
@@ -99,15 +129,14 @@ class Dialer:
         if not dial.cancelled():
             dial.exception()  # retrieved, so that asyncio does not log it
 
-    def _retire(self, link: Link) -> None:
+    def _drain(self, link: Link) -> None:
         """Stop using a connection. Calls in progress may still be answered."""
         endpoint = link.endpoint
         if self._links.get(endpoint) is not link:
             return
         del self._links[endpoint]
-        channel = self._channels.pop(endpoint)
-        closing = asyncio.create_task(channel.close(RETIRED_S))
-        self._retired[closing] = channel
+        closing = asyncio.create_task(_close_when_unused(link))
+        self._retired[closing] = link.channel
         closing.add_done_callback(self._retired.pop)
 
     async def _dial(self, endpoint: Endpoint) -> Link:
@@ -127,9 +156,9 @@ class Dialer:
                 await self._until_ready(endpoint, channel)
         except TimeoutError:
             raise Unreachable(f"no connection within {self._dial_timeout_s:.3g} s") from None
-        link = self._links.get(endpoint)
-        if link is None or link.channel is not channel:
-            link = self._links[endpoint] = Link(endpoint, channel, self._retire)
+        if endpoint in self._links:
+            self._drain(self._links[endpoint])
+        link = self._links[endpoint] = Link(endpoint, self._channels.pop(endpoint), self._drain)
         return link
 
     async def _until_ready(self, endpoint: Endpoint, channel: grpc.aio.Channel) -> None:
@@ -165,25 +194,57 @@ class Dialer:
             # An idle watch sends only pings.
             ("grpc.http2.max_pings_without_data", 0),
         ]
-        if not endpoint.secure:
-            return open_channel(endpoint.target, options, None)
+        target = await self._next_target(endpoint)
         tls = self._tls or Tls()
+        if not endpoint.secure:
+            if target != endpoint.target:
+                options.append(("grpc.default_authority", endpoint.target))
+            return open_channel(target, options, None)
         if tls.skip_verify:
             tls = await _trust_server(endpoint, tls)
         if tls.server_name is not None:
             options.append(("grpc.ssl_target_name_override", tls.server_name))
-        return open_channel(endpoint.target, options, tls.credentials())
+        elif target != endpoint.target:  # the certificate must have the name, not the address
+            options.append(("grpc.default_authority", endpoint.target))
+        return open_channel(target, options, tls.credentials())
+
+    async def _next_target(self, endpoint: Endpoint) -> str:
+        """Return gRPC's target. Each channel to a name begins with another of its addresses."""
+        if endpoint.target.startswith("unix:"):
+            return endpoint.target
+        host, port = split_address(endpoint.target)
+        order = self._orders[endpoint]
+        try:
+            addresses = order.sort(await resolve(host))
+        except (OSError, UnicodeError):
+            return endpoint.target  # gRPC reports the reason
+        if len(addresses) == 1:
+            return endpoint.target
+        order.avoid(addresses[0])
+        # One list has one family. gRPC connects to IPv4-mapped addresses also without IPv6.
+        mapped = [address if ":" in address else f"::ffff:{address}" for address in addresses]
+        return "ipv6:" + ",".join(f"[{address}]:{port}" for address in mapped)
 
     async def close(self) -> None:
         """Close all channels and cancel calls in progress."""
         for dial in list(self._dials.values()):
             dial.cancel()
         channels = [*self._channels.values(), *self._retired.values()]
+        channels += [link.channel for link in self._links.values()]
         for closing in list(self._retired):
             closing.cancel()
-        self._channels, self._links = {}, {}
+        self._channels = {}
+        self._links = {}
         for channel in channels:
             await channel.close()
+
+
+async def _close_when_unused(link: Link) -> None:
+    while not link.is_silent:
+        await asyncio.sleep(DRAIN_CHECK_S)  # a caller may have chosen it, and not yet called
+        if not link.calls:
+            break
+    await link.channel.close(RETIRED_S if link.is_silent else None)
 
 
 async def _connection_error(channel: grpc.aio.Channel) -> str | None:

@@ -54,6 +54,10 @@ class Link:
         self.channel = channel
         self.authentication = asyncio.Lock()
         self.is_silent = False
+        self.is_retired = False
+        """Whether its member has failed a call, so that the next call tries a new connection."""
+        self.calls = 0
+        """The calls and streams in progress."""
         self._on_silence = on_silence
         self._answered_at = time.monotonic()
         self._served_at = self._answered_at
@@ -78,6 +82,7 @@ class Link:
 
         Raises ``grpc.aio.AioRpcError``, or ``EtcdError`` if a stream ended without an answer.
         """
+        self.calls += 1
         try:
             answer = await _ask(self.channel, rpc, request, timeout_s, metadata)
         except grpc.aio.AioRpcError as error:
@@ -87,6 +92,8 @@ class Link:
         except asyncio.CancelledError:
             self._raise_silence()
             raise
+        finally:
+            self.calls -= 1
         self._answered_at = time.monotonic()
         if isinstance(request, pb.RangeRequest) and not request.serializable:
             self._served_at = self._answered_at
@@ -136,6 +143,7 @@ class Link:
     def guarded(self, call: Any) -> Iterator[None]:
         """Cancel a stream if the member stops answering during the block."""
         self._streams.add(call)
+        self.calls += 1
         if self._guard is None:
             self._guard = asyncio.create_task(self._guard_streams())
         try:
@@ -145,6 +153,7 @@ class Link:
             raise
         finally:
             self._streams.discard(call)
+            self.calls -= 1
             if not self._streams and self._guard is not None:
                 self._guard.cancel()
                 self._guard = None

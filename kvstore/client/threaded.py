@@ -24,6 +24,7 @@ from typing import Any, Final, TypeVar
 import grpc
 from grpc._cython import cygrpc
 
+from consensus.runtime.forksafety import call_in_children
 from consensus.runtime.threads import start_thread, under_gevent
 
 # With gRPC's default, epoll, a child that is forked during a call can abort in gRPC. gRPC reads
@@ -48,7 +49,7 @@ def _after_fork_in_child() -> None:
     _channels.clear()
 
 
-os.register_at_fork(after_in_child=_after_fork_in_child)
+call_in_children(_after_fork_in_child)
 
 
 def open_channel(

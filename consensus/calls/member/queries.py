@@ -98,8 +98,10 @@ class MemberQueries:
 
     def answer_here(self, request: bytes, timeout_s: float) -> Answer:
         """Return the answer to a serializable query from the calling thread, or nothing."""
-        turns, began_s = self._portal.turns, monotonic()
-        if turns is None or self._portal.closed or began_s < self._next_attempt_s:
+        portal = self._portal
+        turns = portal.turns
+        began_s = monotonic()
+        if turns is None or portal.is_forked or portal.closed or began_s < self._next_attempt_s:
             return ()
         node = self._link.node
         lent_s_max = 0 if node.has_proposals or self._portal.has_jobs else LENT_S_MAX
@@ -111,22 +113,18 @@ class MemberQueries:
             self._portal.wait(_Iteration(self._portal))
             began_s = monotonic()
         answer: Answer = ()
-        may_have_lock = True
         try:  # a KeyboardInterrupt can follow any call, also that of ``acquire``
             if (begun := turns.borrow(lent_s_max, self._begin_here, node, request)) is None:
                 return ()
             if isinstance(begun, tuple):
                 answer = queries.answer_here(begun[0], begun[1], began_s, timeout_s)
-            else:
-                may_have_lock = False
-                if (result := begun()) is not None:
-                    answer = (result,)
-        finally:
-            try:
-                if may_have_lock:
-                    lock.release()
-            except RuntimeError:
-                pass
+                lock.release()
+            elif (result := begun()) is not None:
+                answer = (result,)
+        except BaseException:
+            if lock._is_owned():
+                lock.release()
+            raise
         took_s = monotonic() - began_s
         if isinstance(begun, tuple):
             turns.lent_s += took_s

@@ -169,3 +169,40 @@ replica.stop()
 print(round(sys.getswitchinterval(), 5))
 """
     assert run(START + program, "switch_interval_s=0.0002") == ["0.0002", "0.005"]
+
+
+def test_a_fork_without_the_hooks_of_python_is_noticed(run):
+    program = """
+import asyncio
+from consensus import Halted, with_options
+local = with_options(own, consistency="serializable")
+remote.book("a")
+for call in own.book, local.balance, lambda name: asyncio.run(own.book.aio(name)):
+    if not (child := os.fork()):
+        try:
+            call("a")
+        except Halted:
+            replica.stop()
+            print(remote.book("a"), flush=True)
+        os._exit(0)
+    os.waitpid(child, 0)
+print(own.book("a"))
+"""
+    without_hook = """
+import os, unittest.mock
+with unittest.mock.patch("os.register_at_fork") as register:
+    import consensus.runtime.forksafety
+assert register.called
+"""
+    assert run(without_hook + START + program) == ["2", "3", "4", "5"]
+
+
+def test_a_held_lock_keeps_its_client(run):
+    program = """
+import gc
+with hold(proxy(SyncClient(sys.argv[2]), Locks, timeout_s=60), "a", ttl_s=60) as lease:
+    gc.collect()
+    print(bool(locks.holder("a")), bool(lease.lost))
+print(locks.holder("a"))
+"""
+    assert run(START + program) == ["True", "False", "None"]
