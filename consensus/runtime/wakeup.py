@@ -9,9 +9,12 @@ from __future__ import annotations
 import asyncio
 import contextvars
 from collections.abc import Callable
-from typing import Any
+from typing import Any, Final
 
 from consensus.runtime.threads import thread_id
+
+STACK_FRAMES: Final = 6
+"""More than a wake-up needs, including its calls in C."""
 
 
 class Wakeup:
@@ -26,6 +29,7 @@ class Wakeup:
         self._loop: Any = loop
         self._callback = callback
         self._context = context
+        self._handle = asyncio.Handle(callback, (), loop, context)
         self._wake_with_gil: Callable[[], bool] | None = getattr(loop, "wake", None)
         """Of a ``GilKeepingLoop``."""
         self._sender: int | None = None
@@ -38,15 +42,14 @@ class Wakeup:
         if self._sender not in (None, thread):
             return
         loop = self._loop
-        # No later call needs a deeper stack than this one, so a RecursionError leaves no mark.
-        handle = asyncio.Handle(self._callback, (), loop, self._context)
+        _require_stack(STACK_FRAMES)  # a RecursionError after the mark would also end a repetition
         self._sender = thread
         wakeup_socket = getattr(loop, "_csock", None)
         try:
             if wakeup_socket is None:  # uvloop, or a closed loop
                 loop.call_soon_threadsafe(self._callback, context=self._context)
             else:
-                loop._ready.append(handle)
+                loop._ready.append(self._handle)
                 if not (self._wake_with_gil and self._wake_with_gil()):
                     wakeup_socket.send(b"\0")
         except OSError as error:
@@ -60,3 +63,8 @@ class Wakeup:
     def reset(self) -> None:
         """Let the next ``send`` wake the loop. The callback calls this before it looks for work."""
         self._sender = None
+
+
+def _require_stack(frames: int) -> None:
+    if frames:
+        _require_stack(frames - 1)

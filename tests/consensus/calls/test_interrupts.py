@@ -3,6 +3,7 @@
 import contextlib
 import gc
 import itertools
+import signal
 import sys
 from concurrent.futures import Future
 from functools import partial
@@ -16,7 +17,6 @@ from tests.consensus.calls.ledger import Ledger
 pytestmark = pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
 
 WAIT_S = 100
-RUNS_QUERY = "MemoryQueries._answer.<locals>.run"
 CALLS = {
     "command": lambda ledger: partial(ledger.book, "interrupted"),
     "query": lambda ledger: partial(ledger.balance, "a"),
@@ -57,11 +57,6 @@ def interrupt(call, line, kind):
 
     def trace(frame, event, _):
         nonlocal place
-        # An error of a query repeats it in the member. Of all signal handlers, only Python's own
-        # for Ctrl-C can interrupt a query.
-        in_query = RUNS_QUERY in (frame.f_code.co_qualname, frame.f_back.f_code.co_qualname)
-        if in_query and kind is not KeyboardInterrupt:
-            return None
         if event == "line" and next(lines) == line:
             place = f"{frame.f_code.co_filename}:{frame.f_lineno}"
             raise kind("injected")
@@ -99,8 +94,13 @@ def test_an_exception_at_each_line_reaches_the_caller(ledger, name, kind):
             assert in_new_thread(ledger.book, "a") == line + 1, place
         pytest.fail("the call does not end")
 
-    # Queries do not run in the main thread while pytest has a signal handler.
-    assert in_new_thread(run) > 30
+    # A serializable query runs in its caller's thread, unless that thread has a signal handler.
+    previous = signal.signal(signal.SIGUSR2, lambda *_: None)
+    try:
+        lines = in_new_thread(run) if kind is KeyboardInterrupt else run()
+    finally:
+        signal.signal(signal.SIGUSR2, previous)
+    assert lines > 30
     assert lost == []
 
 

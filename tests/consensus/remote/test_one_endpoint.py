@@ -64,8 +64,8 @@ async def test_no_call_fails_behind_a_balancer_or_a_name(cluster, fault, monkeyp
         events(proxy(subscriber, Ledger, timeout_s=60)) as stream,
     ):
         results = [await call_in_each_way(client, fault) for client in (balanced, named)]
-        received = asyncio.create_task(
-            asyncio.to_thread(lambda: [stream.get(60).value.balance for _ in range(22)])
+        received = asyncio.get_running_loop().run_in_executor(
+            None, lambda: [stream.get(60).value.balance for _ in range(22)]
         )
         with cluster.fault(fault):
             for _ in range(3):
