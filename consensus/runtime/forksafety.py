@@ -20,15 +20,18 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import errno
+import mmap
 import os
 import select
 import selectors
+import sys
 import weakref
 from collections.abc import Callable
 from typing import Any, Final, Protocol
 
 _CAN_FORK: Final = hasattr(os, "register_at_fork")
 """False on Windows, where only clients run."""
+_MADV_WIPEONFORK: Final = 18
 
 
 class Forkable(Protocol):
@@ -38,11 +41,23 @@ class Forkable(Protocol):
         """Stop, without an effect outside of this process's memory."""
 
 
+def _new_fork_mark() -> mmap.mmap | bytes:
+    """Return memory that begins with 1 here and with 0 in children. Without Linux it is 0."""
+    if sys.platform == "linux":
+        with contextlib.suppress(OSError):
+            page = mmap.mmap(-1, mmap.PAGESIZE, flags=mmap.MAP_PRIVATE)
+            page.madvise(_MADV_WIPEONFORK)
+            page[0] = 1
+            return page
+    return b"\0"
+
+
 class _Registry:
     """What one process has registered."""
 
     def __init__(self) -> None:
         self.process = os.getpid()
+        self.mark = _new_fork_mark()
         self.descriptors: dict[int, tuple[int, int]] = {}
         """Device and inode of each, to recognize numbers that belong to another file now."""
         self.loops: weakref.WeakSet[asyncio.AbstractEventLoop] = weakref.WeakSet()
@@ -51,6 +66,12 @@ class _Registry:
 
 _registry = _Registry()
 _functions: Final[list[Callable[[], object]]] = []
+
+
+def process_id() -> int:
+    """Return ``os.getpid()``. That system call would add a tenth to the time of a short query."""
+    registry = _registry
+    return registry.process if registry.mark[0] else os.getpid()
 
 
 def close_in_children(descriptor: int) -> int:
@@ -76,9 +97,7 @@ def forget(descriptor: int) -> None:
 
 def check_process(process: int) -> None:
     """Raise ``OSError`` unless this is the process with the id ``process``."""
-    if process == _registry.process:  # a system call would slow down each write to a log
-        return
-    if process != os.getpid():
+    if process != process_id():
         raise OSError(errno.EPERM, f"it belongs to process {process}, and this one was forked")
 
 

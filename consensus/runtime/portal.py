@@ -27,7 +27,6 @@ from collections import defaultdict, deque
 from collections.abc import Callable, Coroutine, Iterable
 from concurrent.futures import CancelledError
 from functools import partial
-from os import getpid
 from typing import Any, Final, TypeVar, cast
 
 from consensus.errors import ConsensusError, Halted, OutcomeUnknown, Stopped
@@ -100,7 +99,7 @@ class Portal:
         self.closed = False
         self.runs_query: Callable[[], bool] = lambda: False
         """Whether the calling thread runs a query, for which the loop's commands wait."""
-        self._process = getpid()
+        self._process = forksafety.process_id()
         self._is_forked = False
         self._jobs: deque[Job] = deque()
         self._waking_loops: set[Loop] = set()
@@ -119,7 +118,7 @@ class Portal:
     @property
     def is_forked(self) -> bool:
         """Whether this is the copy of an open portal in a forked child, where no loop runs."""
-        if self._process != getpid() and not self.closed:
+        if self._process != forksafety.process_id() and not self.closed:
             self.forked()
             forksafety.notice_fork()
         return self._is_forked
