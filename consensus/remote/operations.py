@@ -271,12 +271,16 @@ class RemoteOperations(Operations):
         """Call the ready members, or all that answer, until one succeeds; healthy ones first."""
         began_s, timeout_s = time.monotonic(), timeout_s or self._timeout_s
         ends_s = began_s + timeout_s
+        is_repeated = False
         while True:
             reasons: list[str] = []
             # The longer the near members have failed, the longer it waits for the distant ones.
             spent_s = time.monotonic() - began_s
             check_s = max(CHECK_TIMEOUT_S, min(timeout_s / 4 + spent_s, timeout_s - spent_s))
-            answers = await self._ask_all("/health", "live", check_s, PATIENCE_S + spent_s)
+            answers = await self._ask_all(
+                "/health", "live", check_s, PATIENCE_S + spent_s, closes=is_repeated
+            )
+            is_repeated = True
             found = {endpoint: _health_of(answer) for endpoint, answer in answers.items()}
             for endpoint in sorted(found, key=lambda at: (not found[at], not found[at].ready)):
                 if "error" in answers[endpoint] or (ready and not found[endpoint].ready):
@@ -291,14 +295,22 @@ class RemoteOperations(Operations):
             await asyncio.sleep(RETRY_S)
 
     async def _ask_all(
-        self, path: str, expected: str, timeout_s: float | None, patience_s: float = math.inf
+        self,
+        path: str,
+        expected: str,
+        timeout_s: float | None,
+        patience_s: float = math.inf,
+        *,
+        closes: bool = False,
     ) -> dict[str, Answer]:
         """Return each endpoint's answer, which has the field ``expected`` or else ``error``.
 
         Args:
             timeout_s: see ``status``.
             patience_s: see ``survey``.
+            closes: end the connections, so that a load balancer chooses a member again.
         """
+        headers = {"Connection": "close"} if closes else {}
         http = self._http
         if timeout_s is None:
             timeout_s, patience_s = _check_timeout_s(self._timeout_s), PATIENCE_S
@@ -306,7 +318,7 @@ class RemoteOperations(Operations):
         async def ask(endpoint: str) -> Answer:
             try:
                 with _unreachable(endpoint):
-                    response = await http.get(endpoint + path, timeout=timeout_s)
+                    response = await http.get(endpoint + path, headers=headers, timeout=timeout_s)
             except errors.ReadFailed as error:
                 return {"error": str(error)}
             answer = _json_of(response)

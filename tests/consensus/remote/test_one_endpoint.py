@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from consensus import ProposalDropped, SyncClient, events, proxy
-from consensus.launcher.cluster import Program
+from consensus.launcher.cluster import Program, healthy
 from consensus.launcher.ports import free_addresses
 from consensus.remote import dialer
 from tests.balancers import HiddenCluster, Relays
@@ -73,6 +73,21 @@ async def test_no_call_fails_behind_a_balancer_or_a_name(cluster, fault, monkeyp
                 results += await asyncio.gather(*calls)
             balances = sorted(balance for result in results for balance in result)
             assert balances == await received == [*range(1, 23)]
+
+
+def test_an_operation_leaves_a_member_that_is_cut_off(cluster):
+    wait_until_sync(cluster.is_ready, 60)
+    with cluster.haproxy() as balancer, SyncClient(balancer, operation_timeout_s=60) as client:
+        assert sorted(client.members()) == ["a", "b", "c"]
+        with cluster.fault("cut off"):
+            # The checks keep the client's connection open.
+            wait_until_sync(
+                lambda: (
+                    bool(client.health()) and not healthy(cluster.victim.client, path="/readyz")
+                ),
+                60,
+            )
+            assert sorted(client.members()) == ["a", "b", "c"]
 
 
 async def test_connections_that_a_gateway_has_lost_are_replaced(gateway, member, monkeypatch):
