@@ -101,7 +101,9 @@ def instructions(cluster: LocalCluster) -> str:
     first, second, third = (member.client for member in cluster.members)
     pids = ", ".join(f"{m.name} {m.process.pid}" for m in cluster.members if m.process)
     return f"""
-Three members are ready. In another terminal:
+Three members are ready. Their console is at http://{first}/ui/
+
+In another terminal:
 
   alias kvctl='{kvctl} --endpoints {first},{second},{third}'
 

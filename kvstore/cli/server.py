@@ -6,11 +6,14 @@ import os
 import sys
 from collections.abc import Sequence
 
+import attrs
+
 from consensus.errors import ConfigError, StorageError
 from consensus.runtime.logoutput import open_standard_streams
 from kvstore.cli.server_exit import EXIT_FAILED, EXIT_USAGE, log_unraisable, print_failure
-from kvstore.cli.server_help import help_text
-from kvstore.flags.golang import UsageError
+from kvstore.cli.server_help import CONVERT_HELP, help_text
+from kvstore.flags.definitions import KNOWN
+from kvstore.flags.golang import UsageError, parse_flags
 from kvstore.flags.sources import read_settings
 from kvstore.imports import hidden_module, permanent_objects
 from kvstore.version import version_text
@@ -57,15 +60,22 @@ def run(arguments: Sequence[str]) -> int:
 
 def run_convert(arguments: Sequence[str]) -> int:
     """``kvstore convert --to ENGINE`` with a member's flags; return the exit status."""
-    from kvstore.server.config import load_config
+    if {"-h", "--h", "-help", "--help"}.intersection(arguments):
+        sys.stdout.write(CONVERT_HELP)
+        return 0
+    from kvstore.server.config import make_config
     from kvstore.server.conversion import convert
 
-    words = ["--engine" + word[len("--to") :] if _is_to(word) else word for word in arguments]
-    if not any(map(_is_to, arguments)):
-        print_failure("convert: name the engine: kvstore convert --to native")
-        return EXIT_USAGE
     try:
-        print(convert(load_config(words, offline=True)))
+        given, rest = parse_flags(arguments, {**KNOWN, "to": False})
+        if not given.get("to"):
+            print_failure("convert: name the engine: kvstore convert --to native")
+            return EXIT_USAGE
+        words = [f"--{name}={text}" for name, text in given.items() if name != "to"] + list(rest)
+        settings = read_settings(words, os.environ)
+        # --to also overrides the engine of a configuration file, and the member's own --engine.
+        values = {**settings.values, "engine": given["to"]}
+        print(convert(make_config(attrs.evolve(settings, values=values), offline=True)))
     except UsageError as error:
         print_failure(f"{error}\nRun `kvstore --help` for all flags.")
         return EXIT_USAGE
@@ -73,10 +83,6 @@ def run_convert(arguments: Sequence[str]) -> int:
         print_failure(str(error))
         return EXIT_FAILED
     return 0
-
-
-def _is_to(word: str) -> bool:
-    return word == "--to" or word.startswith("--to=")
 
 
 if __name__ == "__main__":

@@ -40,13 +40,26 @@ addresses differ):
 infra2=http://10.0.1.12:2380 \\
     --initial-cluster-state new
 
-A data directory that was written on another engine, with the member stopped:
-
-  kvstore convert --to native --data-dir infra0.etcd (and the member's other flags)
+To change the engine of a cluster, see `kvstore convert --help`.
 
 Flags are etcd's: one dash or two, `--flag value` or `--flag=value`. Each can be set as an
 environment variable (--data-dir is ETCD_DATA_DIR); flags win. With --config-file FILE (YAML, the
 same names) flags and environment are ignored.
+"""
+
+CONVERT_HELP: Final = """\
+Usage: kvstore convert --to native FLAGS
+
+Converts the data directory of a stopped member from --engine pysyncobj, and keeps the old log.
+Stop all members, convert each directory, and start all members with --engine native.
+
+FLAGS are those with which the member was started: --data-dir, --name,
+--initial-cluster, --initial-advertise-peer-urls and --initial-cluster-token.
+
+A snapshot changes the engine in both directions:
+
+  kvctl snapshot save FILE
+  kvctl snapshot restore FILE --engine ENGINE FLAGS      (with a new --data-dir)
 """
 
 OUTRO: Final = """\

@@ -217,12 +217,12 @@ _USED: Final[dict[str, dict[str, tuple[Any, str]]]] = {
             "native",
             "how to replicate: native (our own Raft, on disk before anything is acknowledged); "
             "pysyncobj, which can lose acknowledged writes if a majority loses power; "
-            "local (one member, in memory: nothing survives a stop)",
+            "local (one member, in memory: nothing survives a stop); or module:Name of a plugin",
         ),
         "peer-password-file": (
             "",
-            "--engine pysyncobj: file with the password for peer connections; needed beyond "
-            "loopback",
+            "file with the password for peer connections of other engines than native; "
+            "pysyncobj needs it beyond loopback",
         ),
     },
 }

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 from consensus.errors import ConfigError
 from consensus.runtime.addresses import split_members
-from kvstore.flags.urls import Url, is_ip_address, parse_urls
+from kvstore.flags.urls import Url, is_ip_address, normal_host, parse_urls
 
 Members = dict[str, tuple[Url, ...]]
 """The peer URLs of each member, by its name."""
@@ -22,14 +22,14 @@ def parse_members(text: str, flag: str) -> Members:
     owners: dict[str, str] = {}
     for member, urls in members.items():
         for url in urls:
-            if (owner := owners.setdefault(url.address, member)) != member:
+            if (owner := owners.setdefault(url.normal_address, member)) != member:
                 raise ConfigError(f"--{flag}: {url.text} belongs to both {owner} and {member}")
     return members
 
 
 def same_address(first: Url, second: Url) -> bool:
     """Whether two URLs have the same address, if necessary after resolving their host names."""
-    if first.address == second.address:
+    if first.normal_address == second.normal_address:
         return True
     if first.is_unix or second.is_unix or first.port != second.port:
         return False
@@ -38,7 +38,7 @@ def same_address(first: Url, second: Url) -> bool:
 
 def same_addresses(first: Sequence[Url], second: Sequence[Url]) -> bool:
     """Whether two lists have the same addresses in any order; see ``same_address``."""
-    if {url.address for url in first} == {url.address for url in second}:
+    if {url.normal_address for url in first} == {url.normal_address for url in second}:
         return True
     return len(first) == len(second) and all(
         any(same_address(url, other) for other in second) for url in first
@@ -47,8 +47,8 @@ def same_addresses(first: Sequence[Url], second: Sequence[Url]) -> bool:
 
 def _resolve(host: str) -> set[str]:
     if is_ip_address(host):
-        return {host}
+        return {normal_host(host)}
     try:
-        return {str(found[4][0]) for found in socket.getaddrinfo(host, None)}
+        return {normal_host(str(found[4][0])) for found in socket.getaddrinfo(host, None)}
     except (OSError, UnicodeError):
         return set()

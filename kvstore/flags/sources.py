@@ -35,6 +35,7 @@ class Settings:
     values: Mapping[str, Any]
     warnings: tuple[str, ...]
     origins: Mapping[str, str]
+    is_from_file: bool = False
 
     def __contains__(self, name: str) -> bool:
         return name in self.values
@@ -80,9 +81,8 @@ def read_settings(arguments: Sequence[str], environment: Mapping[str, str]) -> S
         from kvstore.flags.configfile import read_config_file
 
         settings = read_config_file(Path(chosen.text), warnings)
-    else:
-        settings |= flags
-    return _parse_all(settings, warnings)
+        return attrs.evolve(_parse_all(settings, warnings), is_from_file=True)
+    return _parse_all(settings | flags, warnings)
 
 
 def _from_environment(environment: Mapping[str, str], warnings: list[str]) -> dict[str, RawSetting]:

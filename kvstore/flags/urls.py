@@ -46,6 +46,20 @@ class Url:
             return self.text.partition(":")[2].removeprefix("//")
         return join_address(self.host, self.port)
 
+    @property
+    def normal_address(self) -> str:
+        """``address`` for comparisons, in which all spellings of an IP address are equal."""
+        return self.address if self.is_unix else join_address(normal_host(self.host), self.port)
+
+
+def normal_host(host: str) -> str:
+    """Return the usual spelling of an IP address, or a name unchanged."""
+    try:
+        address = ipaddress.ip_address(host)
+    except ValueError:
+        return host
+    return str(getattr(address, "ipv4_mapped", None) or address)
+
 
 def parse_url(text: str, flag: str) -> Url:
     """Parse the URL of a flag; raise ``ConfigError`` if etcd would refuse it."""

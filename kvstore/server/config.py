@@ -15,6 +15,7 @@ import attrs
 from consensus.engine import COMMAND_BYTES_LIMIT, COMMAND_BYTES_MAX
 from consensus.errors import ConfigError
 from consensus.runtime.tls import TlsFiles
+from consensus.settings import EngineFactory
 from kvstore.apply.quota import DEFAULT_QUOTA_BYTES
 from kvstore.auth.passwords import COST_MAX, COST_MIN
 from kvstore.auth.signed import OPTIONS as TOKEN_OPTIONS
@@ -122,6 +123,13 @@ class ServerConfig:
     self_signed: frozenset[str] = frozenset()
     """The ports ("client", "peer") whose certificates the member creates."""
     self_signed_years: int = 1
+    engine_factory: EngineFactory | None = None
+    """The factory that ``engine`` names, if the program has passed it as an object."""
+
+    @property
+    def has_plugin_engine(self) -> bool:
+        """Whether ``engine`` is "module:Name"."""
+        return self.engine not in ENGINES
 
     @property
     def id_token(self) -> str:
@@ -192,7 +200,7 @@ def _make_config(settings: Settings, offline: bool) -> ServerConfig:
     discovery = read_discovery(settings, warnings)
     is_restart = not offline and os.path.isdir(data_dir / "member")
     initial_cluster = _initial_cluster(settings, name, is_restart)
-    engine = _one_of(settings, "engine", ENGINES)
+    engine = _engine(settings)
     client_tls = peer_tls = TlsFiles()
     if not offline:
         _check_peer_urls(engine, peer_urls, initial_cluster, discovery)
@@ -202,12 +210,6 @@ def _make_config(settings: Settings, offline: bool) -> ServerConfig:
         client_tls = read_port(settings, "client", served, data_dir, limits, warnings)
         peer_tls = read_port(settings, "peer", peer_urls, data_dir, limits, warnings)
         _check_own_scheme(peer_urls, _urls(settings, "initial-advertise-peer-urls"), warnings)
-    if engine == "local" and len(initial_cluster) > 1:
-        raise ConfigError("--engine local is for one member; --initial-cluster names several")
-    if engine != "native" and settings["force-new-cluster"]:
-        raise ConfigError(f"--force-new-cluster: --engine {engine} cannot change its members")
-    if engine != "native" and settings["leader-priority"]:
-        raise ConfigError(f"--leader-priority: --engine {engine} cannot transfer the leadership")
     quota_bytes = settings["quota-backend-bytes"]
     if quota_bytes > QUOTA_ADVISED_MAX_BYTES:
         warnings.append(f"--quota-backend-bytes={quota_bytes} is more than the advised 8 GiB")
@@ -278,6 +280,11 @@ def _one_of(settings: Settings, name: str, allowed: Sequence[str]) -> str:
     if value not in allowed:
         raise ConfigError(f"--{name}: unexpected value {value!r}; one of {', '.join(allowed)}")
     return value
+
+
+def _engine(settings: Settings) -> str:
+    name: str = settings["engine"]
+    return name if ":" in name else _one_of(settings, "engine", (*ENGINES, "module:Name"))
 
 
 def _progress_interval_s(settings: Settings, warnings: list[str]) -> float:
@@ -374,7 +381,7 @@ def _initial_cluster(settings: Settings, name: str, is_restart: bool) -> Members
 def _check_peer_urls(
     engine: str, listen: Sequence[Url], members: Members, discovery: Discovery | None
 ) -> None:
-    """Check that the engine can use the peer URLs."""
+    """Check the peer URLs. Without the native transport, a member has one plain TCP address."""
     if len({url.address for url in listen}) < len(listen):
         raise ConfigError("--listen-peer-urls: URLs with and without TLS need different ports")
     if engine == "native":

@@ -36,8 +36,11 @@ def convert(config: ServerConfig) -> str:
             return f"{path}: finished the conversion to {wanted} that was interrupted"
         if found == wanted:
             return f"{path} is the {wanted} engine's already; nothing was done"
+        if not found:
+            raise ConfigError(f"--data-dir: {path} holds no log to convert")
         if (found, wanted) not in CONVERSIONS:
-            raise ConfigError(conversion_advice(path, found, wanted))
+            advice = conversion_advice(path, found, wanted)
+            raise ConfigError(f"there is no conversion from {found} to {wanted}: {advice}")
         partial = engine.with_name(f"engine.{wanted}.part")
         for leftover in (partial, converted):
             shutil.rmtree(leftover, ignore_errors=True)
@@ -70,16 +73,19 @@ def convert(config: ServerConfig) -> str:
 
 def conversion_advice(path: Path, found: str, wanted: str) -> str:
     """Return how to use a directory of engine ``found`` with engine ``wanted``."""
-    if (found, wanted) in CONVERSIONS:
+    if wanted not in ("native", "pysyncobj"):
         return (
-            f"stop all members, run `kvstore convert --to {wanted}` with each one's own flags "
-            f"(--data-dir {path}, --name, --initial-cluster, ...), and start them again"
+            f"start the members with --engine {found}, and copy the keys to a new cluster with "
+            "`etcdctl make-mirror`. If the engine was only renamed, correct its name in "
+            f"{path / 'member/engine/identity.json'}"
         )
-    return (
-        f"there is no conversion from {found} to {wanted}: start the members with --engine "
-        f"{found}, `kvctl snapshot save FILE`, and make new data directories with `kvctl snapshot "
-        f"restore FILE --engine {wanted}`"
+    advice = (
+        f"to change the engine, start the members with --engine {found}, run `kvctl snapshot save "
+        f"FILE`, and make new data directories with `kvctl snapshot restore FILE --engine {wanted}`"
     )
+    if (found, wanted) in CONVERSIONS:
+        advice += f". Or stop all members, and run `kvstore convert --to {wanted}` with their flags"
+    return advice
 
 
 def _unused_name(path: Path) -> Path:

@@ -3,6 +3,7 @@
 ``DATA/member/`` contains ``lock``, ``identity.json`` (the member and the cluster that the data
 belong to), ``db/`` (the store), ``engine/`` (the log), and ``last-life`` while a process serves or
 after a fatal error (``kvstore.server.previous_run``).
+An engine of the form "module:Name" keeps its files in ``DATA/``, and ``engine/`` has only its name.
 
 ``DATA/restore.part/`` exists during the restore of a backup, and after an interrupted one. Then
 ``DATA/member/`` is missing, and no server starts with an empty store instead.
@@ -67,7 +68,9 @@ class WrongEngine(StorageError):
             f"data directory {path} was written by --engine {found}, but this member uses "
             f"--engine {wanted}"
         )
-        self.path, self.found, self.wanted = path, found, wanted
+        self.path = path
+        self.found = found
+        self.wanted = wanted
 
 
 class DataDirectory:
@@ -93,7 +96,7 @@ class DataDirectory:
                 advice="stop it, or give this one its own --data-dir",
             )
             try:
-                self._check_owner(identity)
+                self._check_owner(identity, is_start=engine is not None)
                 if engine is not None:
                     self._check_engine(engine)
                     make_directory(self.db)
@@ -122,6 +125,15 @@ class DataDirectory:
         """The file of ``PreviousRun``."""
         return self._member / "last-life"
 
+    def record_engine(self, engine: str) -> None:
+        """Store the name of a plugin engine. Another engine would discard the store."""
+        if read_engine(self.engine):
+            return
+        try:
+            replace_text(self.engine / "identity.json", json.dumps({"engine": engine}) + "\n")
+        except OSError as error:
+            raise StorageError(f"cannot use data directory {self.path}: {error.strerror}") from None
+
     def sync(self) -> None:
         """Make renames in the directory durable."""
         sync_directory(self._member)
@@ -130,7 +142,7 @@ class DataDirectory:
         """Release the lock."""
         unlock_file(self._lock)
 
-    def _check_owner(self, identity: Identity) -> None:
+    def _check_owner(self, identity: Identity, *, is_start: bool) -> None:
         path = self._member / "identity.json"
         ours = {
             "format_version": FORMAT_VERSION,
@@ -158,12 +170,17 @@ class DataDirectory:
                 f"this release reads version {FORMAT_VERSION}"
             )
         if any(found.get(key) != ours[key] for key in ("cluster_id", "member_id")):
+            advice = (
+                "If these are the right data, add --initial-cluster-state existing; if nothing was "
+                "ever stored there, delete it; otherwise check"
+                if is_start
+                else "Pass the values with which the member was started for"
+            )
             raise StorageError(
                 f"data directory {self.path} belongs to member {found.get('name')!r} (ID "
                 f"{found.get('member_id')}) of cluster {found.get('cluster_id')}, but the settings "
                 f"make this member {identity.name!r} (ID {ours['member_id']}) of cluster "
-                f"{ours['cluster_id']}. If these are the right data, add --initial-cluster-state "
-                "existing; if nothing was ever stored there, delete it; otherwise check "
+                f"{ours['cluster_id']}. {advice} "
                 "--data-dir, --name, --initial-cluster, --initial-advertise-peer-urls and "
                 "--initial-cluster-token"
             )

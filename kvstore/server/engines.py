@@ -8,32 +8,54 @@ from __future__ import annotations
 import os
 from collections.abc import Iterable
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
-from consensus.engine import COMMAND_BYTES_MAX, Engine
-from consensus.errors import ConfigError
+from consensus.engine import COMMAND_BYTES_MAX, Capabilities, Engine
+from consensus.errors import ConfigError, ConsensusError
 from consensus.runtime.certificates import Certificates
+from consensus.settings import MemberSettings
 from consensus.transport.network import PeerNetwork
 from consensus.transport.peerdial import PEER_DIAL_VARIABLE, read_peer_dial
-from kvstore.cluster.identity import Identity
+from kvstore.cluster.identity import Identity, compute_identity
 from kvstore.server.config import ServerConfig
 from kvstore.version import FEATURE_LEVEL, OLDEST_FEATURE_LEVEL
 
-CHANGES_MEMBERS: Final = frozenset({"native"})
-"""Engines whose members can change at run time."""
-
 LOG_BYTES_MAX: Final = 192 * 2**20
 """Limits the memory of the log, and the time that a start needs to read it."""
+
+
+def engine_capabilities(config: ServerConfig) -> Capabilities:
+    """Return what the engine supports, before the member knows its identity."""
+    if config.engine == "native":
+        from consensus.engines.native.capabilities import CAPABILITIES
+
+        return CAPABILITIES
+    # An engine that is not started holds no resources.
+    identity = compute_identity(config.initial_cluster, config.name, config.id_token)
+    return build_engine(config, identity, config.data_dir / "member" / "engine").capabilities
+
+
+def check_capabilities(config: ServerConfig) -> None:
+    """Raise ``ConfigError`` if the settings need a capability that the engine lacks."""
+    capabilities = engine_capabilities(config)
+    engine = f"--engine {config.engine}"
+    can_share_log = capabilities.replicated or capabilities.persistent
+    if len(config.initial_cluster) > 1 and not can_share_log:
+        raise ConfigError(f"{engine} is for one member; --initial-cluster names several")
+    if config.force_new_cluster and not capabilities.membership_change:
+        raise ConfigError(f"--force-new-cluster: {engine} cannot change its members")
+    if config.leader_priority and not capabilities.leadership_transfer:
+        raise ConfigError(f"--leader-priority: {engine} cannot transfer the leadership")
 
 
 def build_engine(
     config: ServerConfig,
     identity: Identity,
     directory: Path,
-    certificates: Certificates,
+    certificates: Certificates | None = None,
     network: PeerNetwork | None = None,
 ) -> Engine:
-    """Return the engine, not yet started; ``directory`` is for its log."""
+    """Return the engine, not yet started; ``directory`` is for the log of a built-in engine."""
     if config.engine == "local":
         from consensus.engines.local import LocalEngine
 
@@ -42,44 +64,78 @@ def build_engine(
             feature_level=FEATURE_LEVEL,
             command_bytes_max=max(COMMAND_BYTES_MAX, config.max_request_bytes),
         )
-    dial = read_peer_dial(os.environ.get(PEER_DIAL_VARIABLE, ""))
-    if config.engine == "native":
-        if config.peer_password_file is not None:
-            raise ConfigError(
-                "--peer-password-file is for --engine pysyncobj; the native engine encrypts peer "
-                "connections with https:// peer URLs and --peer-cert-file, --peer-key-file, "
-                "--peer-trusted-ca-file"
-            )
-        from consensus.engines.native import NativeEngine
-
-        return NativeEngine(
-            identity.node_id,
-            identity.addresses,
-            directory,
-            cluster=config.cluster_token,
-            origin=f"{identity.cluster_id:x}",
-            listen=config.peer_urls[0].peer_address,
-            network=network,
-            election_timeout_ms=config.election_timeout_ms,
-            heartbeat_interval_ms=config.heartbeat_interval_ms,
-            snapshot_entries=max(2, config.snapshot_count),
-            log_bytes_max=LOG_BYTES_MAX,
-            dial=dial,
-            join=identity.joined,
-            contexts=identity.contexts,
-            pre_vote=config.pre_vote,
-            leader_priority=config.leader_priority,
-            strict_reconfig_check=config.strict_reconfig_check,
-            learners_max=config.learners_max,
-            force_new_cluster=config.force_new_cluster,
-            tls_server=certificates.peers_in,
-            tls_client=certificates.peers_out,
-            feature_level=FEATURE_LEVEL,
-            command_bytes_max=max(COMMAND_BYTES_MAX, config.max_request_bytes),
-            oldest_feature_level=OLDEST_FEATURE_LEVEL,
+    if config.engine == "pysyncobj":
+        return _pysyncobj_engine(config, identity, directory)
+    options = _engine_options(config, identity)
+    if config.has_plugin_engine:
+        return _plugin_engine(config, identity, options)
+    if config.peer_password_file is not None:
+        raise ConfigError(
+            "--peer-password-file is for --engine pysyncobj; the native engine encrypts peer "
+            "connections with https:// peer URLs and --peer-cert-file, --peer-key-file, "
+            "--peer-trusted-ca-file"
         )
+    from consensus.engines.native import NativeEngine
+
+    if certificates is not None:
+        options.update(tls_server=certificates.peers_in, tls_client=certificates.peers_out)
+    options.update(network=network, join=identity.joined)
+    return NativeEngine(identity.node_id, identity.addresses, directory, **options)
+
+
+def _engine_options(config: ServerConfig, identity: Identity) -> dict[str, Any]:
+    """Return the settings under the names of ``EngineOptions``."""
+    return {
+        "cluster": config.cluster_token,
+        "origin": f"{identity.cluster_id:x}",
+        "listen": config.peer_urls[0].peer_address,
+        "election_timeout_ms": config.election_timeout_ms,
+        "heartbeat_interval_ms": config.heartbeat_interval_ms,
+        "snapshot_entries": max(2, config.snapshot_count),
+        "log_bytes_max": LOG_BYTES_MAX,
+        "dial": read_peer_dial(os.environ.get(PEER_DIAL_VARIABLE, "")),
+        "contexts": identity.contexts,
+        "pre_vote": config.pre_vote,
+        "leader_priority": config.leader_priority,
+        "strict_reconfig_check": config.strict_reconfig_check,
+        "learners_max": config.learners_max,
+        "force_new_cluster": config.force_new_cluster,
+        "feature_level": FEATURE_LEVEL,
+        "command_bytes_max": max(COMMAND_BYTES_MAX, config.max_request_bytes),
+        "oldest_feature_level": OLDEST_FEATURE_LEVEL,
+    }
+
+
+def _plugin_engine(config: ServerConfig, identity: Identity, options: dict[str, Any]) -> Engine:
+    """Call an engine factory. As in the library, it receives the member's data directory."""
+    from consensus.hosting.loading import load_engine_factory
+
+    factory = config.engine_factory or load_engine_factory(config.engine)
+    settings = MemberSettings(
+        name=identity.node_id,
+        members=identity.addresses,
+        directory=config.data_dir,
+        engine=factory,
+        join=identity.joined,
+        secret=_read_password(config.peer_password_file),
+        options=options,
+    )
+    try:
+        engine: object = factory(settings)
+    except ConsensusError:
+        raise
+    except Exception as error:
+        raise ConfigError(f"--engine {config.engine} cannot be created: {error!r}") from error
+    if not isinstance(engine, Engine):
+        raise ConfigError(f"--engine {config.engine} returned {engine!r}, which is not an Engine")
+    return engine
+
+
+def _pysyncobj_engine(config: ServerConfig, identity: Identity, directory: Path) -> Engine:
     from consensus.engines.pysyncobj import PySyncObjEngine
 
+    if config.leader_priority:
+        raise ConfigError("--leader-priority: --engine pysyncobj has no priorities")
     return PySyncObjEngine(
         identity.node_id,
         identity.addresses,
@@ -89,13 +145,13 @@ def build_engine(
         heartbeat_interval_ms=config.heartbeat_interval_ms,
         password=_read_password(config.peer_password_file),
         snapshot_entries=max(2, config.snapshot_count),
-        dial=dial,
+        dial=read_peer_dial(os.environ.get(PEER_DIAL_VARIABLE, "")),
         feature_level=FEATURE_LEVEL,
     )
 
 
 def _read_password(path: Path | None) -> str | None:
-    """Return the password that encrypts connections between PySyncObj members."""
+    """Return the password with which an engine protects the connections between members."""
     if path is None:
         return None
     try:
@@ -124,5 +180,10 @@ def restore_engine(
         from consensus.engines.pysyncobj.snapshot_file import write_initial_snapshot
 
         write_initial_snapshot(directory, sorted(identity.addresses), chunks)
+    elif config.has_plugin_engine:
+        raise ConfigError(
+            f"the log of --engine {config.engine} cannot be created from a snapshot: start an "
+            "empty cluster, and copy the keys with `etcdctl make-mirror`"
+        )
     else:
         raise ConfigError(f"--engine {config.engine} keeps no log on disk to restore into")

@@ -32,7 +32,7 @@ from kvstore.flags.urls import Url, parse_urls
 from kvstore.server.bootstrap import describe_cluster, first_answer, stored_token
 from kvstore.server.config import ServerConfig
 from kvstore.server.datadir import read_identity
-from kvstore.server.engines import CHANGES_MEMBERS
+from kvstore.server.engines import engine_capabilities
 
 log = get_logger(__name__)
 
@@ -47,7 +47,7 @@ async def resolve_identity(config: ServerConfig, tls: ssl.SSLContext | None = No
     computed = compute_identity(config.initial_cluster, config.name, config.id_token)
     stored = read_identity(config.data_dir)
     if stored is None:
-        if config.joins and config.engine in CHANGES_MEMBERS:
+        if config.joins and engine_capabilities(config).membership_change:
             return await _join(config, tls)
         return computed
     may_differ = stored.joined or config.joins or config.force_new_cluster

@@ -11,6 +11,7 @@ import asyncio
 import math
 from pathlib import Path
 
+from consensus.engine import Fault
 from consensus.errors import DataDamaged, StorageError
 from consensus.runtime.logs import get_logger
 from consensus.storage.files import RealFileSystem, rename_damaged
@@ -19,6 +20,7 @@ from kvstore.mvcc.backend import map_size_bytes
 from kvstore.mvcc.snapshot import remove_database
 from kvstore.server.config import ServerConfig
 from kvstore.server.datadir import read_distrust
+from kvstore.server.engines import engine_capabilities
 from kvstore.server.previous_run import CHECKING, SERVING, PreviousRun
 
 log = get_logger(__name__)
@@ -96,7 +98,7 @@ def _possible_quota(quota_bytes: int) -> int:
 def _replace(config: ServerConfig, directory: Path, damage: str) -> KVStateMachine:
     """Rename a damaged store and open an empty one, if another member has the data."""
     is_alone = len(config.initial_cluster) == 1 and config.discovery is None
-    if config.engine != "native" or is_alone:
+    if is_alone or Fault.DISK_CORRUPTION not in engine_capabilities(config).survives:
         raise DataDamaged(
             f"{damage.rstrip('.')}. No other member has its data: check the "
             "disk, and restore a snapshot, or point --data-dir at another directory. The damaged "

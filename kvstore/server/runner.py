@@ -25,7 +25,7 @@ from kvstore.server.bootstrap import complete_config
 from kvstore.server.certificates import load_certificates
 from kvstore.server.config import ServerConfig
 from kvstore.server.datadir import DataDirectory, refuse_etcd_directory
-from kvstore.server.engines import build_engine
+from kvstore.server.engines import build_engine, check_capabilities
 from kvstore.server.joining import resolve_identity
 from kvstore.server.listeners import Listeners, bind_urls
 from kvstore.server.member import Server
@@ -46,8 +46,8 @@ class ServerRunner:
     """Starts and stops one member in the running event loop.
 
     Args:
-        record_crashes: whether to record fatal errors that end the process; only for a process
-            that runs nothing else.
+        owns_process: whether the process runs nothing else. The runner then tunes the garbage
+            collector, and records fatal errors that end the process.
         on_waiting: called if the start has to wait for a majority of the members.
     """
 
@@ -55,19 +55,22 @@ class ServerRunner:
         self,
         config: ServerConfig,
         *,
-        record_crashes: bool = False,
+        owns_process: bool = False,
         on_waiting: Callable[[], None] = lambda: None,
     ) -> None:
         self._config = config
-        self._record_crashes = record_crashes
+        self._owns_process = owns_process
         self._on_waiting = on_waiting
         self._server: Server | None = None
         self._cleanup = AsyncExitStack()
 
     async def start(self) -> Server:
         """Start the member; return when it serves clients."""
-        config, cleanup = self._config, self._cleanup
-        gc.set_threshold(*GC_THRESHOLDS)
+        config = self._config
+        cleanup = self._cleanup
+        if self._owns_process:
+            gc.set_threshold(*GC_THRESHOLDS)
+        check_capabilities(config)
         tokens = (
             SimpleTokens(config.auth_token_ttl_s)
             if config.auth_token is None
@@ -91,11 +94,13 @@ class ServerRunner:
         directory = DataDirectory(config.data_dir, identity, engine=config.engine)
         cleanup.callback(directory.close)
         previous_run = None
-        if self._record_crashes:
+        if self._owns_process:
             previous_run = PreviousRun(directory.previous_run)
             cleanup.callback(previous_run.close)
         peers = PeerUrls(config, identity)
         engine = build_engine(config, identity, directory.engine, certificates, peers)
+        if config.has_plugin_engine:
+            directory.record_engine(config.engine)
         machine = await open_machine(config, directory.db, previous_run)
         self._server = server = Server(config, identity, machine, engine, tokens, certificates)
         services = server.services
@@ -138,9 +143,10 @@ class ServerRunner:
         await workers.wait_started()
         await serve(services.client_app, ports[0])
         await serve(services.http_app, ports[1])
-        # Objects from the start live until the end: the garbage collector need not visit them.
-        gc.collect()
-        gc.freeze()
+        if self._owns_process:
+            # Objects from the start live until the end: the garbage collector need not visit them.
+            gc.collect()
+            gc.freeze()
         server.monitor.start()
         server.tasks.start("imports", partial(preload, *HTTP1_MODULES, METRICS_MODULE))
         log.info(

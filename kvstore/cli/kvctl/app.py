@@ -269,6 +269,7 @@ def _status(given: list[str], api: str) -> int:
 
 def _failed_call(error: Exception) -> int:
     """Print an error of the client; raise any other error again."""
+    from kvstore.cli.kvctl.library_port import library_advice
     from kvstore.client import EndpointsUnavailable, EtcdError, SnapshotDamaged
     from kvstore.client.errors import TlsProblem
     from kvstore.errors import AUTH_FAILED as WRONG_PASSWORD
@@ -279,6 +280,8 @@ def _failed_call(error: Exception) -> int:
             hint = "use a name or address of its certificate in --endpoints"
         elif TlsProblem.CERTIFICATE in error.tls_problems:
             hint = "set --cacert to its authority, and --cert and --key to your certificate"
+        else:
+            hint = library_advice(error.failures) or hint
         click.echo(f"Error: {error}; {hint}", err=True)
     elif isinstance(error, EtcdError | SnapshotDamaged | OSError):
         click.echo(f"Error: {error}", err=True)

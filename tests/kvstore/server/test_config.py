@@ -138,10 +138,6 @@ def test_wrong_command_lines(words: tuple[str, ...], text: str) -> None:
         (("--discovery-srv=a", "--initial-cluster=a=b"), "multiple discovery or bootstrap flags"),
         (("--discovery-token=a",), "both --discovery-token and --discovery-endpoints"),
         (("--discovery-srv=a", "--engine=pysyncobj"), "pysyncobj has no discovery"),
-        (
-            ("--force-new-cluster", "--engine", "local"),
-            "--force-new-cluster: --engine local cannot change its members",
-        ),
         (("--auth-token", "basic"), "unexpected value 'basic'; one of simple, jwt"),
         (("--auth-token", "jwt,ttl"), "as NAME=VALUE; got 'ttl'"),
         (("--auth-token", "jwt,ttl=1s,ttl=2s"), "once at most"),
