@@ -136,6 +136,7 @@ nav:
           - Start a cluster: kvstore/KVSTORE.md
           - 中文: kvstore/KVSTORE.zh-CN.md
       - Guides:
+          - kvstore/EMBEDDING.md
           - kvstore/DEPLOYMENT.md
           - kvstore/OPERATIONS.md
           - kvstore/KUBERNETES.md
@@ -144,6 +145,7 @@ nav:
           - kvstore/CONFIGURATION.md
           - kvstore/COMPATIBILITY.md
           - reference/kvstore.md
+          - reference/embed.md
   - chaos:
       - Guide: chaos/CHAOS.md
       - Reference:

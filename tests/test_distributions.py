@@ -133,6 +133,14 @@ def test_the_wheel_keeps_the_state_when_all_members_are_killed(sources, tmp_path
         test_readme.test_the_first_program_survives_the_kill_of_all_members(style, tmp_path / style)
 
 
+def test_public_clients_of_etcd_work_on_the_fixtures_of_the_wheel(sources, tmp_path):
+    wheel = f"{sources['full wheel']}[testing]"
+    scripts = install(sys.executable, wheel, tmp_path, "aetcd==1.0.0", "etcd3gw==2.8.0")
+    tests = (ROOT / "tests/kvstore/embed/public_clients.py").read_text()
+    (tmp_path / "test_clients.py").write_text(tests)
+    assert "3 passed" in run(scripts / "pytest", "test_clients.py", cwd=tmp_path)
+
+
 def test_the_extras_provide_the_command_and_the_other_engine(sources, tmp_path):
     scripts = install(PYTHONS[-1], f"{sources['wheel']}[cli,pysyncobj]", tmp_path)
     run_the_first_command(scripts, tmp_path)

@@ -227,10 +227,15 @@ class DataDirectory:
     def _mismatch(self, name: str, found: object, expected: object) -> str:
         match name:
             case "engine":
+                advice = (
+                    "To change the engine, then run `raftyard backup save FILE`, and restore that "
+                    "backup into new directories on all members"
+                    if expected == "native"
+                    else "Only the native engine can restore a backup"
+                )
                 return (
                     f"data directory {self.path} was written by the {found} engine; this is the "
-                    f"{expected} engine, which cannot read it. Start this member with the {found} "
-                    "engine, or give it an empty directory"
+                    f"{expected} engine. Start this member with the {found} engine. {advice}"
                 )
             case "version":
                 return (

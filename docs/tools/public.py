@@ -24,7 +24,7 @@ MODULES = (
     *("statemachines.sqlite.django", "statemachines.sqlite.sqlalchemy"),
     *("consensus.engines.native", "consensus.engines.local", "consensus.engines.pysyncobj"),
     *("consensus.syncobj", "consensus.syncobj.batteries", "consensus.syncobj.transport"),
-    *("consensus.syncobj.utility", "kvstore.client", "chaos.api"),
+    *("consensus.syncobj.utility", "kvstore.client", "kvstore.embed", "chaos.api"),
 )
 """The public modules. A name that several of them export is described under the first."""
 PACKAGES = {name.partition(".")[0] for name in MODULES}
@@ -98,6 +98,7 @@ TOPICS = {
     ),
     "syncobj": Topic("PySyncObj's interface", "consensus.syncobj", "SyncObj SyncObjConf"),
     "kvstore": Topic("The Python client of kvstore", "kvstore", "Client AsyncClient"),
+    "embed": Topic("kvstore inside a program", "kvstore.embed", "EmbeddedMember"),
     "chaos": Topic("The Python interface of chaos", "chaos", "check_cell Scenario run_cell"),
 }
 

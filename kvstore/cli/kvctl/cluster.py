@@ -58,6 +58,16 @@ async def _endpoints(client: AsyncClient, ctx: click.Context) -> list[str]:
     return list(dict.fromkeys(url for each in members for url in each.client_urls))
 
 
+async def _explain(error: EtcdError) -> str:
+    """Return the text of an error, or the right command for a port of the library."""
+    from kvstore.cli.kvctl.library_port import library_advice
+    from kvstore.client import EndpointsUnavailable
+
+    if isinstance(error, EndpointsUnavailable):
+        return await asyncio.to_thread(library_advice, error.failures) or str(error)
+    return str(error)
+
+
 def _query_each(
     ctx: click.Context, rpc: str, request: Any, what: str
 ) -> tuple[list[tuple[str, Any]], bool]:
@@ -71,7 +81,8 @@ def _query_each(
                 answer = await client.connection.call(getattr(rpcs, rpc), request, endpoint=address)
                 answers.append((address, answer))
             except EtcdError as error:
-                print(f"Failed to get the {what} of endpoint {address} ({error})", file=sys.stderr)
+                reason = await _explain(error)
+                print(f"Failed to get the {what} of endpoint {address} ({reason})", file=sys.stderr)
         return answers, len(answers) == len(addresses)
 
     return settings_of(ctx).run(query)
@@ -110,7 +121,7 @@ async def _health(client: AsyncClient, address: str) -> Health:
             problem = f"Active Alarm(s): {kinds}"
     except EtcdError as error:
         # A refusal of the key needs a quorum, too.
-        problem = "" if error.status == PERMISSION_DENIED else str(error)
+        problem = "" if error.status == PERMISSION_DENIED else await _explain(error)
     return Health(address, not problem, time.monotonic() - began, problem)
 
 

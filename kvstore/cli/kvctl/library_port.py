@@ -9,8 +9,8 @@ from contextlib import closing, suppress
 from itertools import islice
 from typing import Final
 
-TIMEOUT_S: Final = 0.5
-ENDPOINTS_MAX: Final = 3
+TIMEOUT_S: Final = 1.0
+ENDPOINTS_MAX: Final = 2
 ANSWER_BYTES_MAX: Final = 2**16
 
 
