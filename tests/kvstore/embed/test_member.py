@@ -152,7 +152,7 @@ def test_a_member_forms_a_cluster_with_a_process_beside_a_replica(tmp_path):
     inside, outside = cluster.members
     flags = cluster.command(inside)[len(cluster.program.command) :]
     replica = Replica("a", {"a": free_addresses(1)[0]}, tmp_path / "replica")
-    counter = replica.add("counter", Counter())
+    counter = replica.replicate(Counter())
     with ExitStack() as cleanup:
         cleanup.callback(cluster.stop)
         cluster.launch(outside)
