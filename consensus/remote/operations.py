@@ -390,7 +390,18 @@ def _json_of(response: httpx.Response) -> dict[str, Any]:
         return {}
 
 
+def _answers_like_etcd(response: httpx.Response) -> bool:
+    if response.status_code == HTTPStatus.NOT_FOUND:
+        return response.content.startswith((b"404 page not found", b"this port serves gRPC only"))
+    return _json_of(response).get("health") in ("true", "false")
+
+
 def _error_of(endpoint: str, response: httpx.Response) -> errors.ConsensusError:
+    if _answers_like_etcd(response):
+        return errors.Unsupported(
+            f"{endpoint} is not a client port of the library. It answers like kvstore or etcd: use "
+            f"`kvctl --endpoints {endpoint} endpoint status`"
+        )
     answer = _json_of(response)
     if response.status_code == HTTPStatus.NOT_FOUND or "outcome" not in answer:
         return errors.Unsupported(

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from consensus.launcher.cluster import Cluster, Program
+from kvstore.embed import EmbeddedMember
 
 pytestmark = pytest.mark.slow
 
@@ -16,6 +17,14 @@ def failure_of(program, *words):
     done = subprocess.run(command, capture_output=True, text=True)
     assert done.returncode != 0
     return done.stdout + done.stderr
+
+
+def test_raftyard_at_a_port_of_kvstore():
+    with EmbeddedMember() as member:
+        (endpoint,) = member.endpoints
+        for command in ("status", "health"):
+            text = failure_of("raftyard", command, "--endpoints", endpoint)
+            assert f"`kvctl --endpoints {endpoint} endpoint status`" in text
 
 
 def test_kvctl_at_a_port_of_the_library(tmp_path):
