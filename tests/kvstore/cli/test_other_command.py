@@ -16,7 +16,7 @@ def failure_of(program, *words):
     command = [Path(sys.executable).with_name(program), *words]
     done = subprocess.run(command, capture_output=True, text=True)
     assert done.returncode != 0
-    return done.stdout + done.stderr
+    return " ".join((done.stdout + done.stderr).split())
 
 
 def test_raftyard_at_a_port_of_kvstore():
