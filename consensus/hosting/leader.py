@@ -12,12 +12,13 @@ from typing import Final
 from consensus import errors
 from consensus.hosting.reporter import REQUEST, Reporter
 from consensus.node.node import CHANGE_TIMEOUT_S, Node
-from consensus.node.voters import CATCH_UP_S, POLL_S, current_voters, voters_of
+from consensus.node.voters import CATCH_UP_S, current_voters, voters_of
 from consensus.runtime.logs import get_logger
 
 log = get_logger(__name__)
 
 PREFIX: Final = b"host "
+POLL_S: Final = 0.02
 ATTEMPT_S: Final = 2.0
 APPLY_S: Final = 1.0
 
