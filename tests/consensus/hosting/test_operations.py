@@ -136,6 +136,12 @@ class Command:
             for name, each in re.findall(r"(\w+): version (\d+)", self.run("activate"))
         }
 
+    def begin_switch(self, label):
+        self.run("switch", label)
+
+    def abort_switch(self):
+        self.run("switch", "--abort")
+
     def correct_time(self):
         return -float(self.run("correct-time").split()[-2])
 
@@ -248,6 +254,11 @@ def test_each_operation_through_each_host(operated, hosts, tmp_path):
 
     with group.raises(InvalidCommand, "has stopped at no command"):
         group.skip_entry(1)
+
+    group.begin_switch("v2")
+    assert group.report().next_label == "v2"
+    group.abort_switch()
+    wait_until_sync(lambda: group.report().next_label is None, 30, "the switch has ended")
 
     assert group.activate_versions() == {"Notes": 1}
     assert {each.name: each.address for each in group.report().members} == members
