@@ -8,6 +8,7 @@ import sys
 from contextlib import ExitStack
 
 import pytest
+from google.protobuf import descriptor_pool
 
 from consensus import Replica
 from consensus.engines.local import LocalEngine
@@ -193,3 +194,9 @@ member.client.put("key", "value")
     assert done.returncode == 0, done.stderr
     assert "Traceback" not in done.stderr
     assert not list(tmp_path.iterdir())
+
+
+def test_the_names_of_etcds_messages_remain_free_for_other_clients():
+    for name in ("mvccpb.KeyValue", "etcdserverpb.PutRequest", "authpb.User"):
+        with pytest.raises(KeyError):
+            descriptor_pool.Default().FindMessageTypeByName(name)
