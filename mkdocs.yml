@@ -85,7 +85,6 @@ nav:
           - library/TABLES.md
           - library/TESTING.md
           - Change your program: library/CHANGING.md
-          - library/VERSIONS.md
           - library/PYSYNCOBJ.md
           - library/EXTENDING.md
       - Use SQL:

@@ -41,7 +41,7 @@ def test_the_tests_pass_and_find_a_command_that_reads_the_clock(reader):
 
 @pytest.mark.slow
 @pytest.mark.timeout(600)
-def test_the_service_survives_a_kill_a_release_and_a_restore(reader, tmp_path):
+def test_the_service_survives_a_kill_an_edit_a_restore_and_a_switch(reader, tmp_path):
     def follow(title):
         return reader.follow("TUTORIAL", title)
 
@@ -71,6 +71,13 @@ def test_the_service_survives_a_kill_a_release_and_a_restore(reader, tmp_path):
     assert reader.run("raftyard timers").count("expire") == 3
     reader.run("raftyard call pay seat=1; until grep -rs ada outbox; do sleep 0.2; done")
     assert reader.run("cat outbox/*") == "Dear ada, seat 1 is yours.\n"
+
+    deployed = follow("Deploy a changed command")
+    assert "no obstacle found" in deployed.lower()
+    counts = re.search(r"'v2'\n(?: +(\d+) edsger\n)?(?: +(\d+) Edsger\n)?\Z", deployed)
+    assert sum(map(int, counts.groups("0"))) == 20
+    reader.run("raftyard call reserve seat=5 guest=donald")
+    assert '"Donald"' in reader.run("raftyard query taken")
     follow("Stop the service")
     for log in tmp_path.glob("*.out"):
         assert "Traceback" not in log.read_text(), log.read_text()
