@@ -1,9 +1,15 @@
-"""Writes results into a directory that is laid out like ``docs``."""
+"""Writes results into a directory that is laid out like the repository."""
 
 from pathlib import Path
 from typing import Final
 
-PAGE: Final = "project/PERFORMANCE.md"
+PAGE: Final = "benchmarks/RESULTS.md"
+
+
+def root_of(output: Path) -> Path:
+    """Return the directory for ``--output``. A checkout's manual stands for that checkout."""
+    parent = output.resolve().parent
+    return parent if output.name == "docs" and (parent / PAGE).exists() else output
 
 
 def replace_section(directory: Path, name: str, text: str) -> None:

@@ -1,4 +1,4 @@
-"""Writes the table and the chart of PERFORMANCE.md: ``python -m benchmarks.report``."""
+"""Writes the table and the chart of RESULTS.md: ``python -m benchmarks.report``."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ from benchmarks.common.chart import Spread, ratio_chart
 from benchmarks.common.figures import median
 from benchmarks.common.interrupts import end_on_signals
 from benchmarks.common.machine import describe, first_line
-from benchmarks.common.pages import PAGE, replace_section, write_chart
+from benchmarks.common.pages import PAGE, replace_section, root_of, write_chart
 from benchmarks.common.peers import etcd_programs
 from benchmarks.common.tables import BESIDE, NOTHING, Sheet, number
 from benchmarks.kvstore.rounds import BenchmarkFailed, Client
 from benchmarks.kvstore.workloads import STORE_KEYS, Run, Sample
 from kvstore.launcher import Program
 
-CHART: Final = "images/performance.svg"
+CHART: Final = "docs/images/performance.svg"
 HEADINGS: Final = ("load", "requests/s", "rate ratio", "p99 ms", "CPU µs", "CPU ratio")
 PACED_HEADINGS: Final = ("requests at a fixed rate", "p50 ms", "p50 ratio", *HEADINGS[3:])
 
@@ -161,6 +161,7 @@ def main(
     ) + "\n".join(tables)
     click.echo(text)
     if output is not None:
+        output = root_of(output)
         title = f"Rate of kvstore ÷ rate of {etcd}: median and range of {rounds} rounds"
         write_report(output, text, title, groups)
         click.echo(f"wrote {output / PAGE} and {output / CHART}", err=True)

@@ -41,6 +41,12 @@ def test_ratios_are_of_the_same_round_and_replace_the_marked_part(tmp_path):
     assert {"a < b", "2.00"} <= {*ElementTree.parse(tmp_path / report.CHART).getroot().itertext()}
 
 
+def test_the_manual_as_output_means_the_published_page_and_chart(tmp_path):
+    root = report.root_of(ROOT / "docs")
+    assert f"](../{report.CHART})" in (root / report.PAGE).read_text()
+    assert report.root_of(tmp_path / "docs") == tmp_path / "docs"
+
+
 def test_a_fixed_rate_is_compared_by_its_median_time():
     groups = report.group_samples(
         Sample("group", label, system, 300, None, 5, p50_ms)

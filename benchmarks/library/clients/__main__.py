@@ -12,13 +12,13 @@ import click
 
 from benchmarks.common.counts import counts
 from benchmarks.common.interrupts import end_on_signals
-from benchmarks.common.pages import PAGE, replace_section, write_chart
+from benchmarks.common.pages import PAGE, replace_section, root_of, write_chart
 from benchmarks.common.processes import GroupFailed
 from benchmarks.library.clients.results import chart, table
 from benchmarks.library.clients.rounds import START, Sample, run_rounds
 from benchmarks.library.clients.servers import SYSTEMS
 
-CHART: Final = "images/clients.svg"
+CHART: Final = "docs/images/clients.svg"
 MODES: Final = ("plain", "secret")
 
 
@@ -78,6 +78,7 @@ def main(
         )
         click.echo(text)
         if output is not None:
+            output = root_of(output)
             replace_section(output, f"benchmarks.clients {mode}", text)
             if mode == "plain" and (svg := chart(samples)):
                 write_chart(output / CHART, svg)
