@@ -156,6 +156,7 @@ nav:
       - repository/CHANGELOG.md
       - project/GLOSSARY.md
       - project/ARCHITECTURE.md
+      - project/PRIVATE_INTERFACES.md
       - project/decisions/README.md
       - repository/CONTRIBUTING.md
       - repository/SECURITY.md
