@@ -22,7 +22,7 @@ PAGE = """<!doctype html>
 {% endfor %}"""
 
 client = SyncClient(os.environ["RAFTYARD_ENDPOINTS"], secret=os.environ.get("RAFTYARD_SECRET"))
-tickets = proxy(client, Tickets)
+tickets = proxy(client, Tickets, timeout_s=60)
 app = Flask(__name__)
 
 
