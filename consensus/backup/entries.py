@@ -15,6 +15,7 @@ from typing import Any, Final
 import attrs
 
 from consensus.backup.history import StoredHistory, paced, read_history
+from consensus.backup.programs import dropped_indexes
 from consensus.backup.times import LogTimes
 from consensus.backup.untagged import loads_untagged
 from consensus.errors import ConfigError, InvalidCommand
@@ -62,7 +63,8 @@ class LoggedCommand:
             of an entry of the framework, such as "vote" or "timer".
         machine, command: the names of the machine and of the method; "" if there are none.
         arguments: as JSON values. For "data", the key is "text" or "base64".
-        verdict: "failed", "skipped" or "applied" if the members have voted about the command.
+        verdict: "failed", "skipped" or "applied" if the members have voted about the command;
+            "dropped" if it had no effect, because the group switched its program.
         committed: False if the member does not know whether the group has accepted the entry.
         error: the class of the exception, other than ``Refused``, that a running member has seen
             the command raise. A member remembers the last 1,000 errors of each command.
@@ -201,24 +203,28 @@ class Describer:
         self._record = MachineRecord(history.directory)
         self.verdicts = history.verdicts()
         self.times = LogTimes(history)
+        self.dropped = dropped_indexes(history)
         self._repeats: dict[int, int] = {}
         first: dict[bytes, int] = {}
         for entry in paced(history.entries):
-            if header := _split(entry.command)[0]:
+            if entry.index not in self.dropped and (header := _split(entry.command)[0]):
                 start = headers.REPEATED.size if header.startswith(headers.REPEATED_KIND) else 0
                 call = header[start : start + headers.CALLER_END + 8]  # up to its sequence number
                 if first.setdefault(call, entry.index) != entry.index:
                     self._repeats[entry.index] = first[call]
 
     def describe(self, entry: Entry) -> LoggedCommand:
-        verdict, fields = self.verdicts.get(entry.index), self._fields(entry.command)
+        fields = self._fields(entry.command)
+        if entry.index in self.dropped:
+            fields["verdict"] = "dropped"
+        elif verdict := self.verdicts.get(entry.index):
+            fields["verdict"] = verdict.outcome.value
         if entry.index in self._repeats:
             fields |= {"kind": "repeat", "repeats": self._repeats[entry.index]}
         return LoggedCommand(
             index=entry.index,
             term=entry.term,
             time=time_of(self.times.date_ms(entry)),
-            verdict=verdict.outcome.value if verdict else None,
             committed=entry.index <= self._history.commit_index,
             **fields,
         )

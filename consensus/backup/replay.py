@@ -33,6 +33,7 @@ from consensus.backup.file import (
     write_backup,
 )
 from consensus.backup.history import StoredHistory, StoredState, read_history
+from consensus.backup.programs import ProgramCheck
 from consensus.backup.replay_node import ReplayNode
 from consensus.backup.times import LogTimes
 from consensus.backup.untagged import loads_untagged
@@ -46,9 +47,12 @@ from consensus.machines.calls import prefix_of
 from consensus.machines.machine_record import FILE_NAME
 from consensus.machines.machine_set import MachineSet
 from consensus.machines.results import EncodedResult, is_failure, raise_error
+from consensus.runtime.logs import get_logger
 from consensus.statemachine import StateMachine, releasing
 from consensus.storage.directory import stored_group
 from consensus.types import Entry, Position
+
+log = get_logger(__name__)
 
 M = TypeVar("M", bound=StateMachine)
 T = TypeVar("T")
@@ -127,7 +131,8 @@ class Replay(Generic[M]):
         time: in place of ``index``, the last command up to this time; without a zone, local time.
         skip: the indexes of commands to leave out.
         rerun_from: run the commands from this index on with the machine's code, also those that a
-            snapshot includes. By default the replay begins with the newest suitable snapshot.
+            snapshot includes or another program has run. By default the replay begins with the
+            newest suitable snapshot.
         skip_calls: see ``Replica``.
         uncommitted: also use the end of the log that is not known to be committed.
 
@@ -138,7 +143,8 @@ class Replay(Generic[M]):
             refusal is ``{"refused": reason}``, and an exception ``{"failed": ...}``.
 
     Raises:
-        ConfigError: that state is not available; the message names those that are.
+        ConfigError: that state is not available; the message names those that are. Or another
+            program of the member has run commands that lead to it, and ``rerun_from`` is not given.
         StorageError: the data cannot be read, or belong to other machines.
         Halted: a snapshot or a command has failed as it would halt a member.
     """
@@ -164,6 +170,7 @@ class Replay(Generic[M]):
         self.machine = machine
         self.result: Any = None
         self._has_own_events = False
+        self._has_warned = False
         self._loop = asyncio.new_event_loop()
         with contextlib.ExitStack() as self._resources:
             self._resources.callback(self._loop.close)
@@ -184,6 +191,8 @@ class Replay(Generic[M]):
                 raise ConfigError(f"index {outside[0]} cannot be skipped: it is not in the log")
             changed = [*skip, *(() if rerun_from is None else [max(1, rerun_from)])]
             self._start(base, min([index, *(each - 1 for each in changed)]), skip_calls)
+            if rerun_from is None and (refusal := self._programs.refusal(self.index, index)):
+                raise ConfigError(refusal)
             self.run_to(index)
             self._resources = self._resources.pop_all()
 
@@ -241,6 +250,10 @@ class Replay(Generic[M]):
         self._node = node = ReplayNode(self.machine, self._directory, base, skip_calls)
         self._resources.callback(lambda: self._run(node.stop()))
         self._run(node.start())
+        verdicts = self._describer.verdicts
+        skipped = {key for key in verdicts if verdicts[key].outcome is Outcome.SKIPPED}
+        omitted = skipped | self._describer.dropped
+        self._programs = ProgramCheck(history, node.program(), omitted)
         self.first_index = node.visible_index()
         if node.visible_index() > history.commit_index and not base:  # its files are ahead
             history.commit_index = min(node.visible_index(), history.last_index)
@@ -321,6 +334,9 @@ class Replay(Generic[M]):
         """Apply the commands up to ``index``. A replay cannot go back."""
         if index > self.last_index:
             raise self._unavailable(index)
+        if not self._has_warned and (warning := self._programs.warning(self.index, index)):
+            self._has_warned = True
+            log.warning(warning)
         history = self._history
         while self.index < index:
             start = self.index - history.base_index

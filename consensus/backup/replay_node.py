@@ -15,8 +15,11 @@ from consensus.engines.local import LocalEngine, LocalLog
 from consensus.errors import ConsensusError, Halted, ProposalDropped, Stopped
 from consensus.group.checks.checking import hashes_of
 from consensus.group.node import Node
+from consensus.group.recorder import digests_of
+from consensus.machines.labels import label_of
 from consensus.machines.versions import is_activation
 from consensus.statemachine import StateMachine
+from consensus.storage.program_record import Digests
 from consensus.types import Committed, Entry, Position, Proposal
 
 _WAIT_S: Final = 365 * 24 * 3600.0
@@ -104,6 +107,11 @@ class ReplayNode(Node):
         for name in self._unused.keys() - router.used:
             if hashes_of(router.adapters[name]) != self._unused[name]:
                 router.used.add(name)
+
+    def program(self) -> Digests:
+        """Return the program of this node, as a member would record it."""
+        label = label_of(self.group.router.adapters.values())
+        return digests_of(self.group.monitor.exchange.table.own["program"], label)
 
     @property
     def applied(self) -> Position:

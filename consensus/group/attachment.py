@@ -93,6 +93,7 @@ class Attachment:
             group.failures,
             group.timekeeper,
             group.monitor,
+            group.recorder,
             group.activation,
             group.call_service,
             group.event_service,

@@ -22,6 +22,7 @@ from consensus.group.events.service import EventService
 from consensus.group.failures.service import FailureService
 from consensus.group.machine import GroupMachine
 from consensus.group.names import logged_name
+from consensus.group.recorder import ProgramRecorder
 from consensus.group.service import answer_request
 from consensus.group.switch.coordinator import Coordinator
 from consensus.group.switch.gate import ProgramGate
@@ -148,6 +149,7 @@ class GroupMember(Layer):
             reported=self.reported,
             checking=checking,
         )
+        self.recorder = ProgramRecorder(parts.engine, self.gate, self.monitor, applied)
         exchange = self.monitor.exchange
         self.admission = Admission(parts.engine, router, exchange, self.activation, self.gate)
         self.call_service = CallService(router)

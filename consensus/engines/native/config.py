@@ -54,6 +54,7 @@ class Storage:
         set_forced_term: stores ``Engine.forced_term`` durably, during the start.
         state_sources: the members that are known to answer a ``RequestState``.
         has_log: whether this member has had a log before, so that an empty one means data loss.
+        program_changes: returns the command indexes at which the program has changed, in a job.
     """
 
     log_files: FileSystem
@@ -66,6 +67,7 @@ class Storage:
     set_forced_term: Callable[[int], None] = lambda term: None
     state_sources: Collection[NodeId] = ()
     has_log: bool = False
+    program_changes: Callable[[], list[int]] = list
 
 
 @attrs.frozen(slots=True, kw_only=True)

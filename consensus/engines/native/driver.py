@@ -106,7 +106,7 @@ class Driver:
             raise
         self.core = start.core
         self.log_writer = LogWriter(wal, self.core, storage.run_log_job)
-        self._retention = Retention(config, wal, self.snapshots)
+        self._retention = Retention(config, wal, self.snapshots, storage.program_changes)
         self.damage = start.damage
         """The damage that was found on disk and is being repaired; empty if there is none."""
         self.torn_bytes = start.torn_bytes

@@ -53,6 +53,7 @@ from consensus.runtime.steps import call_when_done, wait_step
 from consensus.storage.directory import DataDirectory
 from consensus.storage.files import RealFileSystem
 from consensus.storage.jobs import DiskThread, Job
+from consensus.storage.program_record import program_changes
 from consensus.storage.segments import segment_numbers
 from consensus.transport import wire_pb2 as wire
 from consensus.transport.codec import EntryPacker, from_wire, to_wire
@@ -170,6 +171,7 @@ class RunningMember:
                     if is_at_least(release, STATE_REQUEST_RELEASE)
                 ],
                 has_log=data.has_log,
+                program_changes=lambda: program_changes(directory),
             )
             driver = Driver(
                 config.driver,

@@ -6,7 +6,8 @@ history, from which ``consensus.backup.replay`` computes past states. They take 
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from collections.abc import Callable
+from typing import Final, NamedTuple
 
 import attrs
 
@@ -14,6 +15,9 @@ from consensus.engines.native.config import DriverConfig
 from consensus.engines.native.snapshots.outgoing import KEPT_SHARE
 from consensus.storage.snapshots import SnapshotStore
 from consensus.storage.wal import WriteAheadLog
+
+PROGRAM_SNAPSHOTS_MAX: Final = 5
+"""Limits the disk space of a member whose program changes often between few commands."""
 
 
 class _Point(NamedTuple):
@@ -25,11 +29,15 @@ class _Point(NamedTuple):
 
 @attrs.frozen
 class Retention:
-    """Keeps ``history_snapshots`` whole intervals between snapshots, and the log since then."""
+    """Keeps ``history_snapshots`` whole intervals between snapshots, and the log since then.
+
+    Within that history, it also keeps the snapshots with which the last programs have begun.
+    """
 
     _config: DriverConfig
     _wal: WriteAheadLog
     _snapshots: SnapshotStore
+    _program_changes: Callable[[], list[int]] = list
 
     def prune(self, base_index: int, stored_index: int) -> None:
         """Remove the files that are neither needed nor kept. It runs in the thread of the log.
@@ -45,6 +53,9 @@ class Retention:
         if count and points and points[-1].log_index == stored_index:
             kept = [each.log_index for each in self._spaced(points)[-count - 1 :]]
             first = kept[0]
+            changes = self._program_changes()[-PROGRAM_SNAPSHOTS_MAX:]
+            history = [point for point in points if point.log_index > first]
+            kept += [point.log_index for point in history if point.command_index in changes]
         else:  # a machine on disk writes no snapshots, so its history is counted in segments
             ends = [end for end, _ in self._wal.full_segments() if end <= base_index]
             kept, first = [], base_index if count <= 1 else max(ends[: 1 - count], default=0)

@@ -99,7 +99,8 @@ class Monitor(Service):
         self.replay = ReplayCheck(self.reported)
         self.changed_commands: set[tuple[str, str]] = set()
         """The commands, with their machines, whose code has changed since the member's last run."""
-        self._previous: Program = {}
+        self.previous: Program = {}
+        """The program of the member's last run."""
         self._traced: deque[tuple[int, str, int, int]] = deque(maxlen=TRACED_COMMANDS)
         self._has_new_trace = False
         self._saved_table: object = None
@@ -109,20 +110,20 @@ class Monitor(Service):
         """Describe this member's program, and compare it with the program of its last run."""
         program = self._table.own["program"] = describe_program(self._router)
         if (directory := self._engine.data_directory) is not None:
-            self._previous = self._table.load(directory)
+            self.previous = self._table.load(directory)
             self.replay.load(directory, program)
         if self._table.has_new_label:  # this run applies no command that the last run has applied
             self.replay.cancel()
         else:
-            self.changed_commands = set(changed_commands(self._previous, program))
-            self._table.own["has_changed"] = bool(self._previous) and self._previous != program
+            self.changed_commands = set(changed_commands(self.previous, program))
+            self._table.own["has_changed"] = bool(self.previous) and self.previous != program
         for name, adapter in self._adapters.items():
             adapter.description = program[name]
-        changes = changed_classes(self._previous, program)
+        changes = changed_classes(self.previous, program)
         self.reported.warn("class", {change: str(change) for _, change in changes})
         for warning in (
-            *changed_attributes(self._previous, program),
-            *unreadable_attributes(self._previous, self._router.with_methods),
+            *changed_attributes(self.previous, program),
+            *unreadable_attributes(self.previous, self._router.with_methods),
         ):
             log.warning(warning)
 
@@ -192,7 +193,7 @@ class Monitor(Service):
                 method = decode_call(entry.command).method
                 if (machine, method) in self.changed_commands:
                     self.changed_commands.remove((machine, method))
-                    self._table.original = self._previous
+                    self._table.original = self.previous
                     self._save_table()
                     problem = Problem(
                         Code.REPLAYED_WITH_NEW_CODE,

@@ -283,7 +283,7 @@ def test_a_replay_with_the_corrected_migration_skips_the_failed_attempt(tmp_path
         pytest.raises(Halted, match=f"another migration .*--skip {failed}"),
     ):
         replay.step()
-    with Replay(releases.corrected()(), tmp_path / "a", skip=[failed]) as replay:
+    with Replay(releases.corrected()(), tmp_path / "a", skip=[failed], rerun_from=1) as replay:
         assert replay.machine.counts == {"a": 1, "b": 1}
 
 

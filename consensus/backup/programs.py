@@ -1,0 +1,111 @@
+"""Finds the logged commands that a switch has dropped, and the programs that ran the others."""
+
+from __future__ import annotations
+
+import bisect
+from collections.abc import Collection, Iterator
+from operator import attrgetter
+
+from consensus.backup.history import StoredHistory, paced
+from consensus.group.switch.entries import LabelledCommand, read_entry
+from consensus.group.switch.rules import Kind, SwitchState, SwitchStep
+from consensus.storage.program_record import Digests, ProgramRecord, is_same_program
+
+
+def dropped_indexes(history: StoredHistory) -> set[int]:
+    """Return the commands that a switch is known to have dropped."""
+    recorded = ProgramRecord.read(history.directory).switches
+    states = {index: SwitchState(*fields) if fields else None for index, fields in recorded.items()}
+    state: SwitchState | None = SwitchState()
+    if history.base_index:
+        state = states.get(max((key for key in states if key <= history.base_index), default=0))
+    dropped = set()
+    for entry in paced(history.entries):
+        content = read_entry(entry.command)
+        if isinstance(content, SwitchStep):
+            state = states.get(entry.index) or (
+                state.after(content, entry.index) if state else None
+            )
+        elif state and state.drops(content.kind, has_label=content.has_label(state.label)):
+            dropped.add(entry.index)
+    return dropped
+
+
+class ProgramCheck:
+    """Compares the program of a replay with the programs that have run the logged commands.
+
+    A program that the member has never run counts as a correction of the member's last program.
+
+    Args:
+        history: the log.
+        program: the program of the replay.
+        omitted: the indexes of the commands that the replay does not run.
+    """
+
+    def __init__(self, history: StoredHistory, program: Digests, omitted: Collection[int]) -> None:
+        self._history = history
+        self._program = program
+        self._omitted = omitted
+        self._record = ProgramRecord.read(history.directory)
+
+    def refusal(self, after_index: int, last_index: int) -> str:
+        """Return why these commands must not run unless the user asks for that, or ""."""
+        periods = self._record.periods
+        is_known = any(is_same_program(self._program, period.program) for period in periods)
+        program = self._program if is_known else self._last_program()
+        indexes = self._run_by_others(program, after_index, last_index)
+        if not indexes:
+            return ""
+        return (
+            f"another program has run commands from index {indexes[0]} to {indexes[-1]}, and this "
+            "program could give them other effects. Use --from-backup with a backup of index "
+            f"{indexes[-1]} or later; `raftyard backup extract --index {indexes[-1]}` writes such "
+            "a backup with the program of that time. To run those commands with this program, "
+            f"add --rerun-from {indexes[0]}"
+        )
+
+    def warning(self, after_index: int, last_index: int) -> str:
+        """Return why these commands may have other effects than they had in the group, or ""."""
+        if indexes := self._run_by_others(self._program, after_index, last_index):
+            return (
+                f"another program has run the command at index {indexes[0]}, so the commands from "
+                "that index on can have other effects than they had in the group"
+            )
+        if self._record.periods:
+            last_index = min(last_index, self._record.complete_after)
+        for index, _ in self._programs(range(after_index + 1, last_index + 1)):
+            return (
+                f"the directory does not record which program has run the command at index "
+                f"{index}. If the program has changed since then, use --from-backup with a later "
+                "backup"
+            )
+        return ""
+
+    def _run_by_others(self, program: Digests, after_index: int, last_index: int) -> list[int]:
+        programs = self._programs(range(after_index + 1, last_index + 1))
+        return [index for index, other in programs if not is_same_program(program, other)]
+
+    def _last_program(self) -> Digests:
+        if not self._record.periods:
+            return {}
+        period = self._record.periods[-1]
+        newest_first = range(self._history.commit_index, period.after_index, -1)
+        return next((program for _, program in self._programs(newest_first)), period.program)
+
+    def _programs(self, indexes: range) -> Iterator[tuple[int, Digests]]:
+        """Yield each index at which a program has run, and what is known of that program."""
+        periods = self._record.periods
+        for index in indexes:
+            entry = self._history.entry(index)
+            if entry is None:
+                return
+            content = read_entry(entry.command)
+            if not isinstance(content, LabelledCommand):
+                continue
+            if content.kind is Kind.FRAMEWORK or index in self._omitted:
+                continue
+            count = bisect.bisect_left(periods, index, key=attrgetter("after_index"))
+            recorded = periods[count - 1].program if count else {}
+            logged = {"label": content.digest.hex()}
+            # A member that has missed a switch has commands of programs that it has not run.
+            yield index, recorded | logged if is_same_program(recorded, logged) else logged

@@ -1,0 +1,90 @@
+"""``programs.json``: which program has applied which part of a member's log.
+
+No member needs the file to apply its log. Replays, ``raftyard log`` and the retention of snapshots
+read it.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+import attrs
+
+from consensus.storage.json_file import JsonFile
+
+FILE: Final = JsonFile("programs.json")
+ITEMS_MAX: Final = 200
+"""The number of periods, and of states of switches, that the file keeps."""
+
+Digests = dict[str, str]
+"""The hashes of a program's aspects, such as its label. An aspect may be unknown."""
+
+SwitchFields = tuple[str, str | None, bool, int]
+"""The fields of a ``SwitchState``."""
+
+
+def is_same_program(one: Digests, other: Digests) -> bool:
+    """Return whether two programs agree in all aspects that are known of both."""
+    return all(one[aspect] == other[aspect] for aspect in one.keys() & other.keys())
+
+
+class Period(NamedTuple):
+    """A program, and the index of the stored state with which it has begun."""
+
+    after_index: int
+    program: Digests
+
+
+@attrs.frozen
+class ProgramRecord:
+    """The content of the file.
+
+    Args:
+        periods: the programs, the oldest first.
+        complete_after: changes of the program before this index may be missing.
+        switches: the state of the switch from each index on; None if the member does not know it.
+    """
+
+    periods: tuple[Period, ...] = ()
+    complete_after: int = 0
+    switches: dict[int, SwitchFields | None] = attrs.Factory(dict)
+
+    @classmethod
+    def read(cls, directory: Path | None) -> ProgramRecord:
+        """Return the record of a directory. It is empty if the file is missing or damaged."""
+        return FILE.read(directory, cls._parse) or cls()
+
+    @classmethod
+    def _parse(cls, stored: dict[str, Any]) -> ProgramRecord:
+        if stored["format"] != 1:
+            raise ValueError("it has the format of a later release")
+        periods = tuple(Period(int(index), dict(program)) for index, program in stored["periods"])
+        switches = {
+            int(index): (str(state[0]), state[1], bool(state[2]), int(state[3])) if state else None
+            for index, state in stored["switches"].items()
+        }
+        return cls(periods, int(stored["complete_after"]), switches)
+
+    def write(self, directory: Path | None) -> None:
+        """Replace the file. It blocks, and raises ``OSError`` if the disk fails."""
+        FILE.write(directory, {"format": 1, **attrs.asdict(self, recurse=False)})
+
+    def with_program(self, program: Digests, after_index: int) -> ProgramRecord:
+        """Return the record of a member that applies the log after an index with a program."""
+        if self.periods and self.periods[-1].program == program:
+            return self
+        earlier = [period for period in self.periods if period.after_index < after_index]
+        periods = (*earlier, Period(after_index, program))[-ITEMS_MAX:]
+        complete_after = max(self.complete_after, periods[0].after_index)
+        return attrs.evolve(self, periods=periods, complete_after=complete_after)
+
+    def with_switch(self, state: SwitchFields | None, index: int) -> ProgramRecord:
+        """Return the record in which the switch has this state from an index on."""
+        earlier = [item for item in self.switches.items() if item[0] < index]
+        return attrs.evolve(self, switches=dict([*earlier, (index, state)][-ITEMS_MAX:]))
+
+
+def program_changes(directory: Path) -> list[int]:
+    """Return the indexes of the states with which the recorded programs have begun."""
+    return [period.after_index for period in ProgramRecord.read(directory).periods]
