@@ -28,6 +28,13 @@ def calling_line() -> str:
     return _user_line(traceback.walk_stack(sys._getframe()))
 
 
+def is_deliberate(error: BaseException) -> bool:
+    """Return whether the user's own line raised an exception whose class is not one of Python's."""
+    package = type(error).__module__.partition(".")[0]
+    frames = list(traceback.walk_tb(error.__traceback__))
+    return package not in sys.stdlib_module_names and bool(_user_line(frames[-1:]))
+
+
 def describe_error(error: BaseException) -> str:
     """Return an exception with the user's innermost line, or else with the line that raised it."""
     while isinstance(error, BaseExceptionGroup):

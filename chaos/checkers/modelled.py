@@ -13,8 +13,9 @@ from chaos.checkers.verdict import CheckResult, Finding, Kind, Verdict, mistake
 from chaos.checkers.wgl import STEPS_MAX, check_wgl
 from chaos.history.format import History, Operation, Outcome
 from chaos.history.values import MachineTypes, as_json, as_python
-from chaos.mistakes import describe_error
+from chaos.mistakes import describe_error, is_deliberate
 from consensus import Refused
+from consensus.machines.results import failure_result
 
 CHECKER: Final = "model"
 
@@ -27,7 +28,7 @@ class SequentialModel(Protocol):
 
     per_key: bool
     """True if calls with different keys are independent. Each key then has its own state and is
-    searched alone, which makes long histories feasible."""
+    searched alone, which makes long histories feasible. Without it, all calls share one state."""
 
     def initial(self) -> Hashable:
         """Return the state before the first call (of one key, with ``per_key``)."""
@@ -36,7 +37,8 @@ class SequentialModel(Protocol):
         """Return the state after a call, and the call's result.
 
         A refusal is the result ``{"refused": "reason"}``; raising ``Refused`` means the same. An
-        exception is the result ``{"failed": {"error": "KeyError", "message": "..."}}``.
+        exception is the result ``{"failed": {"error": "KeyError", "message": "..."}}``; an
+        exception of the program's own class can also be raised. Raising leaves the state unchanged.
         """
 
 
@@ -73,9 +75,10 @@ def check_against(history: History, model: SequentialModel, machine: str = "") -
             f"the model expects {as_python(as_json(expected))}"
         )
 
+    per_key = getattr(model, "per_key", False)
     try:
         initial = _hashable(model.initial(), model.initial)
-        result = check_wgl(operations, (initial,), step, model.per_key, STEPS_MAX, describe)
+        result = check_wgl(operations, (initial,), step, per_key, STEPS_MAX, describe)
     except _ModelMistake as error:
         return mistake(CHECKER, str(error))
     findings = list(result.findings)
@@ -92,6 +95,8 @@ def _run_model(
     except Refused as error:
         return state, {"refused": str(error)}
     except Exception as error:
+        if is_deliberate(error):
+            return state, dict(failure_result(error))
         if error.__traceback__ and error.__traceback__.tb_next is None:  # wrong parameters
             raise _ModelMistake(f"{error}{_defined_at(model.step)}") from error
         text = f"for {describe_call(operation.input)} the model raised {describe_error(error)}"

@@ -80,10 +80,10 @@ def check_wgl(
         if verdict is Verdict.UNKNOWN:
             undecided = True
         elif verdict is Verdict.VIOLATED:
-            text = (
-                f"no order of the {len(group)} operations{f' on {key}' if key else ''} explains "
-                f"their results; the best order fails at {describe(state, blocked)}"
-            )
+            scope = f"{len(group)} operations"
+            if per_key:
+                scope += f" with the key {key!r}" if key else " without a key"
+            text = f"the best order of the {scope} fails at {describe(state, blocked)}"
             findings.add(Kind.NOT_LINEARIZABLE, text, (blocked.id,))
     return findings.result(CHECKER, Verdict.UNKNOWN if undecided else Verdict.OK)
 

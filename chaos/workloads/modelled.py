@@ -68,10 +68,12 @@ def model_check(workload: type[Workload[Any]]) -> Check:
 
 def _load_model(name: str) -> SequentialModel:
     if not name:
-        raise WorkloadFailed("the workload needs a model: --model module:Model")
+        raise WorkloadFailed(
+            "the workload needs a model: --model module:Model, or model= in pytest"
+        )
     found = load(name)
     model: Any = found() if isinstance(found, type) else found
-    missing = [part for part in ("per_key", "initial", "step") if not hasattr(model, part)]
+    missing = [part for part in ("initial", "step") if not hasattr(model, part)]
     if missing:
         raise WorkloadFailed(f"{name} is not a model: it lacks {', '.join(missing)}")
     return model  # type: ignore[no-any-return]

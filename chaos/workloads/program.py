@@ -8,6 +8,7 @@ import inspect
 import time
 from collections import deque
 from collections.abc import Awaitable, Iterable, Sequence
+from contextvars import ContextVar
 from typing import Any, ClassVar, Final, TypeVar
 
 import httpx
@@ -41,6 +42,9 @@ AGREEMENT_POLL_S: Final = 0.25
 
 T = TypeVar("T")
 
+_responses: Final[ContextVar[list[httpx.Response]]] = ContextVar("responses")
+"""The responses that the running call has received. Tasks that the call starts share the list."""
+
 
 class _NoAnswer(Exception):
     """A request has failed in a way that faults explain. It may have been applied."""
@@ -68,7 +72,7 @@ class OwnApiWorkload(Workload[Any]):
             timeout=timeout_s,
             trust_env=False,
             verify=False,  # Plain HTTP needs no certificates, and loading them blocks the loop.
-            event_hooks={"response": [_raise_server_error]},
+            event_hooks={"response": [self._check_response]},
         )
 
     async def disconnect(self, client: Any) -> None:
@@ -88,18 +92,34 @@ class OwnApiWorkload(Workload[Any]):
     async def _answer(self, request: Awaitable[T], timeout_s: float) -> T:
         refusals: tuple[type[Exception], ...] = (httpx.ConnectError, *self.refusals)
         errors: tuple[type[Exception], ...] = (OSError, httpx.TransportError, *self.errors)
+        responses: list[httpx.Response] = []
+        token = _responses.set(responses)
         try:
             async with asyncio.timeout(timeout_s):
                 return await request
         except refusals as error:
+            if responses and isinstance(error, httpx.ConnectError):
+                # An earlier request of this call, as before a redirect, may have been applied.
+                raise _NoAnswer(repr(error)) from error
             raise NotApplied(repr(error)) from error
         except errors as error:
             raise _NoAnswer(repr(error)) from error
+        finally:
+            _responses.reset(token)
 
-
-async def _raise_server_error(response: httpx.Response) -> None:
-    if response.is_server_error:
+    async def _check_response(self, response: httpx.Response) -> None:
+        _responses.get([]).append(response)
+        if not response.is_server_error:
+            return
         await response.aread()
+        is_uncaught = response.status_code == httpx.codes.INTERNAL_SERVER_ERROR
+        if is_uncaught and not self.setting.recorder.fault_events:
+            # As an unknown outcome, an exception in a handler would agree with every model.
+            raise WorkloadFailed(
+                f"{response.request.method} {response.url.path} was answered with status 500 "
+                f"before any fault: {response.text[:200]!r}. Look for an exception in the members' "
+                "logs; if the program was only unavailable, answer with status 503"
+            )
         raise _NoAnswer(f"status {response.status_code}: {response.text[:200]}")
 
 

@@ -108,7 +108,7 @@ def test_wrong_names(tmp_path: Path, words: list[str], text: str) -> None:
     ("model", "text"),
     [
         ("nowhere:Model", "cannot load"),
-        (f"{EXAMPLE}:Inventory", "is not a model: it lacks per_key"),
+        (f"{EXAMPLE}:Inventory", "is not a model: it lacks initial"),
     ],
 )
 def test_wrong_model(model: str, text: str) -> None:

@@ -3,6 +3,7 @@
 import itertools
 import json
 from decimal import Decimal
+from pathlib import Path
 from random import Random
 
 import pytest
@@ -34,7 +35,7 @@ from chaos.report.page import page
 from chaos.workloads.base import Setting, WorkloadFailed, workload_errors
 from chaos.workloads.recording import record_call
 from chaos.workloads.registry import WORKLOADS
-from consensus import OutcomeUnknown, Refused
+from consensus import CommandFailed, OutcomeUnknown, Refused
 from tests.chaos.oracle.programs import COUNTING, MACHINES
 from tests.chaos.oracle.workloads import VALUES, Counting
 
@@ -60,7 +61,7 @@ async def record(path, *calls, **header):
         for call, result in calls:
 
             async def send(result=result):
-                if isinstance(result, NotApplied | OutcomeUnknown | Refused):
+                if isinstance(result, NotApplied | OutcomeUnknown | Refused | CommandFailed):
                     raise result
                 return result
 
@@ -138,6 +139,8 @@ async def test_a_malformed_history_violates_nothing(path):
     ("step", "text"),
     [
         (lambda state, method, arguments: arguments["count"], "raised KeyError: 'count'"),
+        (lambda state, method, arguments: Decimal("two"), "raised InvalidOperation"),
+        (lambda state, method, arguments: read_history(Path("/")), "raised HistoryError"),
         (lambda state, method, arguments: None, "instead of (state, result)"),
         (lambda state, method, arguments: ([], 2), "must be hashable"),
         (lambda state, method: (2, 2), "takes 2 positional arguments"),
@@ -150,6 +153,40 @@ async def test_a_mistake_in_a_model_is_shown_at_its_line(path, step, text):
     assert result.verdict is Verdict.INVALID
     assert text in result.findings[0].text
     assert f"{__file__}:{step.__code__.co_firstlineno}" in result.findings[0].text
+
+
+class Overdrawn(Exception):
+    pass
+
+
+class EmptyAccount:
+    """A model without ``per_key``."""
+
+    def initial(self):
+        return 0
+
+    def step(self, state, method, arguments):
+        raise Overdrawn("empty")
+
+
+@pytest.mark.parametrize(
+    ("result", "verdict"),
+    [
+        (CommandFailed("Overdrawn", "empty"), Verdict.OK),
+        (CommandFailed("KeyError", "empty"), Verdict.VIOLATED),
+        (2, Verdict.VIOLATED),
+    ],
+)
+async def test_a_model_can_raise_an_exception_of_the_program(path, result, verdict):
+    history = await record(path, (ADD, result), model=f"{__name__}:EmptyAccount")
+    assert check_history(history).verdict is verdict
+
+
+async def test_a_finding_says_that_calls_lack_their_key(path):
+    model = Counting.Expected()
+    model.per_key = True
+    history = await record(path, (Call("add", {"amount": 2}, key="a"), 2), (READ, 2))
+    assert "without a key" in check_against(history, model).findings[0].text
 
 
 class Mistaken(Counting):
