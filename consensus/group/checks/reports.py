@@ -130,5 +130,10 @@ class ReportTable:
             if name == self.node_id:
                 if report["version"] > self.own["version"]:  # the clock was set back
                     self.own["version"] = report["version"] + 1
-            elif name not in self.others or report["version"] > self.others[name]["version"]:
+            elif name not in self.others or _rank(report) > _rank(self.others[name]):
                 self.others[name] = report
+
+
+def _rank(report: MemberReport) -> tuple[int, bool]:
+    """A report from the file lacks the progress, so the complete one of its version replaces it."""
+    return report["version"], "switch" in report

@@ -107,6 +107,7 @@ class ProgramGate(Service):
         """Called when ``progress`` has changed."""
         self._changed = asyncio.Event()
         self._is_blocked = False
+        self._needed_label = ""
         self._has_machines = True
         """False after a snapshot of another program, whose machines were not loaded."""
         self._saved_begin = 0
@@ -156,21 +157,21 @@ class ProgramGate(Service):
     def progress(self) -> SwitchProgress:
         """What this member tells the others."""
         state = self.state.value
+        needed_label = self._needed_label if self._is_blocked else ""
+        progress = SwitchProgress(self.label, state, self._is_blocked, needed_label=needed_label)
         if state.next_label is None:
-            return SwitchProgress(self.label, state, self._is_blocked)
+            return progress
         # A member that is not current has run no command since it has loaded its state.
         is_saved = self._saved_begin == state.step_index or not self.is_current
-        return SwitchProgress(self.label, state, self._is_blocked, is_saved, self._save_error)
+        return progress._replace(is_saved=is_saved, error=self._save_error)
 
     def members(self) -> Members:
         """Return the progress of this member, and of those that have told it since its start."""
         members = {self._reports.node_id: self.progress}
         for name, report in self._reports.others.copy().items():
             if "switch" in report:
-                label, state, is_blocked, is_saved, error = report["switch"][:5]
-                members[name] = SwitchProgress(
-                    label, SwitchState(*state), is_blocked, is_saved, error
-                )
+                label, state, *details = report["switch"][: len(SwitchProgress._fields)]
+                members[name] = SwitchProgress(label, SwitchState(*state), *details)
             elif "label" not in report:  # a member of release 0.4.0
                 members[name] = SwitchProgress()
         return members
@@ -271,6 +272,7 @@ class ProgramGate(Service):
                 has_label = content.has_label(state.label)
                 may_pass = rules.may_apply(self.label, state, content.kind, has_label=has_label)
             if not may_pass:
+                self._needed_label = state.label
                 return count
         return len(entries)
 
@@ -344,6 +346,7 @@ class ProgramGate(Service):
         self.state.value = state
         self._has_machines = has_machines
         self._is_blocked = not has_machines
+        self._needed_label = state.label
         self._saved_begin = 0
         self._save_error = ""
         self._update()

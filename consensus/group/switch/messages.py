@@ -17,17 +17,19 @@ def program(label: str) -> str:
 def problem(own: SwitchProgress, members: Members) -> Problem | None:
     """Return why a member takes no commands, and how to continue."""
     state = latest_state(members)
-    if own.label not in (state.label, state.next_label):
-        return _label_differs(own.label, state, members)
     if own.is_blocked and not any(other.has_reached(state) for other in members.values()):
-        return _no_state(own.state.label)
+        return _no_state(state, members)
+    if own.is_blocked and own.state == state and own.needed_label != state.label:
+        state = SwitchState(own.needed_label)  # the member has stopped before that step
+    if own.label not in (state.label, state.next_label):
+        return _label_differs(own.label, state)
     if state.next_label is not None:
         return _begun(state.next_label, members)
     if state.is_migrating:
         return Problem(
             Code.SWITCH_OPEN,
             f"commands wait for the migrations of {program(state.label)}. If a migration has "
-            "failed, switch to a corrected program with another label",
+            "failed, no other remedy applies: switch to a corrected program with another label",
         )
     if not own.has_reached(state):
         text = f"this member waits for the state of {program(state.label)} from the leader"
@@ -35,23 +37,24 @@ def problem(own: SwitchProgress, members: Members) -> Problem | None:
     return None
 
 
-def _label_differs(own_label: str, state: SwitchState, members: Members) -> Problem:
-    if all(progress.is_blocked for progress in members.values()) and len(members) > 1:
-        return _no_state(state.label)
+def _label_differs(own_label: str, state: SwitchState) -> Problem:
     wanted = state.label if state.next_label is None else state.next_label
+    reason = "which the group runs" if state.next_label is None else "to which a switch has begun"
     return Problem(
         Code.LABEL_DIFFERS,
         f"this member has {program(own_label)}, so it runs no commands. Its data are intact. "
-        f"Start it with {program(wanted)}, which the group needs. Or change the group's program "
-        f"with `raftyard switch {shlex.quote(own_label)}`",
+        f"Start it with {program(wanted)}, {reason}. Only if this member has the program that "
+        f"the group should run next, run `raftyard switch {shlex.quote(own_label)}`",
     )
 
 
-def _no_state(label: str) -> Problem:
+def _no_state(state: SwitchState, members: Members) -> Problem:
+    """Name the member with the newest state. Other members may need even earlier programs."""
+    name = min(name for name, progress in members.items() if progress.state == state)
     return Problem(
         Code.LABEL_DIFFERS,
-        f"no member that answers can apply the rest of the log. Nothing is lost. Start a voter "
-        f"with {program(label)}, and follow its status",
+        f"no member that answers can apply the rest of the log. Nothing is lost. Start {name} "
+        f"with {program(members[name].needed_label)}, and follow its status",
     )
 
 
@@ -64,6 +67,16 @@ def _begun(next_label: str, members: Members) -> Problem:
         "`raftyard switch --abort`",
         waiting,
     )
+
+
+def has_label(state: SwitchState) -> str:
+    """Return why no switch to the group's own label begins."""
+    text = f"the group has {program(state.label)} already"
+    if state.next_label is not None:
+        return f"{text}. To keep it, run `raftyard switch --abort`"
+    if state.is_migrating:
+        text += ", and its migrations have not ended; see `raftyard status`"
+    return f"{text}. Give a changed program another label"
 
 
 def not_saved(voters: Collection[str], timeout_s: float) -> str:

@@ -142,10 +142,7 @@ class SwitchRequests(Service):
 
     def _check_begin(self, label: str) -> None:
         if label == self._gate.state.value.label:
-            raise SwitchRefused(
-                f"the group has {messages.program(label)} already. Give a changed program "
-                "another label"
-            )
+            raise SwitchRefused(messages.has_label(self._gate.state.value))
         if awaited := self._activation.obstacles():
             raise SwitchRefused(_needs_release(awaited))
         if any(problem.code is Code.STATE_DIFFERS for problem in self._known_problems()):

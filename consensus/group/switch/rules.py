@@ -135,6 +135,7 @@ class SwitchProgress(NamedTuple):
         is_blocked: it has met an entry or a snapshot of another program.
         is_saved: a restart runs no command before the Begin of ``state``.
         error: why the state of that Begin cannot be saved.
+        needed_label: the label of the program with which a blocked member could continue.
     """
 
     label: str = ""
@@ -142,6 +143,7 @@ class SwitchProgress(NamedTuple):
     is_blocked: bool = False
     is_saved: bool = False
     error: str = ""
+    needed_label: str = ""
 
     def has_reached(self, state: SwitchState) -> bool:
         """Return whether the member has the machines' states that belong to ``state``."""

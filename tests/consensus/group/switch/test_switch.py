@@ -22,8 +22,9 @@ from consensus import (
 )
 from consensus.errors import InvalidCommand, SnapshotFailed
 from consensus.group.calls import headers
+from consensus.group.checks.reports import ReportTable
 from consensus.group.switch.entries import encode_step
-from consensus.group.switch.rules import Action, SwitchStep
+from consensus.group.switch.rules import Action, SwitchProgress, SwitchStep
 from consensus.problems import Code
 from statemachines import Counter
 from tests.consensus.group.switch.programs import in_memory, on_disk
@@ -162,12 +163,22 @@ def test_without_a_saved_state_the_status_asks_for_the_former_program(replica_gr
         replica.save_snapshot()
     shop_of(group).sell()
     redeploy(group, in_memory("v2", 2), crash=True)
-    wait_for_problem(group, "a", "Start a voter with the program 'v1'")
+    wait_for_problem(group, "a", "Start a with the program 'v1'")
     with pytest.raises(ReadFailed, match="program 'v1'"):
         group.replicas["a"].begin_switch("v2", 1)
-    redeploy(group, in_memory("v1", 1), "b")
+    redeploy(group, in_memory("v1", 1), "a")
     group.switch(in_memory("v2", 2))
     assert_prices(group, [1, 1], Code.LABEL_DIFFERS)
+
+
+@pytest.mark.slow
+def test_before_the_first_snapshot_the_status_asks_for_the_founding_program(replica_group):
+    group = replica_group(in_memory("v1", 1), size=1)
+    shop_of(group).sell()
+    redeploy(group, in_memory("v2", 2), crash=True)
+    wait_for_problem(group, "a", "Start a with the program 'v1'")
+    redeploy(group, in_memory("v1", 1))
+    assert_prices(group, [1], Code.LABEL_DIFFERS)
 
 
 def with_users(label, *fields):
@@ -221,6 +232,8 @@ def test_a_failed_migration_waits_for_a_corrected_label(replica_group, program):
     assert replica.report().next_label == "v2"
     with pytest.raises(SwitchRefused, match="corrected program"):
         replica.abort_switch()
+    with pytest.raises(SwitchRefused, match="migrations have not ended"):
+        replica.begin_switch("v2")
     group.switch(program("v3", 3, convert="100"))
     shop_of(group).sell()
     assert_prices(group, [100, 3], Code.MIGRATION_FAILED)
@@ -297,6 +310,15 @@ def test_a_switch_is_aborted_if_the_state_cannot_be_saved(replica_group):
         group.replicas["a"].begin_switch("v2")
     group.proxy(Leaky).set(True)
     group.problems()
+
+
+def test_a_restarted_member_learns_the_unchanged_progress_of_the_others():
+    other = ReportTable("b")
+    other.own["switch"] = SwitchProgress("v2")
+    restarted = ReportTable("a")
+    for table in (other.file_content(), other.message(), other.file_content()):
+        restarted.receive(table)
+    assert restarted.others["b"]["switch"] == SwitchProgress("v2")
 
 
 def test_wrong_labels_are_refused(replica_group):
