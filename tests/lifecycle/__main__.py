@@ -14,19 +14,25 @@ import sys
 import time
 import traceback
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import FIRST_COMPLETED, Future, ProcessPoolExecutor, wait
 from typing import NamedTuple
 
+from consensus.codec.classes import ClassTable
 from consensus.testing.lifecycle import Lifecycle
 from consensus.testing.lifecycle.registry import OPERATIONS
 from consensus.testing.lifecycle.search import PATIENCE_S, SEEDS_PER_EXAMPLES
 from tests.lifecycle import refactorings
 from tests.lifecycle.machines import subjects
+from tests.lifecycle.switches.search import Switches
+
+Classes = dict[str, type]
 
 HANG_S = 900
 REFACTORING_EVERY = 10
 """One of so many histories deploys a release from the matrix of refactorings."""
+SWITCHES_EVERY = 5
+"""One of so many histories has switches between programs."""
 
 
 class Report(NamedTuple):
@@ -44,6 +50,17 @@ def lifecycle(machines: str, without: str, patience_s: float) -> Lifecycle:
     return Lifecycle(*chosen, without=without.split(",") if without else (), patience_s=patience_s)
 
 
+@functools.cache
+def switches(without: str, patience_s: float) -> Lifecycle:
+    return Switches(without=without.split(",") if without else (), patience_s=patience_s)
+
+
+def lifecycle_of(seed: int, options: argparse.Namespace) -> Lifecycle:
+    if options.switches or (not options.machines and seed % SWITCHES_EVERY == 2):
+        return switches(options.without, options.patience)
+    return lifecycle(options.machines, options.without, options.patience)
+
+
 def run_refactoring(seed: int) -> Report:
     began_s, steps, failure = time.process_time(), list[str](), ""
     try:
@@ -57,10 +74,11 @@ def run_refactoring(seed: int) -> Report:
 def run_seed(seed: int, options: argparse.Namespace) -> Report:
     """Run one history, and shrink it if it fails."""
     faulthandler.dump_traceback_later(HANG_S + options.shrink, exit=True)
-    test = lifecycle(options.machines, options.without, options.patience)
+    test = lifecycle_of(seed, options)
     began_s = time.process_time()
     try:
-        if not options.machines and seed % REFACTORING_EVERY == REFACTORING_EVERY - 1:
+        has_all_kinds = not (options.machines or options.switches)
+        if has_all_kinds and seed % REFACTORING_EVERY == REFACTORING_EVERY - 1:
             return run_refactoring(seed)
         result = test.explore(seed, options.steps)
         report = Report(
@@ -78,6 +96,23 @@ def run_seed(seed: int, options: argparse.Namespace) -> Report:
         return Report(seed, 0, Counter(), 0, type(error).__name__, traceback.format_exc())
     finally:
         faulthandler.cancel_dump_traceback_later()
+
+
+def remember_classes() -> None:
+    """Search the classes of each machine once. Else that takes a third of the time of a history."""
+
+    def remembering(search: Callable[[ClassTable], Classes]) -> Callable[[ClassTable], Classes]:
+        found: dict[type, Classes] = {}
+
+        def search_once(table: ClassTable) -> Classes:
+            if table.machine not in found:
+                found[table.machine] = search(table)
+            return dict(found[table.machine])
+
+        return search_once
+
+    ClassTable._collect = remembering(ClassTable._collect)
+    ClassTable._collect_ordinary = remembering(ClassTable._collect_ordinary)
 
 
 def seed_range(text: str) -> range:
@@ -98,7 +133,7 @@ def run_all(options: argparse.Namespace) -> Iterator[Report]:
     """Yield the report of each history. No history begins after the time limit."""
     ends_s = time.monotonic() + options.time_limit
     # The processes inherit the examples of the first seeds.
-    for subject in lifecycle(options.machines, options.without, options.patience).subjects.values():
+    for subject in lifecycle_of(0, options).subjects.values():
         for examples in subject.examples.values():
             examples.draw(next(seeds_of(options)) // SEEDS_PER_EXAMPLES)
     gc.freeze()
@@ -116,7 +151,7 @@ def run_all(options: argparse.Namespace) -> Iterator[Report]:
 
 
 def print_counts(counts: Counter[str]) -> None:
-    for kind in ("machine", "setup", "caller", "outcome", "error"):
+    for kind in ("machine", "setup", "caller", "outcome", "error", "event"):
         found = sorted(
             (key.partition(" ")[2], n) for key, n in counts.items() if key.startswith(kind)
         )
@@ -141,11 +176,14 @@ def main() -> int:
     add("--shrink", type=float, default=60, metavar="S", help="time for shrinking each failure")
     add("--patience", type=float, default=PATIENCE_S, metavar="S", help="time for a recovery")
     add("--machines", default="", metavar="A,B", help="use only these machines")
+    add("--switches", action="store_true", help="run only histories with switches")
     add("--without", default="", metavar="A,B", help="omit these operations")
     options = parser.parse_args()
     if not (options.seeds or options.from_commit):
         parser.error("give --seeds or --from-commit")
     logging.disable(logging.CRITICAL)
+    if options.switches:
+        remember_classes()
     began_s, reports = time.monotonic(), []
     for report in run_all(options):
         reports.append(report)

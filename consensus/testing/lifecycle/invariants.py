@@ -11,7 +11,7 @@ from consensus import errors
 from consensus.calls.wakeups import IN_LINE
 from consensus.testing.lifecycle.calls import attempt, prepare, target_of
 from consensus.testing.lifecycle.history import Violation
-from consensus.testing.lifecycle.model import Model, state_hashes
+from consensus.testing.lifecycle.model import state_hashes
 from consensus.testing.lifecycle.records import Subscription
 from consensus.testing.lifecycle.registry import INVARIANTS, invariant
 from consensus.testing.lifecycle.replay import ModelReplay, matches
@@ -37,7 +37,7 @@ def check_invariants(run: Run) -> None:
         with contextlib.ExitStack() as cleanup, contextlib.suppress(_LogHasGrown):
             models = {}
             for name, subject in run.subjects.items():
-                model = Model(subject, run.setup.earlier, run.directory)
+                model = run.new_model(subject)
                 models[name] = cleanup.enter_context(contextlib.closing(model))
             replay = ModelReplay(run.records, models, run.times)
             for check in INVARIANTS:

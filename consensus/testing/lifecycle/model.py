@@ -23,6 +23,7 @@ from consensus.machines.timers import CHANGE
 from consensus.runtime.releases import Release
 from consensus.statemachine import NodeContext, StateMachine, read_chunks, run_steps
 from consensus.testing.lifecycle.records import Answer, RecordedCall
+from consensus.testing.lifecycle.subject import Release as MachineRelease
 from consensus.testing.lifecycle.subject import Subject, create, derive
 from consensus.testing.lifecycle.values import canonical
 from consensus.types import Entry, Position
@@ -55,7 +56,7 @@ class Model:
         self._directory = directory
         self._position = Position()
         self._version = 1
-        self.machine = self._create(earlier)
+        self.machine = self._create(subject.release(earlier))
 
     def close(self) -> None:
         adapter_of(self.machine).close()
@@ -63,10 +64,14 @@ class Model:
     def upgrade(self) -> None:
         """Continue with an object of the latest release."""
         if self.subject.earlier is not None:
-            chunks = read_chunks(adapter_of(self.machine).snapshot())
-            self.close()
-            self.machine = self._create(False)
-            run_steps(adapter_of(self.machine).restore_steps(chunks, self._position))
+            self.continue_with(self.subject.latest)
+
+    def continue_with(self, release: MachineRelease) -> None:
+        """Move the state to an object of another release."""
+        chunks = read_chunks(adapter_of(self.machine).snapshot())
+        self.close()
+        self.machine = self._create(release)
+        run_steps(adapter_of(self.machine).restore_steps(chunks, self._position))
 
     def apply(self, entry: Entry, release: Release) -> Answer:
         """Apply the next entry as ``release`` does, and return what its caller must receive."""
@@ -132,9 +137,9 @@ class Model:
     def _table(self) -> Any:
         return adapter_of(self.machine).table  # type: ignore[attr-defined]
 
-    def _create(self, earlier: bool) -> Any:
+    def _create(self, release: MachineRelease) -> Any:
         subclass = (lambda kind: kind) if self.subject.is_plain else _emitting
-        machine = create(self.subject.release(earlier), subclass)
+        machine = create(release, subclass)
         adapter = adapter_of(machine)
         if adapter.is_durable:
             adapter.open_storage(Path(tempfile.mkdtemp(dir=self._directory)))

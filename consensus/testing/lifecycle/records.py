@@ -118,6 +118,8 @@ class Records:
     """The last index that only earlier releases have applied; None until the upgrade."""
     releases: dict[int, Release] = attrs.Factory(dict)
     """The release of Raftyard that was active at each entry of a ``MethodMachine``."""
+    classes: dict[int, list[type]] = attrs.Factory(dict)
+    """The classes of the machines that have received each entry, in the order of time."""
     paused_s: dict[int, float] = attrs.Factory(dict)
     """When the test first saw a member that was paused at an index."""
     skipped: set[int] = attrs.Factory(set)
@@ -147,6 +149,10 @@ class Records:
                     details = f"{short(tuple(first[1]))} and {short(tuple(entry))}"
                     self.violations.append(Violation(1, "two entries at one index", details))
 
+    def add_class(self, kind: type, entries: Sequence[Entry]) -> None:
+        for entry in entries:
+            self.classes.setdefault(entry.index, []).append(kind)
+
     def add_release(self, release: Release, entries: Sequence[Entry]) -> None:
         for entry in entries:
             if (first := self.releases.setdefault(entry.index, release)) != release:
@@ -158,4 +164,5 @@ class Records:
         log = {at: each for at, each in self.log.items() if at <= index}
         upgraded = None if self.upgraded_after is None else min(self.upgraded_after, index)
         releases = {at: each for at, each in self.releases.items() if at <= index}
-        return Records(log, index, index, upgraded, releases)
+        classes = {at: kinds for at, kinds in self.classes.items() if at <= index}
+        return Records(log, index, index, upgraded, releases, classes)

@@ -25,8 +25,9 @@ from consensus.testing import disks
 from consensus.testing.group import Machines, ReplicaGroup
 from consensus.testing.lifecycle.callers import CALLERS, CallTarget
 from consensus.testing.lifecycle.history import Setup, Violation
+from consensus.testing.lifecycle.model import Model
 from consensus.testing.lifecycle.records import Moment, Records
-from consensus.testing.lifecycle.subject import OBSERVERS, Subject, create_observed
+from consensus.testing.lifecycle.subject import OBSERVERS, Release, Subject, create_observed
 from consensus.types import Consistency, Entry
 
 OPTIONS: Final = {"election_timeout_ms": 250, "heartbeat_interval_ms": 50, "checking": False}
@@ -100,6 +101,7 @@ class _Observer:
         self.has_applied = True
         if isinstance(adapter := adapter_of(self.machine), MethodAdapter):
             self.records.add_release(adapter.time.release, entries)
+        self.records.add_class(type(self.machine), entries)
         self.records.add_entries(self.name, entries)
 
     def discarding(self) -> None:
@@ -206,10 +208,17 @@ class Run:
 
     # -- members -------------------------------------------------------------------------------
 
+    def release_of(self, subject: Subject, member: MemberState | None) -> Release:
+        """Return the release with which a member starts; None stands for the founders."""
+        return subject.release(member.earlier if member else self.earlier)
+
+    def new_model(self, subject: Subject) -> Model:
+        """Return the model of a machine, in the state with which the history has begun."""
+        return Model(subject, self.setup.earlier, self.directory)
+
     def _machines(self, member: MemberState | None) -> Machines:
         def new_machine(subject: Subject) -> StateMachine:
-            earlier = member.earlier if member else self.earlier
-            machine = create_observed(subject.release(earlier))
+            machine = create_observed(self.release_of(subject, member))
             records = Records() if member and member.has_lost_disk else self.records
             self._observers.append(_Observer(self, subject.name, machine, records))
             OBSERVERS[id(machine)] = self._observers[-1]

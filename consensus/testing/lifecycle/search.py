@@ -135,12 +135,10 @@ class Lifecycle:
         overlap_share = random.choice([0.1, 0.4, 0.8])
         while True:
             (name,) = random.choices(list(weights), list(weights.values()))
-            operation = OPERATIONS[name]
-            overlap_ms = random.choice([0, 0, 2, 10]) if random.random() < overlap_share else None
-            parameters = inspect.signature(operation.function).parameters
-            drawn = operation.draw(choices)
-            given = {key: each for key, each in drawn.items() if each != parameters[key].default}
-            yield Step(name, overlap_ms, **given)
+            yield draw_step(name, choices, overlap_share)
+
+    def _new_run(self, subjects: Sequence[Subject], setup: Setup, patience_s: float) -> Run:
+        return Run(subjects, setup, patience_s, self._options)
 
     def _run(
         self,
@@ -153,7 +151,9 @@ class Lifecycle:
         subjects = [self.subjects[name] for name in setup.machines or self.subjects]
         for examples in (each for subject in subjects for each in subject.examples.values()):
             examples.drawn()  # a replay must not draw them while the members run
-        run, done, violation = Run(subjects, setup, patience_s, self._options), list[Step](), None
+        run = self._new_run(subjects, setup, patience_s)
+        done: list[Step] = []
+        violation = None
         try:
             with run:
                 wanted = itertools.takewhile(lambda _: count is None or len(done) < count, steps)
@@ -211,6 +211,17 @@ class Lifecycle:
                 if place >= len(simpler):
                     break
         return best
+
+
+def draw_step(name: str, choices: Choices, overlap_share: float) -> Step:
+    """Return a step with random arguments, which overlaps the next with this probability."""
+    random = choices.random
+    operation = OPERATIONS[name]
+    overlap_ms = random.choice([0, 0, 2, 10]) if random.random() < overlap_share else None
+    parameters = inspect.signature(operation.function).parameters
+    drawn = operation.draw(choices)
+    given = {key: value for key, value in drawn.items() if value != parameters[key].default}
+    return Step(name, overlap_ms, **given)
 
 
 def _perform(run: Run, step: Step) -> bool:

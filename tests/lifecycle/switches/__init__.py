@@ -1,0 +1,11 @@
+"""Histories in which the program changes, among the faults of the other histories.
+
+| module | role |
+|---|---|
+| ``programs`` | the machines, whose effects differ in each program |
+| ``run`` | the program of each member, and the model that follows the programs |
+| ``recovery`` | the operator who ends a switch when the faults have ended |
+| ``operations`` | switches, aborts, deployments and repairs |
+| ``holders`` | the holders of a lock |
+| ``search`` | generates the histories |
+"""

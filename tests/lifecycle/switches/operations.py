@@ -1,0 +1,120 @@
+"""The steps that change the program. They have no weight, because ``Switches`` draws them."""
+
+from __future__ import annotations
+
+import contextlib
+from typing import Any
+
+from consensus import ConfigError, ConsensusError, MachineSet
+from consensus.backup.replay import Replay
+from consensus.testing import disks
+from consensus.testing.lifecycle.history import Violation
+from consensus.testing.lifecycle.invariants import check_invariants
+from consensus.testing.lifecycle.registry import Choices, Work, operation
+from consensus.testing.lifecycle.run import TIMEOUT_S, Skip
+from tests.lifecycle.switches.programs import SHOPS
+from tests.lifecycle.switches.run import SwitchRun
+
+CHANGES = ["constant", "constant", "migration", "migration", "mistake", "former"]
+STOPS = ["stop", "crash", "lose_power" if disks.IS_SUPPORTED else "crash"]
+
+
+def _members(choices: Choices) -> int | str:
+    return "all" if choices.random.random() < 0.3 else choices.member_or_leader()
+
+
+@operation(0, member=Choices.member, change=CHANGES)
+def begin_switch(run: SwitchRun, member: int = 0, change: str = "constant") -> Work:
+    """Begin a switch to a new program, or without a ``change`` to the last published program."""
+    replica = run.replica(run.member(member))
+    if "begin_switch" in run.overlapping:
+        raise Skip  # the earlier program might win, and be unable to read the later program's data
+    program = run.publish(change) if change else run.programs[-1]
+    run.requested.add(program.label)
+
+    def work() -> None:
+        with contextlib.suppress(ConsensusError):
+            replica.begin_switch(program.label, TIMEOUT_S)
+            run.counts["event switch begun"] += 1
+
+    return work
+
+
+@operation(0, member=Choices.member)
+def abort_switch(run: SwitchRun, member: int = 0) -> Work:
+    """Abort a switch. Members keep the program that they have."""
+    replica = run.replica(run.member(member))
+
+    def work() -> None:
+        with contextlib.suppress(ConsensusError):
+            label = replica.abort_switch(TIMEOUT_S)
+            run.counts["event former label kept"] += label != run.programs[-1].label
+
+    return work
+
+
+@operation(0, member=_members, how=STOPS)
+def deploy(run: SwitchRun, member: int | str = "all", how: str = "stop") -> None:
+    """Restart members with the last published program. A member that is down misses that."""
+    program = run.programs[-1]
+    chosen = list(run.members.values()) if member == "all" else [run.member(member)]
+    outdated = [state for state in chosen if run.installed[state.name] != program]
+    running = [state for state in outdated if run.group.is_live(state.name)]
+    if not running:
+        raise Skip
+    run.counts["event deployment missed"] += len(outdated) - len(running)
+    run.counts["event deployment without a switch"] += program.label not in run.requested
+    run.install(running, program, how)
+
+
+@operation(0, change=CHANGES)
+def publish(run: SwitchRun, change: str = "constant") -> None:
+    """Give later deployments a new program, without a switch."""
+    if "begin_switch" in run.overlapping:
+        raise Skip
+    run.publish(change)
+
+
+@operation(0)
+def end_switch(run: SwitchRun) -> None:
+    """End all faults, and do what the members need to take commands again."""
+    run.settle()
+    for extension in run.extensions.values():
+        extension.conclude()
+
+
+@operation(0, member=Choices.member, sale=[0, 0, 1, 3])
+def repair(run: SwitchRun, member: int = 0, sale: int = 0) -> None:
+    """Replay a member's data without one sale; 0 is the latest. All other effects must stay."""
+    log = sorted(run.records.log.copy().items(), reverse=True)
+    sales = [index for index, (_, entry) in log if b'"method":"sell"' in entry.command]
+    if not sales:
+        raise Skip
+    skipped = sales[sale % len(sales)]
+    check_invariants(run)
+    chosen = run.member(member)
+    directory = run.replica(chosen).directory
+    run.group.stop(chosen.name)
+    machines = {name: run.release_of(subject, chosen)() for name, subject in run.subjects.items()}
+    program = MachineSet(machines) if len(machines) > 1 else next(iter(machines.values()))
+    try:
+        replay = Replay(program, directory, skip=[skipped])
+    except ConfigError:
+        run.counts["event repair refused"] += 1
+    else:
+        with replay:
+            for name in machines.keys() & SHOPS.keys():
+                expected = _sales_without(run, name, skipped, replay.index)
+                if (found := machines[name].read()) != expected:
+                    details = f"without index {skipped}, {name} has {found} and not {expected}"
+                    raise Violation(1, "repair changes other effects", details)
+        run.counts["event repair made"] += 1
+    run.start(chosen)
+
+
+def _sales_without(run: SwitchRun, name: str, skipped: int, last_index: int) -> Any:
+    with contextlib.closing(run.new_model(run.subjects[name])) as model:
+        for index, (machine, entry) in sorted(run.records.log.copy().items()):
+            if machine == name and index != skipped and index <= last_index:
+                model.apply(entry, run.records.releases[index])
+        return model.machine.read()

@@ -1,0 +1,122 @@
+"""Follows the manual's "When a switch goes wrong" while the test waits for the group."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+from typing import TYPE_CHECKING
+
+from consensus import ConsensusError
+from consensus.problems import Code, Problem
+from consensus.testing.lifecycle.run import TIMEOUT_S, Extension
+from tests.lifecycle.switches.run import SwitchRun
+
+if TYPE_CHECKING:
+    from consensus import Node
+    from consensus.group.switch.rules import SwitchProgress, SwitchState
+
+ADVICE = re.compile(r"Start (\w+) with the program (?:'(\w+)'|without)")
+
+
+async def _progress(node: Node) -> SwitchProgress:
+    return node.group.gate.progress
+
+
+class Operator(Extension):
+    """Restarts only members with the wrong program, so that a restart hides no stalled switch."""
+
+    def __init__(self, run: SwitchRun) -> None:
+        self._run = run
+        self._records = run.records
+        self._latest: SwitchState | None = None
+
+    def _observe(self) -> dict[str, SwitchProgress]:
+        run = self._run
+        members = {}
+        for name, member in run.members.items():
+            if run.group.is_live(name) and not (member.has_lost_disk or member.is_removed):
+                members[name] = run.group.replicas[name]._run(_progress)
+        states = [progress.state for progress in members.values()]
+        if self._latest and self._records is run.records:
+            states.append(self._latest)
+        self._records = run.records
+        self._latest = max(states, key=lambda state: state.step_index, default=None)
+        return members
+
+    def intervene(self) -> None:
+        run = self._run
+        members = self._observe()
+        state = self._latest
+        if state is None or _have_ended(members, state):
+            return
+        if not self._is_final(members):
+            self._follow_advice(members)
+            return
+        if run.programs[0].label and not state.step_index:  # the group is about to take its label
+            return
+        wanted = run.program(state.label if state.next_label is None else state.next_label)
+        for name, progress in members.items():
+            is_saving = progress.label == state.label and not (
+                progress.is_blocked or (progress.is_saved and progress.state == state)
+            )
+            if progress.label != wanted.label and not is_saving:
+                run.install([run.members[name]], wanted)
+            elif wanted.is_broken and state.next_label is None and progress.has_reached(state):
+                self._correct_migration(name)
+
+    def _is_final(self, members: dict[str, SwitchProgress]) -> bool:
+        """Return whether the latest state is that of the end of the log, and not of a replay."""
+
+        async def state_at_end(node: Node) -> SwitchState:
+            await node.group.parts.reads.wait(TIMEOUT_S / 4)
+            return node.group.gate.state.value
+
+        for name, progress in members.items():
+            if progress.has_reached(self._latest):
+                with contextlib.suppress(ConsensusError):
+                    return self._run.group.replicas[name]._run(state_at_end) == self._latest
+        return False
+
+    def _follow_advice(self, members: dict[str, SwitchProgress]) -> None:
+        """Start the program that the status asks for, if no member can apply the log."""
+        run = self._run
+        statuses = {name: run.group.replicas[name].status() for name in members}
+        newest = [name for name, progress in members.items() if progress.state == self._latest]
+        if any(statuses[name].applied_index and not members[name].is_blocked for name in newest):
+            return
+        for name in newest:
+            for subject, label in ADVICE.findall(" ".join(statuses[name].problems)):
+                if members[name].is_blocked and subject in (name, "it"):
+                    run.counts["event former program started"] += 1
+                    run.install([run.members[name]], run.program(label))
+                    return
+
+    def _correct_migration(self, name: str) -> None:
+        run = self._run
+        replica = run.group.replicas[name]
+        if replica.status().engine.leader != name:
+            return
+        if Code.MIGRATION_FAILED in {Problem.of(text).code for text in replica.status().problems}:
+            program = run.publish("constant") if run.programs[-1].is_broken else run.programs[-1]
+            run.requested.add(program.label)
+            with contextlib.suppress(ConsensusError):
+                replica.begin_switch(program.label, run.patience_s / 3)
+                run.counts["event failed migration corrected"] += 1
+
+    def conclude(self) -> None:
+        self._run.until(4, "switch does not end", self._obstacle)
+        self._run.settle()
+
+    def _obstacle(self) -> str:
+        members = self._observe()
+        if not (_have_ended(members, self._latest) and self._is_final(members)):
+            return str(members)
+        self._run.default = self._run.program(self._latest.label)
+        return ""
+
+
+def _have_ended(members: dict[str, SwitchProgress], state: SwitchState) -> bool:
+    return not state.is_open and all(
+        progress.has_reached(state) and progress.label == state.label
+        for progress in members.values()
+    )

@@ -1,0 +1,37 @@
+"""The histories with switches reject wrong groups. ``python -m tests.lifecycle`` runs many."""
+
+from __future__ import annotations
+
+import pytest
+
+from consensus.testing.lifecycle import History, Setup, Step
+from tests.lifecycle.switches.search import Switches
+
+pytestmark = pytest.mark.slow
+
+SETTLE = Step("settle")
+
+
+def call(machine: str, method: str, **arguments: object) -> list[Step]:
+    step = Step("command", machine=machine, method=method, arguments=arguments, timeout_s=30)
+    return [step, SETTLE]
+
+
+def verdict(machines: tuple[str, ...], steps: list[Step], *, has_labels: bool = True) -> str:
+    violation = Switches(has_labels=has_labels).replay(History(Setup(machines), steps)).violation
+    return str(violation or "correct")
+
+
+@pytest.mark.parametrize("machine", ["Till", "Receipts"])
+def test_a_changed_constant_in_a_rolling_restart_is_found(machine: str) -> None:
+    sale = call(machine, "sell", item=1)
+    steps = [*sale, Step("publish"), Step("deploy", member=1), *sale, Step("deploy"), SETTLE]
+    assert verdict((machine,), steps, has_labels=False).startswith("wrong ")
+
+
+def test_a_lock_that_ends_before_its_holder_expects_is_found() -> None:
+    first, second = (
+        call("Locks", "acquire", name="lock", owner=owner, ttl_ms=1) for owner in ("one", "two")
+    )
+    steps = [*first, Step("advance_clock"), *second]
+    assert verdict(("Till", "Locks"), steps).startswith("two holders")
