@@ -53,6 +53,7 @@ class SharedLogEngine(Engine):
         self._settings = settings
         self.data_directory = settings.directory  # machines on disk keep their files there
         self._task: asyncio.Task[None] | None = None
+        self._answering: dict[int, asyncio.Task[None]] = {}
         self._term, self._leader, self._delivered = 0, None, 0
 
     @property
@@ -80,8 +81,10 @@ class SharedLogEngine(Engine):
     async def stop(self) -> None:
         task, self._task = self._task, None
         if task is not None:
-            task.cancel()
-            await asyncio.wait([task])
+            tasks = [task, *self._answering.values()]
+            for running in tasks:
+                running.cancel()
+            await asyncio.wait(tasks)
             self._leader = None
             try:
                 self._write("DELETE FROM running WHERE name = ?", self.node_id)
@@ -144,7 +147,7 @@ class SharedLogEngine(Engine):
                 self._term, self._leader = first[0] if first else (self._term, None)
                 self._deliver()
                 if self._leader == self.node_id:
-                    await self._answer_questions()
+                    self._answer_questions()
                 await asyncio.sleep(POLL_S)
         except sqlite3.Error as error:
             self._host.halt(f"the log cannot be used: {error}")
@@ -168,14 +171,24 @@ class SharedLogEngine(Engine):
             self._delivered = batch[-1].index
             self._host.committed(batch)
 
-    async def _answer_questions(self) -> None:
+    def _answer_questions(self) -> None:
+        """Start a task for each new question: an answer may wait for the delivery of commands."""
         rows = self._db.execute("SELECT i, request FROM questions WHERE answer IS NULL").fetchall()
         for number, request in rows:
-            try:
-                answer: bytes | str = await self._host.answer(request)
-            except ReadFailed as error:
-                answer = str(error)
+            if number not in self._answering:
+                self._answering[number] = asyncio.create_task(self._answer(number, request))
+
+    async def _answer(self, number: int, request: bytes) -> None:
+        try:
+            answer: bytes | str = await self._host.answer(request)
+        except Exception as error:
+            answer = str(error)
+        finally:
+            del self._answering[number]
+        try:
             self._write("UPDATE questions SET answer = ? WHERE i = ?", answer, number)
+        except sqlite3.Error as error:
+            self._host.halt(f"the log cannot be written: {error}")
 
     def _write(self, statement: str, *values: object) -> int | None:
         with self._db:

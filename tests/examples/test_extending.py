@@ -13,6 +13,7 @@ from consensus import (
     CommandFailed,
     ConfigError,
     MemberSettings,
+    Node,
     Refused,
     Replica,
     SyncClient,
@@ -26,6 +27,7 @@ from examples.extending.lmdb_machine import Directory
 from examples.extending.shared_log import SharedLogEngine
 from statemachines import Counter
 from tests.consensus.hosting.hosts import raftyard
+from tests.waiting import wait_until
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -165,3 +167,15 @@ def test_serve_names_a_wrong_engine(engine, message, tmp_path):
     done = raftyard("serve", "statemachines:Counter", "--engine", engine, "--data-dir", tmp_path)
     assert (done.returncode, done.stderr.count("\n")) == (1, 1)
     assert message in done.stderr
+
+
+@pytest.mark.slow
+async def test_the_engine_delivers_commands_while_an_answer_waits_for_one(tmp_path):
+    async def answer(request):
+        await node.propose(Counter.encode("add", amount=1), timeout_s=30)
+        return request
+
+    engine = SharedLog(tmp_path).engine("a")
+    async with Node(Counter(), engine, answer=answer) as node:
+        await wait_until(lambda: engine.status().leader == "a", 30)
+        assert await engine.ask_leader(b"question", 30) == b"question"
