@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import selectors
+import socket
+from typing import Any
 
 import uvloop
 
@@ -110,7 +112,18 @@ class MemberThread:
         await self._ended.wait()
 
 
+class _GuestLoop(uvloop.Loop):
+    """A loop that resolves addresses without the thread pool of libuv.
+
+    The threads of that pool never end. A forked child joins them at its exit, although it does not
+    have them, and then crashes or hangs. ``sock_connect`` resolves even an IP address.
+    """
+
+    async def getaddrinfo(self, host: Any, port: Any, **hints: Any) -> Any:
+        return await asyncio.to_thread(socket.getaddrinfo, host, port, **hints)
+
+
 def _new_loop(unused: selectors.BaseSelector) -> asyncio.AbstractEventLoop:
     """Return the kind of event loop that the command uses."""
     unused.close()
-    return uvloop.new_event_loop()
+    return _GuestLoop()

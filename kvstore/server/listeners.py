@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Final
 
 from consensus.errors import ConfigError
+from consensus.runtime import forksafety
 from consensus.runtime.descriptors import Acceptor, may_keep
 from consensus.runtime.sockets import listen
 from kvstore.flags.urls import Url
@@ -49,6 +50,7 @@ def bind_urls(urls: Sequence[Url], flag: str) -> list[socket.socket]:
         for url in urls:
             if url.address not in sockets:
                 sockets[url.address] = _bind(url, urls)
+                forksafety.close_in_children(sockets[url.address].fileno())
     except OSError as error:
         for bound in sockets.values():
             bound.close()

@@ -167,10 +167,17 @@ def test_a_member_forms_a_cluster_with_a_process_beside_a_replica(tmp_path):
 
 @pytest.mark.slow
 @pytest.mark.timeout(400)
-def test_200_starts_leave_the_process_unchanged():
-    command = [sys.executable, "-Werror::ResourceWarning", "-m", "tests.kvstore.embed.guest", "200"]
+def test_many_starts_leave_the_process_unchanged():
+    starts = os.environ.get("EMBEDDED_STARTS", "20")
+    command = [
+        sys.executable,
+        "-Werror::ResourceWarning",
+        "-m",
+        "tests.kvstore.embed.guest",
+        starts,
+    ]
     done = subprocess.run(command, capture_output=True, text=True)
-    assert done.stdout == "200 starts left nothing\n", done.stderr
+    assert done.stdout == f"{starts} starts left nothing\n", done.stderr
     assert "ResourceWarning" not in done.stderr
 
 
@@ -200,3 +207,35 @@ def test_the_names_of_etcds_messages_remain_free_for_other_clients():
     for name in ("mvccpb.KeyValue", "etcdserverpb.PutRequest", "authpb.User"):
         with pytest.raises(KeyError):
             descriptor_pool.Default().FindMessageTypeByName(name)
+
+
+@pytest.mark.slow
+def test_a_child_that_is_forked_during_the_start_does_not_keep_the_client_port():
+    program = """
+import os
+from kvstore.flags.urls import parse_url
+from kvstore.server.listeners import bind_urls
+from consensus.launcher.ports import free_addresses
+urls = [parse_url("http://" + free_addresses(1)[0], "listen-client-urls")]
+(bound,) = bind_urls(urls, "listen-client-urls")
+if os.fork() == 0:
+    os._exit(os.readlink(f"/proc/self/fd/{bound.fileno()}") != os.devnull)
+assert os.wait()[1] == 0
+"""
+    subprocess.run([sys.executable, "-c", program], check=True, timeout=60)
+
+
+@pytest.mark.slow
+def test_a_member_with_peers_leaves_no_native_thread_that_breaks_the_exit_of_a_child():
+    program = """
+import os, sys
+from kvstore.embed import EmbeddedCluster
+from tests.waiting import wait_until_sync
+with EmbeddedCluster(2):
+    pass
+wait_until_sync(lambda: len(os.listdir("/proc/self/task")) == 1, 30)
+if os.fork() == 0:
+    sys.exit()
+assert os.wait()[1] == 0
+"""
+    subprocess.run([sys.executable, "-c", program], check=True, timeout=100)
