@@ -84,6 +84,10 @@ class Capabilities:
         notes: the engine's limitations, as sentences for an operator.
         state_transfer: ``request_state`` and ``match_indexes`` work, which a switch of the program
             needs. Without it, the labels of programs are ignored.
+        peer_network: the engine connects its members through the options ``network``,
+            ``tls_server`` and ``tls_client``, which kvstore needs for TLS, unix sockets and several
+            peer URLs.
+        initial_state: ``write_initial_state`` works, with which kvstore restores a snapshot.
     """
 
     survives: Fault
@@ -96,6 +100,8 @@ class Capabilities:
     leadership_transfer: bool = False
     notes: tuple[str, ...] = ()
     state_transfer: bool = False
+    peer_network: bool = False
+    initial_state: bool = False
 
 
 class EngineHost(Protocol):
@@ -345,6 +351,17 @@ class Engine(abc.ABC):
             StorageError: the record cannot be written.
         """
         raise Unsupported(f"{type(self).__name__} cannot rebuild a machine from other members")
+
+    def write_initial_state(self, chunks: Iterable[bytes]) -> None:
+        """Create the durable log of a new group that begins with a snapshot of the machine.
+
+        It is called for each founding member with the same chunks, on an engine that is never
+        started, and it may block. The data directory is empty, and is moved afterwards.
+
+        Raises:
+            Unsupported: the engine has no ``initial_state``.
+        """
+        raise Unsupported(f"{type(self).__name__} cannot begin with a snapshot")
 
     async def request_state(self, index: int) -> None:
         """Replace the machine's state with the leader's, and return when that is done.

@@ -26,7 +26,7 @@ from consensus.problems import Problem
 from consensus.runtime.logs import get_logger
 from consensus.runtime.supervisor import TaskSupervisor
 from consensus.settings import MemberSettings
-from consensus.storage.directory import IDENTITY, StoredGroup, stored_group
+from consensus.storage.directory import IDENTITY, StoredGroup, other_engine_reason, stored_group
 from consensus.storage.durable import make_directory
 from consensus.storage.host_record import HostRecord
 from consensus.transport.listening import check_listening
@@ -42,11 +42,22 @@ def create_provider(settings: MemberSettings) -> EngineProvider:
     """Return the provider of a member; raise ``ConfigError`` for wrong settings."""
     engine = create_engine(settings)
     if callable(settings.engine):
-        return EngineProvider(engine, partial(create_engine, settings))
+        return _PluginProvider(engine, partial(create_engine, settings))
     if isinstance(engine, NativeEngine):
         check_peer_port(engine)
         return _NativeProvider(settings, engine)
     return EngineProvider(engine)
+
+
+class _PluginProvider(EngineProvider):
+    """Records a plugin's engine in its directory, where the native engine would found a group."""
+
+    async def started(self, node: Node, tasks: TaskSupervisor) -> None:
+        directory = self.engine.data_directory
+        if directory is None or not self.engine.capabilities.persistent:
+            return
+        if directory.is_dir() and not (directory / IDENTITY).exists():
+            HostRecord(engine=type(self.engine).__name__).write(directory)
 
 
 class _NativeProvider(EngineProvider):
@@ -74,6 +85,8 @@ class _NativeProvider(EngineProvider):
         _refuse_founding(settings)
         stored = self._stored = stored_group(settings.directory)
         record = self._record = HostRecord.read(settings.directory)
+        if record.engine and not stored:
+            raise StorageError(other_engine_reason(settings.directory, record.engine, "native"))
         # Hosts have different names for a new group. An existing group keeps its name.
         cluster = options.get("cluster", stored.cluster if stored else settings.default_cluster)
         if not stored:

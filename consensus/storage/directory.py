@@ -227,16 +227,7 @@ class DataDirectory:
     def _mismatch(self, name: str, found: object, expected: object) -> str:
         match name:
             case "engine":
-                advice = (
-                    "To change the engine, then run `raftyard backup save FILE`, and restore that "
-                    "backup into new directories on all members"
-                    if expected == "native"
-                    else "Only the native engine can restore a backup"
-                )
-                return (
-                    f"data directory {self.path} was written by the {found} engine; this is the "
-                    f"{expected} engine. Start this member with the {found} engine. {advice}"
-                )
+                return other_engine_reason(self.path, found, expected)
             case "version":
                 return (
                     f"data directory {self.path} has format version {found}; this program reads "
@@ -261,3 +252,17 @@ class DataDirectory:
         except OSError as error:
             raise StorageError(f"data directory {self.path} cannot be used: {error}") from None
         return identity
+
+
+def other_engine_reason(path: Path, found: object, expected: object) -> str:
+    """Return the error for a directory of engine ``found``, with the way to change the engine."""
+    advice = (
+        "To change the engine, then run `raftyard backup save FILE`, and restore that "
+        "backup into new directories on all members"
+        if expected == "native"
+        else "Only the native engine can restore a backup"
+    )
+    return (
+        f"data directory {path} was written by the {found} engine; this is the "
+        f"{expected} engine. Start this member with the {found} engine. {advice}"
+    )

@@ -28,6 +28,7 @@ class HostRecord:
         joining: the members that were found for ``join``, until this one is promoted.
         forced: ``force_new_cluster`` was set, or the directory was restored and not started yet.
         recovered: it has acted at some start, so the founders may be missing from the arguments.
+        engine: the class of a plugin's engine that has used the directory.
     """
 
     addresses: dict[str, str] = attrs.field(factory=dict, validator=instance_of(dict))
@@ -35,6 +36,7 @@ class HostRecord:
     joining: dict[str, str] = attrs.field(factory=dict, validator=instance_of(dict))
     forced: bool = False
     recovered: bool = False
+    engine: str = ""
 
     @classmethod
     def read(cls, directory: Path) -> HostRecord:

@@ -26,6 +26,7 @@ from kvstore.flags.urls import Url
 from kvstore.server.config import ServerConfig
 from kvstore.server.discovery.protocol import Service, join
 from kvstore.server.discovery.settings import Discovery, SrvDiscovery, V2Discovery
+from kvstore.server.engines import engine_capabilities
 
 log = get_logger(__name__)
 
@@ -42,7 +43,7 @@ async def complete_config(
 
     ``tls`` is for peers; ``on_waiting`` is called if discovery takes some seconds.
     """
-    if config.engine != "native":
+    if not engine_capabilities(config).membership_change:
         return config
     token = stored_token(config.data_dir)
     if token is not None:
@@ -63,9 +64,11 @@ async def complete_config(
 
 
 def stored_token(data_dir: Path) -> str | None:
-    """Return the cluster token of the native engine's log; None before the log is created."""
+    """Return the cluster token of a log that has the members; None before it is created."""
     try:
         found = json.loads((data_dir / "member" / "engine" / "identity.json").read_text())
+        if ":" in found["engine"]:  # See ``record_plugin_log``.
+            return str(found["cluster"])
         has_log = any((data_dir / "member" / "engine" / "wal").iterdir())
         return str(found["cluster"]) if has_log and found["engine"] == "native" else None
     except (OSError, ValueError, KeyError, TypeError):

@@ -203,7 +203,7 @@ def _make_config(settings: Settings, offline: bool) -> ServerConfig:
     engine = _engine(settings)
     client_tls = peer_tls = TlsFiles()
     if not offline:
-        _check_peer_urls(engine, peer_urls, initial_cluster, discovery)
+        _check_peer_urls(peer_urls)
         limits = read_limits(settings, warnings)
         # Metrics without TLS are usual, and give no access to the data.
         served = (*client_urls, *http_urls, *(url for url in metrics_urls if url.secure))
@@ -378,22 +378,9 @@ def _initial_cluster(settings: Settings, name: str, is_restart: bool) -> Members
     return members
 
 
-def _check_peer_urls(
-    engine: str, listen: Sequence[Url], members: Members, discovery: Discovery | None
-) -> None:
-    """Check the peer URLs. Without the native transport, a member has one plain TCP address."""
+def _check_peer_urls(listen: Sequence[Url]) -> None:
     if len({url.address for url in listen}) < len(listen):
         raise ConfigError("--listen-peer-urls: URLs with and without TLS need different ports")
-    if engine == "native":
-        return
-    if discovery is not None:
-        raise ConfigError(f"--engine {engine} has no discovery: use --initial-cluster")
-    if len(listen) > 1:
-        raise ConfigError(f"--listen-peer-urls: --engine {engine} listens on one address only")
-    for url in (*listen, *(url for urls in members.values() for url in urls)):
-        if url.secure or (url.is_unix and engine != "local"):
-            missing = "TLS" if url.secure else "unix sockets"
-            raise ConfigError(f"--engine {engine} has no {missing} between members: {url.text}")
 
 
 def _check_own_scheme(listen: Sequence[Url], own: Sequence[Url], warnings: list[str]) -> None:

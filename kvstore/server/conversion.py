@@ -15,6 +15,7 @@ from consensus.errors import ConfigError, StorageError
 from kvstore.cluster.identity import compute_identity
 from kvstore.server.config import ServerConfig
 from kvstore.server.datadir import DataDirectory, read_engine
+from kvstore.server.engines import engine_capabilities
 
 CONVERSIONS: Final = frozenset({("pysyncobj", "native")})
 """The supported (old engine, new engine)."""
@@ -39,7 +40,7 @@ def convert(config: ServerConfig) -> str:
         if not found:
             raise ConfigError(f"--data-dir: {path} holds no log to convert")
         if (found, wanted) not in CONVERSIONS:
-            advice = conversion_advice(path, found, wanted)
+            advice = conversion_advice(config, found)
             raise ConfigError(f"there is no conversion from {found} to {wanted}: {advice}")
         partial = engine.with_name(f"engine.{wanted}.part")
         for leftover in (partial, converted):
@@ -71,13 +72,18 @@ def convert(config: ServerConfig) -> str:
     )
 
 
-def conversion_advice(path: Path, found: str, wanted: str) -> str:
-    """Return how to use a directory of engine ``found`` with engine ``wanted``."""
-    if wanted not in ("native", "pysyncobj"):
+def conversion_advice(config: ServerConfig, found: str) -> str:
+    """Return how a member with these settings can use its directory of engine ``found``."""
+    path = config.data_dir
+    wanted = config.engine
+    renamed = ""
+    if config.has_plugin_engine and ":" in found:
+        record = path / "member" / "engine" / "identity.json"
+        renamed = f". If the engine was only renamed, correct its name in {record}"
+    if wanted != "pysyncobj" and not engine_capabilities(config).initial_state:
         return (
             f"start the members with --engine {found}, and copy the keys to a new cluster with "
-            "`etcdctl make-mirror`. If the engine was only renamed, correct its name in "
-            f"{path / 'member/engine/identity.json'}"
+            f"`etcdctl make-mirror`{renamed}"
         )
     advice = (
         f"to change the engine, start the members with --engine {found}, run `kvctl snapshot save "
@@ -85,7 +91,7 @@ def conversion_advice(path: Path, found: str, wanted: str) -> str:
     )
     if (found, wanted) in CONVERSIONS:
         advice += f". Or stop all members, and run `kvstore convert --to {wanted}` with their flags"
-    return advice
+    return advice + renamed
 
 
 def _unused_name(path: Path) -> Path:

@@ -3,7 +3,8 @@
 ``DATA/member/`` contains ``lock``, ``identity.json`` (the member and the cluster that the data
 belong to), ``db/`` (the store), ``engine/`` (the log), and ``last-life`` while a process serves or
 after a fatal error (``kvstore.server.previous_run``).
-An engine of the form "module:Name" keeps its files in ``DATA/``, and ``engine/`` has only its name.
+An engine of the form "module:Name" keeps its files in ``DATA/``, and ``engine/`` has only its name
+and the cluster token.
 
 ``DATA/restore.part/`` exists during the restore of a backup, and after an interrupted one. Then
 ``DATA/member/`` is missing, and no server starts with an empty store instead.
@@ -125,12 +126,21 @@ class DataDirectory:
         """The file of ``PreviousRun``."""
         return self._member / "last-life"
 
-    def record_engine(self, engine: str) -> None:
-        """Store the name of a plugin engine. Another engine would discard the store."""
-        if read_engine(self.engine):
+    def record_engine(self, engine: str, token: str | None = None) -> None:
+        """Store the name of a plugin engine. Another engine would discard the store.
+
+        ``token`` is the cluster token, once the engine has a log with the members.
+        """
+        record = {"engine": engine}
+        if token is not None:
+            record["cluster"] = token
+        elif read_engine(self.engine):
             return
+        path = self.engine / "identity.json"
+        text = json.dumps(record) + "\n"
         try:
-            replace_text(self.engine / "identity.json", json.dumps({"engine": engine}) + "\n")
+            if not path.exists() or path.read_text() != text:
+                replace_text(path, text)
         except OSError as error:
             raise StorageError(f"cannot use data directory {self.path}: {error.strerror}") from None
 

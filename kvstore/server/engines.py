@@ -7,8 +7,11 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterable
+from itertools import chain
 from pathlib import Path
 from typing import Any, Final
+
+import attrs
 
 from consensus.engine import COMMAND_BYTES_MAX, Capabilities, Engine
 from consensus.errors import ConfigError, ConsensusError
@@ -18,6 +21,8 @@ from consensus.transport.network import PeerNetwork
 from consensus.transport.peerdial import PEER_DIAL_VARIABLE, read_peer_dial
 from kvstore.cluster.identity import Identity, compute_identity
 from kvstore.server.config import ServerConfig
+from kvstore.server.datadir import DataDirectory
+from kvstore.server.peers import PeerUrls
 from kvstore.version import FEATURE_LEVEL, OLDEST_FEATURE_LEVEL
 
 LOG_BYTES_MAX: Final = 192 * 2**20
@@ -27,12 +32,18 @@ LOG_BYTES_MAX: Final = 192 * 2**20
 def engine_capabilities(config: ServerConfig) -> Capabilities:
     """Return what the engine supports, before the member knows its identity."""
     if config.engine == "native":
-        from consensus.engines.native.capabilities import CAPABILITIES
+        from consensus.engines.native.capabilities import CAPABILITIES_WITH_NETWORK
+
+        return CAPABILITIES_WITH_NETWORK
+    if config.engine == "pysyncobj":
+        from consensus.engines.pysyncobj.engine import CAPABILITIES
 
         return CAPABILITIES
     # An engine that is not started holds no resources.
     identity = compute_identity(config.initial_cluster, config.name, config.id_token)
-    return build_engine(config, identity, config.data_dir / "member" / "engine").capabilities
+    directory = config.data_dir / "member" / "engine"
+    network = PeerUrls(config, identity)
+    return build_engine(config, identity, directory, network=network).capabilities
 
 
 def check_capabilities(config: ServerConfig) -> None:
@@ -46,6 +57,27 @@ def check_capabilities(config: ServerConfig) -> None:
         raise ConfigError(f"--force-new-cluster: {engine} cannot change its members")
     if config.leader_priority and not capabilities.leadership_transfer:
         raise ConfigError(f"--leader-priority: {engine} cannot transfer the leadership")
+    if config.leader_priority and config.engine == "pysyncobj":
+        raise ConfigError(f"--leader-priority: {engine} has no priorities")
+    # Discovery runs once, so a restart must find the members in the log.
+    if config.discovery is not None and not capabilities.membership_change:
+        raise ConfigError(
+            f"{engine} has no discovery, because it cannot change its members: use "
+            "--initial-cluster"
+        )
+    if not capabilities.peer_network:
+        _require_plain_address(config, has_peers=can_share_log)
+
+
+def _require_plain_address(config: ServerConfig, *, has_peers: bool) -> None:
+    """Raise ``ConfigError`` for peer URLs that are more than one TCP address without TLS."""
+    engine = f"--engine {config.engine}"
+    if len(config.peer_urls) > 1:
+        raise ConfigError(f"--listen-peer-urls: {engine} listens on one address only")
+    for url in chain(config.peer_urls, *config.initial_cluster.values()):
+        if url.secure or (url.is_unix and has_peers):
+            missing = "TLS" if url.secure else "unix sockets"
+            raise ConfigError(f"{engine} has no {missing} between members: {url.text}")
 
 
 def build_engine(
@@ -67,6 +99,9 @@ def build_engine(
     if config.engine == "pysyncobj":
         return _pysyncobj_engine(config, identity, directory)
     options = _engine_options(config, identity)
+    options.update(network=network, join=identity.joined)
+    if certificates is not None:
+        options.update(tls_server=certificates.peers_in, tls_client=certificates.peers_out)
     if config.has_plugin_engine:
         return _plugin_engine(config, identity, options)
     if config.peer_password_file is not None:
@@ -77,9 +112,6 @@ def build_engine(
         )
     from consensus.engines.native import NativeEngine
 
-    if certificates is not None:
-        options.update(tls_server=certificates.peers_in, tls_client=certificates.peers_out)
-    options.update(network=network, join=identity.joined)
     return NativeEngine(identity.node_id, identity.addresses, directory, **options)
 
 
@@ -134,8 +166,6 @@ def _plugin_engine(config: ServerConfig, identity: Identity, options: dict[str, 
 def _pysyncobj_engine(config: ServerConfig, identity: Identity, directory: Path) -> Engine:
     from consensus.engines.pysyncobj import PySyncObjEngine
 
-    if config.leader_priority:
-        raise ConfigError("--leader-priority: --engine pysyncobj has no priorities")
     return PySyncObjEngine(
         identity.node_id,
         identity.addresses,
@@ -165,25 +195,30 @@ def _read_password(path: Path | None) -> str | None:
 
 
 def restore_engine(
-    config: ServerConfig, identity: Identity, directory: Path, chunks: Iterable[bytes]
+    config: ServerConfig, identity: Identity, data: DataDirectory, chunks: Iterable[bytes]
 ) -> None:
-    """Create an engine's directory from a backup, the same on each member."""
-    if config.engine == "native":
-        from consensus.engines.native.startup.bootstrap import (
-            state_from_backup,
-            write_data_directory,
-        )
-
-        state = state_from_backup(identity.addresses, identity.contexts, chunks)
-        write_data_directory(directory, config.cluster_token, identity.node_id, state)
-    elif config.engine == "pysyncobj":
+    """Create an engine's log from a backup, the same on each member."""
+    if config.engine == "pysyncobj":
+        # This engine cannot be created without its password, which a restore does not have.
         from consensus.engines.pysyncobj.snapshot_file import write_initial_snapshot
 
-        write_initial_snapshot(directory, sorted(identity.addresses), chunks)
-    elif config.has_plugin_engine:
+        write_initial_snapshot(data.engine, sorted(identity.addresses), chunks)
+        return
+    config = attrs.evolve(config, data_dir=data.path)
+    engine = build_engine(config, identity, data.engine, network=PeerUrls(config, identity))
+    if not engine.capabilities.persistent:
+        raise ConfigError(f"--engine {config.engine} keeps no log on disk to restore into")
+    if not engine.capabilities.initial_state:
         raise ConfigError(
             f"the log of --engine {config.engine} cannot be created from a snapshot: start an "
             "empty cluster, and copy the keys with `etcdctl make-mirror`"
         )
-    else:
-        raise ConfigError(f"--engine {config.engine} keeps no log on disk to restore into")
+    engine.write_initial_state(chunks)
+    record_plugin_log(config, engine, data)
+
+
+def record_plugin_log(config: ServerConfig, engine: Engine, data: DataDirectory) -> None:
+    """Record that the log of a plugin exists. If it has the members, discovery is not repeated."""
+    if config.has_plugin_engine:
+        has_members = engine.capabilities.membership_change
+        data.record_engine(config.engine, config.cluster_token if has_members else None)

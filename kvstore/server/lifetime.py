@@ -52,7 +52,7 @@ async def run_member(
             if failure is None or isinstance(failure, Removed) or not runner.wants_restart:
                 return failure
         except WrongEngine as error:
-            advice = conversion_advice(error.path, error.found, error.wanted)
+            advice = conversion_advice(config, error.found)
             raise StorageError(f"{error}: {advice}") from None
         except ConsensusError as error:
             if isinstance(error, ConfigError | StorageError) or not runner.wants_restart:

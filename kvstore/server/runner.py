@@ -25,7 +25,7 @@ from kvstore.server.bootstrap import complete_config
 from kvstore.server.certificates import load_certificates
 from kvstore.server.config import ServerConfig
 from kvstore.server.datadir import DataDirectory, refuse_etcd_directory
-from kvstore.server.engines import build_engine, check_capabilities
+from kvstore.server.engines import build_engine, check_capabilities, record_plugin_log
 from kvstore.server.joining import resolve_identity
 from kvstore.server.listeners import Listeners, bind_urls
 from kvstore.server.member import Server
@@ -140,6 +140,7 @@ class ServerRunner:
 
         serve_metrics = partial(serve, services.metrics_app, ports[2])
         await server.start(self._on_waiting, peers.unreachable, serve_metrics)
+        record_plugin_log(config, engine, directory)
         await workers.wait_started()
         await serve(services.client_app, ports[0])
         await serve(services.http_app, ports[1])

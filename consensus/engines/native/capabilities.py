@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
+import attrs
+
 from consensus.engine import Capabilities, Fault
 
 FEATURE_LEVEL: Final = 1
@@ -30,8 +32,15 @@ CAPABILITIES: Final = Capabilities(
     read_index=True,
     leadership_transfer=True,
     state_transfer=True,
+    initial_state=True,
     notes=(
         "A damaged disk is repaired from the other members; the only member of a group stops "
         "and reports the damage.",
     ),
 )
+
+CAPABILITIES_WITH_NETWORK: Final = attrs.evolve(CAPABILITIES, peer_network=True)
+"""The capabilities of an engine that has received the option ``network``.
+
+An engine whose factory omits that option would serve an https:// URL without TLS.
+"""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Unpack
 
@@ -14,10 +14,11 @@ from consensus.engine import (
     Engine,
     EngineHost,
 )
-from consensus.engines.native.capabilities import CAPABILITIES
+from consensus.engines.native.capabilities import CAPABILITIES, CAPABILITIES_WITH_NETWORK
 from consensus.engines.native.member import RunningMember
 from consensus.engines.native.options import EngineOptions, engine_config
 from consensus.engines.native.policy import MemberPolicy
+from consensus.engines.native.startup.bootstrap import state_from_backup, write_data_directory
 from consensus.engines.native.startup.repair import repair_instructions
 from consensus.errors import ProposalDropped, SnapshotFailed, Stopped, Unsupported
 from consensus.raft.changes import available_members, expect_rebuild
@@ -64,7 +65,7 @@ class NativeEngine(Engine):
 
     @property
     def capabilities(self) -> Capabilities:
-        return CAPABILITIES
+        return CAPABILITIES if self._config.transport.network is None else CAPABILITIES_WITH_NETWORK
 
     @property
     def node_id(self) -> NodeId:
@@ -84,6 +85,13 @@ class NativeEngine(Engine):
         if self._member is None:
             raise Stopped("the engine was not started")
         return self._member
+
+    def write_initial_state(self, chunks: Iterable[bytes]) -> None:
+        """Write a snapshot and an empty log into the data directory."""
+        config = self._config
+        contexts = {peer.id: peer.context for peer in config.driver.bootstrap.peers}
+        state = state_from_backup(config.addresses, contexts, chunks)
+        write_data_directory(config.directory, config.transport.cluster, config.node_id, state)
 
     async def start(self, host: EngineHost) -> None:
         """Lock the data directory, open the log, restore the state machine, and join the group."""

@@ -127,7 +127,7 @@ def restore(
     try:
         with (
             new_data_directory(target) as directory,
-            closing(_rows(source, path, directory / "copy", skip_hash_check)) as rows,
+            closing(_rows(source, path, directory.with_name("copy"), skip_hash_check)) as rows,
         ):
             kept: Iterator[Row] = (row for row in rows if row[:2] != DOWNGRADE_ROW)
             if bump_revision:
@@ -142,7 +142,7 @@ def _build(directory: Path, config: ServerConfig, rows: Iterator[Row]) -> None:
     identity = compute_identity(config.initial_cluster, config.name, config.cluster_token)
     data = DataDirectory(directory, identity, engine=config.engine)
     try:
-        restore_engine(config, identity, data.engine, encode_stream(rows))
+        restore_engine(config, identity, data, encode_stream(rows))
         data.sync()
     finally:
         data.close()

@@ -26,7 +26,7 @@ _LOCK: Final = "lock"
 
 @contextmanager
 def new_data_directory(target: Path) -> Iterator[Path]:
-    """Yield a directory for ``member``, which is moved to ``target`` at the end.
+    """Yield a directory whose content is moved to ``target`` at the end.
 
     If the body fails, ``target`` is unchanged.
 
@@ -52,6 +52,10 @@ def new_data_directory(target: Path) -> Iterator[Path]:
         building = part / "new"
         building.mkdir()
         yield building
+        # The files of a plugin engine come first, because ``member`` completes the restore.
+        for path in set(building.iterdir()) - {building / "member"}:
+            path.rename(target / path.name)
+            sync_directory(target)
         (building / "member").rename(target / "member")
         sync_directory(target)
         if not exists:
