@@ -26,6 +26,7 @@ from chaos.runner.cell import CellOptions, CellResult, run_cell, run_command
 from chaos.testing.arguments import as_name, as_target, cluster_options
 from chaos.testing.loop import background_loop, result_of
 from chaos.testing.scenario import Scenario
+from chaos.workloads.base import WorkloadFailed
 from chaos.workloads.registry import find_workload
 
 DEFAULT_FAULTS: Final = "partition+kill"
@@ -75,6 +76,7 @@ def check_cell(
         CellFailed: its text has the violated guarantee and the path of the report.
         ClusterFailed: the members did not start.
         TargetUnavailable: the target cannot run here, or does not support the faults.
+        WorkloadFailed: the workload has a mistake, or got status 500 before the first fault.
     """
     __tracebackhide__ = True
     seed = secrets.randbelow(2**31) if seed is None else seed
@@ -102,7 +104,7 @@ def check_cell(
         options = attrs.evolve(options, faults=names, given_plan=plan)
         options = attrs.evolve(options, replay=run_command(options, selection) or _test_command())
         with background_loop() as loop:
-            cell = run_cell(options, directory, _ignore_progress)
+            cell = _run_cell(options, directory)
             result = result_of(asyncio.run_coroutine_threadsafe(cell, loop))
     if result.verdict is not Verdict.OK:
         raise CellFailed(_describe(result, options), result)
@@ -144,7 +146,7 @@ def _run_scenario(
         await finished.wait()
 
     with background_loop() as loop:
-        work = run_cell(attrs.evolve(options, script=script), directory, _ignore_progress)
+        work = _run_cell(attrs.evolve(options, script=script), directory)
         cell = asyncio.run_coroutine_threadsafe(work, loop)
         cell.add_done_callback(lambda _: attempts.put(None))
         for cluster, recorder, finished in iter(attempts.get, None):
@@ -158,8 +160,15 @@ def _run_scenario(
         return result_of(cell)
 
 
-def _ignore_progress(_: str) -> None:
-    pass
+async def _run_cell(options: CellOptions, directory: Path) -> CellResult:
+    """Run the cell. If it ends without a report, the error has the path of the logs."""
+    try:
+        return await run_cell(options, directory, lambda _: None)
+    except (ClusterFailed, WorkloadFailed) as error:
+        logs = directory / "logs"
+        if logs.exists():
+            error.add_note(f"the members' logs: {logs}")
+        raise
 
 
 def _test_id() -> str:

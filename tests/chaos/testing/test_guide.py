@@ -136,3 +136,11 @@ def test_members_run_an_engine_of_the_user(chaos_cluster):
 def test_a_mistake_in_a_target_is_shown_at_its_line(chaos_cluster):
     with pytest.raises(ClusterFailed, match=r"membres.*targets\.py, line \d+"):
         chaos_cluster(targets.Misspelled)
+
+
+@pytest.mark.slow
+def test_a_cell_without_a_report_names_its_logs(tmp_path):
+    with pytest.raises(ClusterFailed, match="exit code 1") as failure:
+        check_cell("false {address} {members} {port}", visits.Visitors, visits.Model, out=tmp_path)
+    (logs,) = tmp_path.glob("*/logs")
+    assert failure.value.__notes__ == [f"the members' logs: {logs}"]
