@@ -207,7 +207,7 @@ class Describer:
         self._repeats: dict[int, int] = {}
         first: dict[bytes, int] = {}
         for entry in paced(history.entries):
-            if entry.index not in self.dropped and (header := _split(entry.command)[0]):
+            if entry.index not in self.dropped and (header := split_call(entry.command)[0]):
                 start = headers.REPEATED.size if header.startswith(headers.REPEATED_KIND) else 0
                 call = header[start : start + headers.CALLER_END + 8]  # up to its sequence number
                 if first.setdefault(call, entry.index) != entry.index:
@@ -233,7 +233,7 @@ class Describer:
         if match := _OF_THE_FRAMEWORK.fullmatch(without_program_headers(logged)):
             with contextlib.suppress(ValueError, TypeError):
                 return {"kind": match[1].decode(), "arguments": dict(json.loads(match[2]))}
-        record, command = self._record, _split(logged)[1]
+        record, command = self._record, split_call(logged)[1]
         machine = record.unnamed if record.is_set else record.machine
         prefix, _, rest = command.partition(b" ")
         name = prefix.decode(errors="replace")
@@ -266,7 +266,8 @@ def describe_call(command: bytes) -> dict[str, Any]:
     return {"command": call.method, "arguments": arguments}
 
 
-def _split(command: bytes) -> tuple[bytes, bytes]:
+def split_call(command: bytes) -> tuple[bytes, bytes]:
+    """Return the headers that make a logged call apply once, and the call without any header."""
     try:
         return headers.split(without_program_headers(command))
     except InvalidCommand:  # an entry of the framework, or the bytes of a plain machine

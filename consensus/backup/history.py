@@ -7,7 +7,9 @@ import json
 import os
 import shutil
 import tempfile
+import threading
 import time
+from contextvars import ContextVar
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
@@ -18,10 +20,11 @@ import attrs
 from consensus.backup.file import storage_errors
 from consensus.engines.native.proposals.batches import decode_batch, entry_command_count
 from consensus.engines.native.startup.repair import newest_configuration
-from consensus.errors import StorageError, Unsupported
+from consensus.errors import ReadFailed, StorageError, Unsupported
 from consensus.group.failures.notes import Notes
 from consensus.group.failures.votes import PREFIX, Ballot, Verdict, Vote
 from consensus.raft.configuration import Configuration
+from consensus.runtime.threads import in_thread
 from consensus.storage.directory import IDENTITY
 from consensus.storage.files import File, FileSystem
 from consensus.storage.recovery import LogDamaged, RecoveredLog, read_log
@@ -35,6 +38,29 @@ PAUSE_S: Final = 0.00005
 READ_ATTEMPTS: Final = 3
 """A running member may write or remove a file while it is read."""
 
+_abandoned: Final[ContextVar[threading.Event | None]] = ContextVar("abandoned", default=None)
+"""In a thread of ``read_in_thread``, the event that nobody waits for the result any more."""
+
+
+async def read_in_thread(read: Callable[..., T], *arguments: object) -> T:
+    """Call a function in a thread. After a cancellation, it ends at its next pause or file read."""
+    abandoned = threading.Event()
+
+    def run() -> T:
+        _abandoned.set(abandoned)
+        return read(*arguments)
+
+    try:
+        return await in_thread(run)
+    finally:
+        abandoned.set()
+
+
+def _check_awaited() -> None:
+    abandoned = _abandoned.get()
+    if abandoned is not None and abandoned.is_set():
+        raise ReadFailed("the request for the log has ended")
+
 
 def paced(items: Iterable[T]) -> Iterator[T]:
     """Yield the items with short pauses, in which a member in this process gets the GIL."""
@@ -42,6 +68,7 @@ def paced(items: Iterable[T]) -> Iterator[T]:
     for item in items:
         yield item
         if time.perf_counter() >= due_s:
+            _check_awaited()
             time.sleep(PAUSE_S)
             due_s = time.perf_counter() + WORK_S
 
@@ -231,6 +258,7 @@ class _ReadOnlyFile(File):
         self._file = path.open("rb", buffering=0)
 
     def read(self, offset: int, size: int) -> bytes:
+        _check_awaited()
         return os.pread(self._file.fileno(), size, offset)
 
     def size(self) -> int:

@@ -26,7 +26,7 @@ class LogTimes:
     """The times of the entries of one log, in milliseconds since the epoch."""
 
     def __init__(self, history: StoredHistory) -> None:
-        changes = list(_offset_changes(history))
+        changes = list(offset_changes(history))
         first_change, _, replaces = changes[0] if changes else (history.last_index + 1, 0, False)
         # A snapshot is verified, which reads the whole state. A running member needs none if its
         # offset has not changed, or if the first entry replaces the offset, as after a restore.
@@ -47,7 +47,7 @@ class LogTimes:
         return at.clock_ms and at.clock_ms + self._offsets[place][1]
 
 
-def _offset_changes(history: StoredHistory) -> Iterator[tuple[int, int, bool]]:
+def offset_changes(history: StoredHistory) -> Iterator[tuple[int, int, bool]]:
     """Yield the index and the offset of each change, and whether it may reduce the offset."""
     prefix = prefix_of(TIME)
     for entry in paced(history.entries):

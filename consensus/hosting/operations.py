@@ -14,7 +14,7 @@ import attrs
 
 from consensus.backup.entries import LogFilter, LoggedCommand
 from consensus.backup.file import BackupInfo
-from consensus.backup.history import read_history
+from consensus.hosting.log_reader import LogReader
 from consensus.backup.saving import save_backup
 from consensus.engine import REBUILD_REQUESTED
 from consensus.errors import (
@@ -151,35 +151,11 @@ class LocalOperations(MemberOperations):
     async def read_log(
         self, where: LogFilter | None = None, timeout_s: float | None = None
     ) -> list[LoggedCommand]:
-        directory, known = self._runner.node.engine.data_directory, self._runner.status().engine
-        if directory is None:
-            raise Unsupported("this member's engine keeps no log on disk")
-        machine = self._runner.node.group.machine
-        applied_index, offset_ms = machine.applied_index, machine.time.offset_ms
-
-        errors = {
-            index: error
-            for adapter in self._runner.node.group.router.with_methods.values()
-            for stats in adapter.stats.copy().values()
-            for index, error in stats.latest_errors.copy()
-        }
-
-        def marked(entry: LoggedCommand) -> LoggedCommand:
-            error = errors.get(entry.index)
-            return attrs.evolve(entry, error=error) if error else entry
-
-        def read() -> list[LoggedCommand]:
-            history = read_history(directory, min(known.commit_index, known.log_index))
-            if history.damage and history.last_index < min(known.commit_index, known.log_index):
-                raise ReadFailed(history.damage)
-            if history.base_index <= applied_index <= history.last_index:
-                history.offset_ms = offset_ms
-            return [*map(marked, (where or LogFilter()).select(history))]
-
+        reader = LogReader(self._runner.node.group, where or LogFilter())
         timeout_s = timeout_s or self._timeout_s
         try:
             async with asyncio.timeout(timeout_s):
-                return await in_thread(read)
+                return await reader.read()
         except TimeoutError:
             raise ReadFailed(f"the log was not read within {timeout_s:g} s") from None
 

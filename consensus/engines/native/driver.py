@@ -22,7 +22,7 @@ from consensus.engines.native.config import DriverConfig, Storage
 from consensus.engines.native.log_writer import LogWriter
 from consensus.engines.native.priority import LeaderPriority
 from consensus.engines.native.proposals.batcher import CommitNotifier, ProposalBatcher
-from consensus.engines.native.proposals.batches import decode_batch, entry_command_count
+from consensus.engines.native.proposals.batches import decode_batch, decode_batches, entry_command_count
 from consensus.engines.native.proposals.index_map import IndexMap
 from consensus.engines.native.proposals.pending import PendingProposals
 from consensus.engines.native.retention import Retention
@@ -52,7 +52,7 @@ from consensus.statemachine import StateSnapshot, Step, Steps
 from consensus.storage.jobs import Job
 from consensus.storage.snapshots import SnapshotStore, StoredMeta
 from consensus.storage.wal import WriteAheadLog
-from consensus.types import MemberChange, NodeId, Position, Proposal
+from consensus.types import Committed, MemberChange, NodeId, Position, Proposal
 
 SMALL_SNAPSHOT_BYTES: Final = 1024 * 1024
 """Up to this size, a snapshot is written after ``snapshot_entries`` commands of any size."""
@@ -335,6 +335,15 @@ class Driver:
     def command_index_at(self, log_index: int) -> int:
         """Return the index of the last command up to an entry of the log."""
         return self._index_map.command_index_at(log_index)
+
+    def logged_after(self, command_index: int) -> Iterator[Committed] | None:
+        """Return the end of the log that is on disk; see ``Engine.logged_after``."""
+        raft_log = self.core.log
+        start = self._index_map.log_index_of(command_index + 1)
+        if start < raft_log.first_index:
+            return None
+        entries = raft_log.slice(start, raft_log.persisted_index + 1)
+        return decode_batches(entries, self.command_index_at(start - 1) + 1)
 
     def members_since(self, command_index: int) -> set[NodeId]:
         """Return the members of all committed configurations from that of a command on."""

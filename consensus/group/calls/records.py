@@ -167,6 +167,11 @@ class CallRecords:
         """Return the encoded result of the command at ``index``, if it is kept."""
         return self._results.get(index) or None
 
+    def index_of_key(self, header: bytes) -> int | None:
+        """Return the index at which the call with a keyed header was applied, in any thread."""
+        record = self._keys.get(headers.KEYED.unpack(header)[1].hex())
+        return record[0] if record else None
+
     def keyed_results(self) -> Iterator[str]:
         """Yield the encoded results that are kept for calls with an idempotency key."""
         return filter(None, (self._results.get(index) for index, _, _ in self._keys.values()))

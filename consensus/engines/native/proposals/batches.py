@@ -16,7 +16,7 @@ COMMAND entry, little-endian:
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import accumulate, pairwise
 from typing import Final
 
@@ -75,6 +75,14 @@ def decode_batch(data: bytes, term: int, command_index: int) -> Committed:
         columns[count : 2 * count],
         [data[begin:end] for begin, end in pairwise(ends)],
     )
+
+
+def decode_batches(entries: Iterable[LogEntry], command_index: int) -> Iterator[Committed]:
+    """Decode the commands of consecutive entries. The first command has ``command_index``."""
+    for entry in entries:
+        if count := entry_command_count(entry):
+            yield decode_batch(entry.data, entry.term, command_index)
+            command_index += count
 
 
 def command_count(data: bytes) -> int:

@@ -1,0 +1,24 @@
+"""``programs.json`` of format 1 guides the replays of the sample of a switch."""
+
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from consensus import ConfigError, Replay
+from consensus.storage.program_record import ProgramRecord
+from tests.consensus.group.switch.programs import on_disk
+
+STORED = Path(__file__).parent / "stored"
+
+
+def test_a_replay_does_not_cross_the_recorded_change(tmp_path):
+    subprocess.run(["tar", "-xf", STORED / "switch-1.tar.xz", "-C", tmp_path], check=True)
+    directory = tmp_path / "finished"
+    shutil.copyfile(STORED / "programs-1.json", directory / "programs.json")
+    record = ProgramRecord.read(directory)
+    begin_index = record.periods[-1].after_index
+    assert record.switches[begin_index] == ("v1", "v2", False, begin_index)
+    with pytest.raises(ConfigError, match="another program has run"):
+        Replay(on_disk("v2", 2, convert="100")(), directory, index=begin_index)
