@@ -9,8 +9,8 @@ import shutil
 import tempfile
 import threading
 import time
-from contextvars import ContextVar
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextvars import ContextVar
 from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple, TypeVar

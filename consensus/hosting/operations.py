@@ -10,11 +10,8 @@ from functools import partial
 from pathlib import Path
 from typing import BinaryIO, Final
 
-import attrs
-
 from consensus.backup.entries import LogFilter, LoggedCommand
 from consensus.backup.file import BackupInfo
-from consensus.hosting.log_reader import LogReader
 from consensus.backup.saving import save_backup
 from consensus.engine import REBUILD_REQUESTED
 from consensus.errors import (
@@ -24,11 +21,11 @@ from consensus.errors import (
     ReadFailed,
     Removed,
     SnapshotFailed,
-    Unsupported,
 )
 from consensus.group.failures import messages, notes
 from consensus.hosting import leader
 from consensus.hosting.backups import backup_blocks
+from consensus.hosting.log_reader import LogReader
 from consensus.hosting.member_operations import MemberOperations, metrics_text
 from consensus.hosting.runner import Runner
 from consensus.operations import TIMEOUT_S, Health, check_page

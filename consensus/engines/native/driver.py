@@ -22,7 +22,11 @@ from consensus.engines.native.config import DriverConfig, Storage
 from consensus.engines.native.log_writer import LogWriter
 from consensus.engines.native.priority import LeaderPriority
 from consensus.engines.native.proposals.batcher import CommitNotifier, ProposalBatcher
-from consensus.engines.native.proposals.batches import decode_batch, decode_batches, entry_command_count
+from consensus.engines.native.proposals.batches import (
+    decode_batch,
+    decode_batches,
+    entry_command_count,
+)
 from consensus.engines.native.proposals.index_map import IndexMap
 from consensus.engines.native.proposals.pending import PendingProposals
 from consensus.engines.native.retention import Retention
