@@ -326,6 +326,14 @@ class Engine(abc.ABC):
         """
         raise SnapshotFailed(f"{type(self).__name__} cannot save a snapshot on request")
 
+    def logged_after(self, index: int) -> Iterable[Committed] | None:
+        """Return the batches of this member's log that have the commands after ``index``.
+
+        The last batches may be uncommitted. Any thread may iterate over the result. The result is
+        None if the engine does not have these commands in memory.
+        """
+        return None
+
     def members_since(self, index: int) -> set[NodeId]:
         """Return the members that may have applied a command that this member has not applied.
 

@@ -57,10 +57,8 @@ class ProgramCheck:
         if not indexes:
             return ""
         return (
-            f"another program has run commands from index {indexes[0]} to {indexes[-1]}, and this "
-            "program could give them other effects. Use --from-backup with a backup of index "
-            f"{indexes[-1]} or later; `raftyard backup extract --index {indexes[-1]}` writes such "
-            "a backup with the program of that time. To run those commands with this program, "
+            f"another program has run commands up to index {indexes[-1]}. Extract that index with "
+            "that program, and pass the result as --from-backup. To run them with this program, "
             f"add --rerun-from {indexes[0]}"
         )
 

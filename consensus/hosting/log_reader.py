@@ -83,7 +83,7 @@ class LogReader:
             return None
         base_index = entries[0].index - 1
         history = StoredHistory(self._directory, base_index, entries, self._commit_index, [])
-        if not self._has_exact_times(history):
+        if not self._knows_times(history):
             return None
         found = self._select(history)
         first_index = self._where.start_index or 0
@@ -96,8 +96,11 @@ class LogReader:
             return None
         return found
 
-    def _has_exact_times(self, history: StoredHistory) -> bool:
-        """Return whether the offset is constant, and no earlier entry has a later timestamp."""
+    def _knows_times(self, history: StoredHistory) -> bool:
+        """Return whether the offset is constant, and the last applied timestamp is correct.
+
+        Earlier timestamps can be too low only if all ``CONTEXT_COMMANDS`` are from a slow clock.
+        """
         entry = history.entry(self._applied.index)
         if entry is None or entry.clock_ms != self._applied.clock_ms:
             return False

@@ -28,7 +28,7 @@ from consensus.runtime.stats import EngineStats
 from consensus.storage.directory import DataDirectory
 from consensus.transport import wire_pb2 as wire
 from consensus.transport.streams import SnapshotSink
-from consensus.types import EngineStatus, MemberChange, NodeId, Proposal, Role
+from consensus.types import Committed, EngineStatus, MemberChange, NodeId, Proposal, Role
 
 
 class NativeEngine(Engine):
@@ -215,6 +215,9 @@ class NativeEngine(Engine):
         if self._member is None:
             raise SnapshotFailed("the engine was not started")
         await self._member.background.save_snapshot()
+
+    def logged_after(self, index: int) -> Iterable[Committed] | None:
+        return None if self._member is None else self._member.driver.logged_after(index)
 
     def members_since(self, index: int) -> set[NodeId]:
         return super().members_since(index) | self._running().driver.members_since(index)
