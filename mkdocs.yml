@@ -76,8 +76,12 @@ nav:
   - Home: README.md
   - Library:
       - Tutorial: library/TUTORIAL.md
-      - Examples: repository/examples/README.md
+      - Concepts:
+          - library/CONCEPTS.md
+          - library/GUARANTEES.md
+          - library/ALTERNATIVES.md
       - Write:
+          - Examples: repository/examples/README.md
           - library/MACHINES.md
           - library/CALLS.md
           - library/TIME.md
@@ -101,27 +105,24 @@ nav:
           - library/TROUBLESHOOTING.md
           - library/INSPECTION.md
           - library/FAILURES.md
-      - Explanations:
-          - library/CONCEPTS.md
-          - library/GUARANTEES.md
-          - library/ALTERNATIVES.md
       - Reference:
           - Overview: library/REFERENCE.md
-          - reference/replica.md
-          - reference/options.md
-          - reference/machines.md
-          - reference/context.md
-          - reference/calls.md
-          - reference/operations.md
-          - reference/errors.md
-          - reference/types.md
-          - reference/statemachines.md
-          - reference/sqlite.md
-          - reference/dbapi.md
-          - reference/testing.md
-          - reference/nodes.md
-          - reference/engines.md
-          - reference/syncobj.md
+          - Python API:
+              - reference/replica.md
+              - reference/options.md
+              - reference/machines.md
+              - reference/context.md
+              - reference/calls.md
+              - reference/operations.md
+              - reference/errors.md
+              - reference/types.md
+              - reference/statemachines.md
+              - reference/sqlite.md
+              - reference/dbapi.md
+              - reference/testing.md
+              - reference/nodes.md
+              - reference/engines.md
+              - reference/syncobj.md
           - The raftyard command: reference/commands.md
           - library/TYPES.md
           - library/LIMITS.md
@@ -130,6 +131,7 @@ nav:
           - library/MEMBERS.md
           - library/HTTP.md
           - library/FILES.md
+          - library/SUPERSEDED.md
   - kvstore:
       - Tutorial:
           - Start a cluster: kvstore/KVSTORE.md

@@ -115,6 +115,16 @@ def schedule(
 
         context.schedule(self.close, lot, at=ends, key=lot)
 
+    Members of different enumerations are different keys, but an ``IntEnum`` or ``StrEnum`` member
+    equals its value.
+
+    Timers work in every ``MethodMachine`` and ``SqliteMachine``, except in a machine that another
+    one wraps, such as ``SessionMachine``.
+
+    If a command catches the exception of another command that it has called, the timers and events
+    of that call remain. A ``SqliteMachine`` can undo timers with a savepoint, but the statement
+    ``ROLLBACK TO`` undoes only rows.
+
     Args:
         method: the command. It receives copies of the further arguments.
         at: a date with a time zone, which ``now`` must reach.

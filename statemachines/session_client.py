@@ -40,6 +40,15 @@ class Session:
     ``propose`` sends a command again until its outcome is known; the machine applies it once.
     New programs need no session: the proxies of a ``Replica`` or client apply each call once.
 
+    The group cannot check calls through a session, or of a subclass with its own ``apply``. With
+    those, the recipes use a simpler set of commands:
+
+    - A release wakes all waiters, each dead waiter costs ``ttl_s``, and semaphores have no queue.
+    - ``push(delay_ms=...)`` and ``job.fail()`` raise ``InvalidCommand``; the job of ``fail``
+      returns after ``ttl_s``.
+    - ``job.release(delay_s=...)`` keeps the job claimed for the delay, and for a day at most.
+    - ``deliveries_max`` has no effect, and a ``singleton`` runs at once in each new holder.
+
     Args:
         node: a ``Node`` or ``Client``.
         ttl_ms: how long the session lives after its last command, in milliseconds.

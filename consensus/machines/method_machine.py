@@ -79,8 +79,7 @@ class MethodMachine(StateMachine, adapter=_new_adapter):
                 return self.value
 
     All members run the same commands and must arrive at the same state, so commands take time and
-    random numbers from ``consensus.context``. Commands, queries and attributes can have any name,
-    also that of a method below; only an undecorated method overrides one.
+    random numbers from ``consensus.context``.
 
     An exception in a command reaches its caller. What the command had changed before remains,
     equally on all members. Two class arguments change this, as in
@@ -100,6 +99,15 @@ class MethodMachine(StateMachine, adapter=_new_adapter):
     members have it, or with ``auto_activate=False`` on an operator's command; see
     ``context.version``. ``oldest_version`` is the oldest version whose commands and state the class
     can still handle.
+
+    Commands, queries and attributes can have any name that does not begin with ``_raftyard``. Only
+    an undecorated method with the name and parameters of a ``MethodMachine`` method, such as
+    ``close(self)``, overrides it. Overrides are looked up when the class is defined. A method that
+    a class decorator or a mock adds later applies to the instances that are created from then on.
+
+    ``class Shop(Base, MethodMachine)`` raises ``TypeError: multiple bases have instance lay-out
+    conflict`` if ``Base`` has slots, because ``MethodMachine`` has slots too. Derive ``Base`` from
+    ``MethodMachine``, or declare it without slots: ``@attrs.define(slots=False)``.
     """
 
     __slots__ = ("_raftyard_adapter",)

@@ -58,6 +58,28 @@ def hold(
         with hold(locks, "report") as lock:
             storage.write(report, fence=lock.token)
 
+    For a distant group, raise ``ttl_s`` and the proxy's timeout. The rules for ``timeout_s`` also
+    apply to ``idle_s`` of ``consume``.
+
+    A renewal counts as soon as it is committed, so a holder keeps its grant through a long command
+    of SQLite or another machine on disk, such as ``CREATE INDEX``. Calls that need a result wait
+    for that command, so a loop with ``idle_s`` can raise ``ReadFailed``. A member that restarts
+    repeats the command before it accepts renewals, so give a client several endpoints. A long
+    command of a machine in memory blocks the members instead.
+
+    If another process releases a grant with its token, the holder's ``lost`` becomes true when the
+    holder's member has applied the next renewal. The next holder can have the grant before that.
+
+    A group that is restored from a backup does not know the grants that followed the backup, and
+    issues their tokens again. The former holder cannot renew or release the grant of a new holder.
+    Its ``lost`` becomes true at its next renewal, within a third of ``ttl_s``. To exclude an
+    overlap, wait for ``ttl_s`` between the end of the old group and the start of the restored
+    group. Programs that call the commands themselves get this protection if they pass ``owner`` to
+    ``renew`` and ``release``.
+
+    After a grant has expired, every waiter must repeat its request within half its ``ttl_s``. A
+    waiter that is too slow for that moves to the end of the queue.
+
     Args:
         proxy: of ``Locks`` or ``Semaphores``.
         name: of the lock, or of a semaphore that was configured. Locks are not reentrant.

@@ -78,6 +78,22 @@ class Table(MutableMapping[K, V]):
     It differs from a ``dict`` mainly in two ways. Iteration is in the order of the keys. A row
     belongs to the table only until the command ends; the next command gets a new object.
 
+    As keys, members of enumerations are ordered by their values. Members of different enumerations
+    are different keys, but a member that is an ``int`` or a ``str``, as in ``IntEnum`` and
+    ``StrEnum``, is the same key as its value.
+
+    For the limits of ``range`` and for ``prefix``, all numbers are one kind. A ``date``, a naive
+    ``datetime``, a ``datetime`` with a time zone and each enumeration are separate kinds. ``None``
+    fits every kind. Tuples are compared part by part.
+
+    An object that is in several places of one row stays one object, and a row can contain itself.
+    The exception is a row that ``__init__`` has stored: it gets copies, and the member logs a
+    warning if that concerns one of the first 100 rows. ``vars(row)`` has the declared fields in
+    their order, and other attributes in alphabetical order.
+
+    A start with changed classes decodes and encodes their rows once, so that the rows get the new
+    fields. A subclass of ``Table`` cannot be stored.
+
     Args:
         rows: the first rows, as a mapping or as pairs of key and row.
     """

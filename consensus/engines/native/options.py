@@ -53,6 +53,9 @@ class MemberOptions(TypedDict, total=False):
             By default a ``Replica`` limits only the number of members.
         force_new_cluster: continue as the only member with all entries of this member's log,
             committed or not. For the last member of a group that lost its majority for good.
+            A ``Replica`` and ``raftyard serve`` ignore it if it was also set at the last start, if
+            the directory is new or was just restored, if a majority answers, or if another member
+            has continued without this member. A ``NativeEngine`` of your own acts at every start.
         bootstrap: whether a member with an empty directory may found a group. With False it
             refuses to start unless it joins one, so that a lost disk cannot become a second group.
         feature_level: the features that this member's program supports (see ``Node.propose``).

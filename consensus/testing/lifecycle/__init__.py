@@ -50,6 +50,20 @@ def check_lifecycle(
 
     A warning names the commands that never succeeded. It does not fail the test.
 
+    The test has these limits:
+
+    - The members are threads of one process, with the native engine. A crash halts a member between
+      two iterations of its event loop. chaos kills processes and tears writes.
+    - ``lose_power`` needs Linux, and sees only the syncs of ``os.fsync`` and ``os.fdatasync``, and
+      SQLite's syncs of its database file. Omit it for a machine that stores its state with another
+      C library.
+    - The test does not call ``tick`` and migrations, which the members propose themselves.
+    - If the members cannot decide about a failed command because one has restarted or is gone, the
+      test skips that command, as an operator would. It starts an absent member for a vote.
+    - The election timeout is 250 ms, and up to six times as long on a host with a high load
+      average.
+    - The files are in ``/dev/shm`` unless ``TMPDIR`` is set.
+
     Args:
         machine: its class, or a ``functools.partial`` of the class with its arguments.
         arguments: by the name of a method, Hypothesis strategies for some of its arguments, one
