@@ -21,7 +21,9 @@ def new_pool(tls: ssl.SSLContext) -> httpx.AsyncClient:
     """Return a pool of HTTP connections."""
     with needs_extra("client"):
         import httpx
-    return httpx.AsyncClient(trust_env=False, verify=tls)
+
+        from consensus.remote.http_transport import FailoverTransport
+    return httpx.AsyncClient(trust_env=False, transport=FailoverTransport(tls))
 
 
 def reason_of(error: Exception) -> str:

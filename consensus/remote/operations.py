@@ -308,7 +308,7 @@ class RemoteOperations(Operations):
         Args:
             timeout_s: see ``status``.
             patience_s: see ``survey``.
-            closes: end the connections, so that a load balancer chooses a member again.
+            closes: end the connections, so that a load balancer or a name leads to another member.
         """
         headers = {"Connection": "close"} if closes else {}
         http = self._http

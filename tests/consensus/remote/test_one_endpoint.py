@@ -90,6 +90,18 @@ def test_an_operation_leaves_a_member_that_is_cut_off(cluster):
             assert sorted(client.members()) == ["a", "b", "c"]
 
 
+@pytest.mark.parametrize("fault", ["frozen", "cut off"])
+def test_operations_leave_the_first_address_of_a_name(cluster, fault, monkeypatch, tmp_path):
+    wait_until_sync(cluster.is_ready, 60)
+    client = SyncClient(cluster.name(monkeypatch), operation_timeout_s=60)
+    with client, cluster.fault(fault):
+        if fault == "cut off":
+            wait_until_sync(lambda: not healthy(cluster.victim.client, path="/readyz"), 60)
+        assert sorted(client.members()) == ["a", "b", "c"]
+        client.backup(tmp_path / "backup")
+        assert (tmp_path / "backup").stat().st_size > 0
+
+
 async def test_connections_that_a_gateway_has_lost_are_replaced(gateway, member, monkeypatch):
     monkeypatch.setattr("consensus.remote.connection.DEAD_CHECKS", 1000)
     member.ledger.book("a", 0)
