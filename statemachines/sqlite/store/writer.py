@@ -20,7 +20,7 @@ from statemachines.sqlite.protocol import (
     ROW_BYTES_MAX,
     Counters,
 )
-from statemachines.sqlite.store import guards, indexes, tables
+from statemachines.sqlite.store import guards, indexes, inserts, tables
 from statemachines.sqlite.store.errors import (
     code_of,
     confirmed_fault,
@@ -256,6 +256,14 @@ class Writer(StoreSession):
             return Counters(rowid, before.changes, total)
         self._counters_if_undone = Counters(rowid, 0, total - changes)
         return Counters(rowid, changes, total)
+
+    def check_inserted_rows(self, sql: str) -> None:
+        """Fail the transaction if an insert of several rows has read a wrong rowid."""
+        with self.storage_errors():
+            is_wrong = inserts.reads_previous_rowid(self.run, sql)
+        if is_wrong:
+            self.failure = sqlite3.NotSupportedError(inserts.REFUSAL)
+            raise self.failure
 
     def _total_changes(self) -> int:
         if self._counters is None:

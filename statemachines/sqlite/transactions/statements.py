@@ -47,7 +47,10 @@ def _run_on_writer(
         if writer.failure is None or isinstance(error, sqlite3.IntegrityError):
             setattr(error, COUNTERS_ATTRIBUTE, list(writer.counters_after(counters)))
         raise
-    answer.counters = list(writer.counters_after(counters, answer.lastrowid, answer.rowcount))
+    after = writer.counters_after(counters, answer.lastrowid, answer.rowcount)
+    if after.changes > 1 or (statement.is_many and answer.rowcount > len(statement.parameters)):
+        writer.check_inserted_rows(statement.sql)
+    answer.counters = list(after)
     return answer
 
 

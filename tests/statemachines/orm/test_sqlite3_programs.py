@@ -66,6 +66,53 @@ def test_views_and_triggers_see_the_counters_of_earlier_transactions(address):
     assert results[0] == results[1]
 
 
+def test_an_insert_of_several_rows_reads_the_rowids_of_sqlite3_or_fails(address):
+    script = """
+        CREATE TABLE t (a);
+        CREATE TABLE defaults (a, b DEFAULT (last_insert_rowid()));
+        CREATE TABLE keyed (a PRIMARY KEY) WITHOUT ROWID;
+        CREATE TABLE watched (a);
+        CREATE TRIGGER watch AFTER INSERT ON watched BEGIN SELECT 1; END;
+        CREATE TABLE source (a);
+        INSERT INTO source VALUES (10), (20), (30);
+    """
+    accepted = [
+        "INSERT INTO t (a) VALUES (last_insert_rowid()), (7)",
+        "INSERT INTO t SELECT last_insert_rowid() FROM source WHERE a = 10",
+        "INSERT INTO t SELECT (SELECT last_insert_rowid()) FROM source",
+        "INSERT INTO t SELECT last_insert_rowid() FROM t",
+        "INSERT INTO t SELECT last_insert_rowid() FROM source RETURNING a",
+        "INSERT INTO keyed SELECT a + last_insert_rowid() FROM source",
+        "INSERT INTO watched SELECT last_insert_rowid() FROM source",
+        "INSERT INTO defaults (a) VALUES (1), (2)",
+    ]
+    refused = [
+        "INSERT INTO t VALUES (7), (last_insert_rowid())",
+        "INSERT INTO t VALUES (7), ((SELECT last_insert_rowid()))",
+        'WITH x AS (SELECT 1) REPLACE INTO main."t" SELECT LAST_INSERT_ROWID() FROM source',
+    ]
+    with (
+        closing(sqlite3.connect(":memory:", isolation_level=None)) as plain,
+        closing(dbapi.connect([address], isolation_level=None)) as driver,
+    ):
+        for connection in plain, driver:
+            connection.executescript(script)
+            for sql in accepted:
+                connection.execute(sql).fetchall()
+            connection.executemany("INSERT INTO t SELECT last_insert_rowid() + ?", [[1], [2]])
+        for sql in refused:
+            with pytest.raises(dbapi.NotSupportedError, match="lastrowid"):
+                driver.execute(sql)
+            driver.execute("BEGIN")
+            with pytest.raises(dbapi.NotSupportedError, match="lastrowid"):
+                driver.execute(sql)
+            with pytest.raises(dbapi.Error):
+                driver.commit()
+        for table in "t", "defaults", "keyed", "watched":
+            sql = f"SELECT * FROM {table}"
+            assert driver.execute(sql).fetchall() == plain.execute(sql).fetchall()
+
+
 def test_an_asynchronous_connection_is_used_like_one_of_aiosqlite(address):
     async def main():
         connection = await dbapi.connect_async([address], transactions="sqlite3")
