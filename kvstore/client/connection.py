@@ -26,7 +26,7 @@ from typing import Any, Final
 import grpc
 
 from consensus.runtime.forksafety import notice_fork
-from kvstore.client.endpoints import DEFAULT_ENDPOINT, Dialer, Endpoint, Tls, plain_reason
+from kvstore.client.endpoints import ATTEMPTS, DEFAULT_ENDPOINT, Dialer, Endpoint, Tls, plain_reason
 from kvstore.client.errors import OutcomeUnknown
 from kvstore.client.failover import Failures, HedgedCall, Unreachable, is_etcd_message
 from kvstore.client.link import Link, MemberSilent
@@ -49,6 +49,8 @@ HEDGE_DELAY_S: Final = 1.0
 """A call that may be sent twice is also sent to the next endpoint after this time."""
 CONNECTIONS_PER_CALL: Final = 3
 """With one endpoint, such a call is sent on new connections, which may reach other members."""
+BALANCER_S: Final = 4.0
+"""An only endpoint that is silent is dialled so long: a load balancer may choose a lost member."""
 
 _UNKNOWN_OUTCOMES: Final = frozenset(
     {Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.UNKNOWN, Code.INTERNAL, Code.CANCELED}
@@ -188,14 +190,19 @@ class Connection:
         if len(candidates) == 1:
             candidates = [*candidates] * CONNECTIONS_PER_CALL
         delay_s = min(HEDGE_DELAY_S, (deadline - _now()) / (2 * len(candidates)))
+        used: dict[Endpoint, Link] = {}
 
         async def ask(candidate: Endpoint, is_first: bool) -> Response:
             connect_s = max(deadline - _now(), 0.0)
-            return await make(candidate, connect_s, repeatable=True, checked=not is_first)
+            used.pop(candidate, None)
+            return await make(
+                candidate, connect_s, repeatable=True, checked=not is_first, used=used
+            )
 
         async def is_serving(candidate: Endpoint) -> bool:
             link = self._dialer.current(candidate)
-            if link is None:
+            # Another call may have replaced the connection on which this call waits.
+            if link is None or link is not used.get(candidate, link):
                 return False
             token = (("token", self._token),) if self._token else ()
             if await link.serves(delay_s, token):
@@ -238,6 +245,7 @@ class Connection:
         may_become_current: bool,
         repeatable: bool,
         checked: bool,
+        used: dict[Endpoint, Link] | None = None,
     ) -> Response:
         """Call an endpoint; again with a new token if the old one was refused.
 
@@ -245,10 +253,13 @@ class Connection:
             connect_s: limit until the call is sent.
             may_become_current: whether the endpoint may become the current one.
             checked: whether to check first that the member answers.
+            used: receives the connection on which the call is sent.
         """
         sent_by = _now() + connect_s
         for last in (False, True):
-            link = await self._dialer.connect(endpoint, sent_by - _now(), checked=checked)
+            link = await self._connect(endpoint, sent_by, checked=checked)
+            if used is not None:
+                used[endpoint] = link
             metadata = await self._metadata(link, sent_by)
             try:
                 answer = await link.ask(rpc, request, max(deadline - _now(), 0.001), metadata)
@@ -331,13 +342,13 @@ class Connection:
                 call.cancel()
 
     async def _first_reachable(self, endpoint: str | None, deadline: float) -> Link:
-        dialer = self._current_dialer()
+        self._current_dialer()
         failures = Failures()
         candidates = self._candidates(endpoint)
         for index, candidate in enumerate(candidates):
             connect_s = self._connect_s(deadline, len(candidates) - index)
             try:
-                link = await dialer.connect(candidate, connect_s, checked=True)
+                link = await self._connect(candidate, _now() + connect_s, checked=True)
             except Unreachable as error:
                 failures.note(candidate, error)
             else:
@@ -345,6 +356,17 @@ class Connection:
                     self._set_current(candidate)
                 return link
         raise failures.error()
+
+    async def _connect(self, endpoint: Endpoint, deadline: float, *, checked: bool) -> Link:
+        """Return a connection, or raise ``Unreachable``. See ``BALANCER_S``."""
+        is_only = len(self.endpoints) == 1 and endpoint in self.endpoints
+        last_dial = min(_now() + BALANCER_S, deadline - self.dial_timeout_s / ATTEMPTS)
+        while True:
+            try:
+                return await self._dialer.connect(endpoint, deadline - _now(), checked=checked)
+            except Unreachable as error:
+                if not (is_only and error.is_silent) or error.tls_problem or _now() > last_dial:
+                    raise
 
     def _connect_s(self, deadline: float, candidates: int) -> float:
         """Return the time to connect to one of the remaining endpoints."""

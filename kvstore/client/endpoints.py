@@ -154,6 +154,10 @@ class Dialer:
                 if channel is None:
                     channel = self._channels[endpoint] = await self._open(endpoint)
                 await self._until_ready(endpoint, channel)
+        except Unreachable as error:
+            waited_s = time.monotonic() - self._dialed_s[endpoint]
+            error.is_silent = waited_s > self._dial_timeout_s / ATTEMPTS / 2
+            raise
         except TimeoutError:
             raise Unreachable(f"no connection within {self._dial_timeout_s:.3g} s") from None
         if endpoint in self._links:

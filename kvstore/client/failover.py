@@ -25,6 +25,8 @@ class Unreachable(Exception):
     def __init__(self, reason: str, tls_problem: TlsProblem | None = None) -> None:
         super().__init__(reason)
         self.tls_problem = tls_problem
+        self.is_silent = False
+        """Whether the dial has failed only after a wait, unlike one that was refused."""
 
 
 class Failures:

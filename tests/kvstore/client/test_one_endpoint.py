@@ -1,11 +1,14 @@
-"""A client with one endpoint leaves a member that still answers, but has no leader."""
+"""A client with one endpoint leaves a member that is lost."""
 
 import asyncio
+import contextlib
 
 import pytest
 
+from consensus.launcher.ports import free_addresses
 from kvstore.client import AsyncClient
-from tests.balancers import HiddenCluster
+from kvstore.embed import EmbeddedMember
+from tests.balancers import HiddenCluster, Relays
 from tests.kvstore.client.servers import program_of
 from tests.waiting import wait_until
 
@@ -29,3 +32,34 @@ async def test_calls_and_watches_leave_a_member_that_is_cut_off(tmp_path, monkey
             with cluster.fault("cut off"):
                 await asyncio.gather(use(balanced, "c"), use(named, "d"))
                 assert (await asyncio.wait_for(anext(watch), 60)).kv.value == b"1"
+
+
+@pytest.fixture
+def gateway():
+    with EmbeddedMember() as member, contextlib.closing(Relays()) as relays:
+        (relays.endpoint,) = free_addresses(1)
+        relays.add(relays.endpoint, f"{member.host}:{member.port}")
+        yield relays
+
+
+@pytest.mark.slow
+async def test_a_renewal_leaves_a_connection_that_another_call_has_replaced(gateway, monkeypatch):
+    monkeypatch.setattr("kvstore.client.endpoints.KEEPALIVE_TIME_S", 600)
+    async with AsyncClient(gateway.endpoint, timeout_s=30, dial_timeout_s=20) as client:
+        lease = await client.lease_grant(600)
+        gateway.forget_connections()
+        renewal = asyncio.create_task(client.lease_keepalive(lease.id, timeout_s=600))
+        link = client.connection._dialer.current(client.connection.endpoints[0])
+        await wait_until(lambda: link.calls > 0 or renewal.done(), 30)
+        link.mark_silent()
+        assert await client.get("a") is None
+        assert await asyncio.wait_for(renewal, 30) == 600
+
+
+@pytest.mark.slow
+async def test_a_write_dials_again_while_a_balancer_chooses_a_lost_member(gateway, monkeypatch):
+    monkeypatch.setattr("kvstore.client.connection.BALANCER_S", 60)
+    gateway.drops = lambda _, number: number < 1
+    async with AsyncClient(gateway.endpoint, timeout_s=60, dial_timeout_s=10) as client:
+        await client.put("a", "1")
+        assert (await client.get("a")).version == 1
