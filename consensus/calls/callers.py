@@ -30,7 +30,7 @@ from consensus.runtime.timeouts import PROPOSE_TIMEOUT_S, READ_TIMEOUT_S
 from consensus.types import Applied, Caller, Consistency
 
 if TYPE_CHECKING:
-    from consensus.node.node import Node
+    from consensus.group.node import Node
 
 P = ParamSpec("P")
 Result = TypeVar("Result")

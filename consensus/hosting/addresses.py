@@ -12,7 +12,7 @@ from typing import Final
 
 from consensus import errors
 from consensus.engines.native import NativeEngine
-from consensus.node.node import Node
+from consensus.group.node import Node
 from consensus.problems import Code, Problem
 from consensus.runtime.addresses import split_address
 from consensus.runtime.sockets import UNSPECIFIED

@@ -16,12 +16,13 @@ from consensus.backup.file import describe_backup, encode_backup, storage_errors
 from consensus.backup.saving import STALL_S, on_disk, save_backup, stalled, unless_stalled
 from consensus.backup.series import BackupSeries, inside_data_directory
 from consensus.errors import ConfigError, ReadFailed, StorageError
-from consensus.node.node import READ_TIMEOUT_S, Node
+from consensus.group.node import Node
 from consensus.problems import Code, Problem
 from consensus.report import BackupReport
 from consensus.runtime.clock import Clock, SystemClock
 from consensus.runtime.logs import get_logger, without_message
 from consensus.runtime.threads import in_thread
+from consensus.runtime.timeouts import READ_TIMEOUT_S
 from consensus.statemachine import releasing
 
 log = get_logger(__name__)

@@ -7,12 +7,12 @@ from typing import Any
 
 from consensus.backup.untagged import loads_untagged
 from consensus.errors import InvalidCommand
+from consensus.group.node import Node
 from consensus.hosting.routing import Request
 from consensus.machines.arguments import Converter, describe_method, unconverted_records
 from consensus.machines.calls import Call, decode_call, prefix_of
 from consensus.machines.results import ErrorResult
 from consensus.machines.signatures import Method, MethodTable
-from consensus.node.node import Node
 from consensus.remote import wire
 
 

@@ -13,11 +13,12 @@ from consensus.engines.native import NativeEngine
 from consensus.engines.native.startup.bootstrap import store_directory_ids
 from consensus.group.failures import messages
 from consensus.group.failures.votes import QUESTION
+from consensus.group.node import Node
 from consensus.hosting.engines import peer_tls
-from consensus.node.node import CHANGE_TIMEOUT_S, READ_TIMEOUT_S, Node
 from consensus.problems import Code, Problem
 from consensus.runtime.addresses import split_address
 from consensus.runtime.sockets import UNSPECIFIED
+from consensus.runtime.timeouts import CHANGE_TIMEOUT_S, READ_TIMEOUT_S
 from consensus.settings import MemberSettings
 from consensus.storage.directory import stored_identity
 from consensus.transport.handshake import Description, OtherCluster, describe_group

@@ -10,10 +10,11 @@ from collections.abc import Callable
 from typing import Final
 
 from consensus import errors
+from consensus.group.node import Node
 from consensus.hosting.reporter import REQUEST, Reporter
-from consensus.node.node import CHANGE_TIMEOUT_S, Node
 from consensus.node.voters import CATCH_UP_S, current_voters, voters_of
 from consensus.runtime.logs import get_logger
+from consensus.runtime.timeouts import CHANGE_TIMEOUT_S
 
 log = get_logger(__name__)
 

@@ -10,8 +10,8 @@ from collections.abc import Mapping, Sequence
 from types import MappingProxyType
 
 from consensus.errors import Stopped
+from consensus.group.node import Node
 from consensus.hosting.runner import Runner
-from consensus.node.node import Node
 from consensus.runtime.extras import needs_extra
 from consensus.runtime.logoutput import retry_outputs_forever
 from consensus.runtime.logs import get_logger, log_loop_error

@@ -17,11 +17,11 @@ from consensus.engines.native import NativeEngine
 from consensus.engines.native.startup.bootstrap import stored_configuration
 from consensus.engines.native.startup.identity import may_not_found_reason
 from consensus.errors import ConfigError, Halted, Stopped, StorageError
+from consensus.group.node import Node
 from consensus.hosting import addresses, joining
 from consensus.hosting.engines import create_engine, native_engine
 from consensus.hosting.exposure import check_peer_port
 from consensus.hosting.runner import EngineProvider
-from consensus.node.node import Node
 from consensus.problems import Problem
 from consensus.runtime.logs import get_logger
 from consensus.runtime.supervisor import TaskSupervisor

@@ -35,7 +35,7 @@ from consensus.types import Consistency
 if TYPE_CHECKING:
     from consensus.calls.proxies import Machine
     from consensus.engines.native.options import MemberOptions
-    from consensus.node.node import Node
+    from consensus.group.node import Node
     from consensus.runtime.clock import Clock
     from consensus.statemachine import StateMachine
 

@@ -21,6 +21,7 @@ from consensus.group.checks.findings import Findings
 from consensus.group.durable import MACHINES_DIRECTORY
 from consensus.group.expiries import propose_due_commands
 from consensus.group.failures import messages
+from consensus.group.node import Node
 from consensus.group.time.pending_calls import PENDING_TIMERS, PendingCallWatch
 from consensus.hosting.backups import BackupSchedule
 from consensus.hosting.compatibility import check_backup, check_start
@@ -29,7 +30,6 @@ from consensus.hosting.reporter import Reporter
 from consensus.hosting.stuck_leader import leave_leadership_when_stuck
 from consensus.machines.adapter import adapter_of
 from consensus.machines.machine_set import MachineSet
-from consensus.node.node import Node
 from consensus.problems import Code, Problem
 from consensus.runtime.clock import Clock
 from consensus.runtime.logs import get_logger

@@ -9,9 +9,9 @@ from __future__ import annotations
 import asyncio
 from typing import Final
 
+from consensus.group.node import Node
 from consensus.hosting.leader import transfer_to_current_voter
 from consensus.machines.memory_queries import UNREADY_S, LongQuery
-from consensus.node.node import Node
 
 CHECK_S: Final = 1.0
 RETRY_S: Final = 10.0

@@ -11,8 +11,8 @@ from typing import Final
 from consensus.errors import ConsensusError
 from consensus.group.checks.differences import StateDifferences
 from consensus.group.checks.reports import MemberReport, ReportTable
+from consensus.group.node import Node
 from consensus.hosting.replica import Replica
-from consensus.node.node import Node
 from consensus.statemachine import Steps
 
 CATCH_UP_S: Final = 2.0

@@ -20,11 +20,11 @@ from consensus.calls.proxies import Machine, proxy
 from consensus.client import SyncClient
 from consensus.engines.native import NativeEngine
 from consensus.errors import ConfigError, OutcomeUnknown, ProposalDropped, ReadFailed, Stopped
+from consensus.group.node import Node
 from consensus.hosting.replica import TIMEOUT_S, Replica
 from consensus.launcher.ports import ReservedPorts
 from consensus.machines.adapter import adapter_of
 from consensus.machines.labels import label_of
-from consensus.node.node import Node
 from consensus.problems import Code, Problem
 from consensus.runtime.loopthread import LoopThread
 from consensus.runtime.secret import secret_contexts

@@ -24,9 +24,9 @@ from consensus.calls.retries import ATTEMPT_S_MAX
 from consensus.calls.wakeups import SIGNALLED
 from consensus.errors import EventsCompacted, Halted, Stopped
 from consensus.group.events import requests as consumers
+from consensus.group.node import Node
 from consensus.machines.results import EncodedResult
 from consensus.machines.table_watches import WatchedQuery
-from consensus.node.node import Node
 from consensus.types import Consistency
 
 WATCH_TIME_SHARE: Final = 0.2

@@ -17,10 +17,10 @@ from typing import TYPE_CHECKING, Any, Final
 from consensus.calls.options import CallOptions
 from consensus.calls.retries import Retry
 from consensus.errors import ConsensusError, Halted, ReadFailed, Stopped
+from consensus.group.node import Node
 from consensus.machines.memory_queries import Answer, can_leave_loop
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.query_threads import CHECK_S
-from consensus.node.node import Node
 from consensus.runtime.portal import Job, Portal, TaskJob
 from consensus.statemachine import PendingAnswer
 from consensus.types import Consistency

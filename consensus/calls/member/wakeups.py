@@ -13,9 +13,9 @@ import attrs
 
 from consensus.calls.wakeups import SignalKey, listeners
 from consensus.errors import ConsensusError, InvalidCommand
+from consensus.group.node import Node
 from consensus.machines.calls import decode_call
 from consensus.machines.machine_set import MachineSet
-from consensus.node.node import Node
 
 CLAIM_S: Final = 1.0
 """Seconds that an answered watcher has to claim its item before further watchers are answered."""

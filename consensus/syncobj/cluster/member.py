@@ -16,8 +16,9 @@ from consensus.errors import (
     ProposalDropped,
     ReadFailed,
 )
-from consensus.node.node import CHANGE_TIMEOUT_S, PROPOSE_TIMEOUT_S, Node
+from consensus.group.node import Node
 from consensus.runtime.logs import get_logger
+from consensus.runtime.timeouts import CHANGE_TIMEOUT_S, PROPOSE_TIMEOUT_S
 from consensus.syncobj.cluster.backend import Request, View
 from consensus.syncobj.cluster.compaction import CompactionSchedule
 from consensus.syncobj.cluster.directory import MemberDirectory
