@@ -32,7 +32,7 @@ HANG_S = 900
 REFACTORING_EVERY = 10
 """One of so many histories deploys a release from the matrix of refactorings."""
 SWITCHES_EVERY = 5
-"""One of so many histories has switches between programs."""
+"""One of so many histories of ``--seeds`` has switches between programs."""
 
 
 class Report(NamedTuple):
@@ -56,7 +56,8 @@ def switches(without: str, patience_s: float) -> Lifecycle:
 
 
 def lifecycle_of(seed: int, options: argparse.Namespace) -> Lifecycle:
-    if options.switches or (not options.machines and seed % SWITCHES_EVERY == 2):
+    is_sample = not options.machines and seed in options.seeds and seed % SWITCHES_EVERY == 2
+    if options.switches or is_sample:
         return switches(options.without, options.patience)
     return lifecycle(options.machines, options.without, options.patience)
 

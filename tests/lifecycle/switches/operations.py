@@ -96,7 +96,7 @@ def repair(run: SwitchRun, member: int = 0, sale: int = 0) -> None:
     directory = run.replica(chosen).directory
     run.group.stop(chosen.name)
     machines = {name: run.release_of(subject, chosen)() for name, subject in run.subjects.items()}
-    program = MachineSet(machines) if len(machines) > 1 else next(iter(machines.values()))
+    program = MachineSet(**machines) if len(machines) > 1 else next(iter(machines.values()))
     try:
         replay = Replay(program, directory, skip=[skipped])
     except ConfigError:

@@ -19,6 +19,8 @@ class Program(NamedTuple):
     price: int = 1
     migrations: int = 0
     is_broken: bool = False
+    can_quote: bool = False
+    """Adds a command. Without that or a label, members cannot see that the price has changed."""
 
     @property
     def options(self) -> dict[str, Any]:
@@ -70,6 +72,12 @@ def in_memory(program: Program) -> type[MethodMachine]:
         def read(self) -> list[tuple[int, int]]:
             return list(self.sales)
 
+        if program.can_quote:
+
+            @command
+            def quote(self) -> int:
+                return price
+
     PROGRAMS[Till] = program
     return Till
 
@@ -94,6 +102,12 @@ def on_disk(program: Program) -> type[MethodMachine]:
         @query
         def read(self) -> list[tuple[int, int]]:
             return self.db.execute("SELECT item, price FROM sales ORDER BY id").fetchall()
+
+        if program.can_quote:
+
+            @command
+            def quote(self) -> int:
+                return price
 
     PROGRAMS[Receipts] = program
     return Receipts

@@ -7,6 +7,7 @@ from typing import Any
 
 from consensus.machines.adapter import adapter_of
 from consensus.problems import Problem
+from consensus.testing.lifecycle import calls
 from consensus.testing.lifecycle.history import Violation
 from consensus.testing.lifecycle.model import Model
 from consensus.testing.lifecycle.records import Answer
@@ -42,6 +43,8 @@ class SwitchRun(Run):
             program = program._replace(
                 migrations=last.migrations + 1, is_broken=change == "mistake"
             )
+        elif change == "command":
+            program = program._replace(can_quote=True)
         elif change == "former" and len(self.programs) > 1:
             former = self.programs[-2]
             if former.migrations == last.migrations and not former.is_broken:
@@ -73,6 +76,9 @@ class SwitchRun(Run):
     def _adopt_founders(self) -> None:
         super()._adopt_founders()
         self.installed = dict.fromkeys(self.members, self.default)
+        # Until its first entry, a group takes the label of any leader without a switch.
+        shop = next(name for name in self.subjects if name in SHOPS)
+        calls.command(self, shop, "sell", {"item": 0}, timeout_s=self.patience_s)()
 
     def _wait_ready(self, member: MemberState) -> str:
         """Do not wait for a member that needs the operator, who acts between two attempts."""

@@ -33,7 +33,7 @@ FAULTS = (
     "keep_reading abort_switch"
 )
 WEIGHTS = {**CALLS, **{name: FAULTS.split().count(name) for name in FAULTS.split()}}
-STEPS_PER_CHANGE = 15
+STEPS_PER_CHANGE = 20
 COMMAND_TIMEOUT_S = 0.5
 MACHINES = (("Till", "Locks"), ("Receipts", "Locks"), ("Till",), ("Receipts",), ())
 
@@ -51,7 +51,6 @@ class Switches(Lifecycle):
             **options,
         )
         self._has_labels = has_labels
-        self._without.add("repair")
 
     def explore(self, seed: int, steps: int) -> Result:
         random = Random(seed)

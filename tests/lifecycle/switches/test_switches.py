@@ -35,3 +35,11 @@ def test_a_lock_that_ends_before_its_holder_expects_is_found() -> None:
     )
     steps = [*first, Step("advance_clock"), *second]
     assert verdict(("Till", "Locks"), steps).startswith("two holders")
+
+
+@pytest.mark.parametrize("machine", ["Till", "Receipts"])
+def test_a_repair_after_a_change_keeps_the_earlier_effects_or_refuses(machine: str) -> None:
+    sale = call(machine, "sell", item=1)
+    change = [Step("publish", change="command"), Step("deploy"), SETTLE]
+    steps = [*sale, *sale, *change, *sale, Step("repair"), Step("repair", sale=1)]
+    assert verdict((machine,), steps, has_labels=False) == "correct"
