@@ -12,6 +12,7 @@ from consensus.testing.lifecycle import History, Lifecycle, Setup, Step
 from consensus.testing.lifecycle.registry import OPERATIONS
 from tests.lifecycle import refactorings
 from tests.lifecycle.machines import subjects
+from tests.lifecycle.switches import operations  # noqa: F401  (the runner reports them too)
 
 pytestmark = pytest.mark.slow
 
