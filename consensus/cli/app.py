@@ -10,6 +10,7 @@ import click
 
 from consensus import __version__
 from consensus.cli import inspection, operations, scrub, status
+from consensus.cli.bench.command import bench
 from consensus.cli.calls import call, query
 from consensus.cli.check import check
 from consensus.cli.common import EXIT_UNKNOWN, fail
@@ -75,6 +76,7 @@ for command in (
     console,
     call,
     query,
+    bench,
     check,
     switch,
     diff,

@@ -16,17 +16,17 @@ from consensus.remote import wire
 from consensus.remote.client import SyncClient
 from consensus.remote.json_calls import parse_arguments, post_call
 
-_ARGUMENTS: Final = click.argument("arguments", nargs=-1, metavar="[NAME=VALUE]...")
-_CONVERT: Final = click.option(
+ARGUMENTS: Final = click.argument("arguments", nargs=-1, metavar="[NAME=VALUE]...")
+CONVERT: Final = click.option(
     "--convert", is_flag=True, help="Convert JSON objects to their annotations too."
 )
 
 
 @click.command()
 @click.argument("method")
-@_ARGUMENTS
+@ARGUMENTS
 @click.option("--raw", is_flag=True, help="METHOD is the complete command, as text.")
-@_CONVERT
+@CONVERT
 @with_client
 def call(client: SyncClient, **options: Any) -> None:
     """Run a command of the served machine and print its result as JSON.
@@ -46,9 +46,9 @@ def call(client: SyncClient, **options: Any) -> None:
 
 @click.command()
 @click.argument("method")
-@_ARGUMENTS
+@ARGUMENTS
 @click.option("--raw", is_flag=True, help="METHOD is the complete query, as text.")
-@_CONVERT
+@CONVERT
 @click.option("--serializable", is_flag=True, help="Answer from one member, which may be behind.")
 @with_client
 def query(client: SyncClient, serializable: bool, **options: Any) -> None:
@@ -62,12 +62,22 @@ def _request(method: str, arguments: tuple[str, ...], raw: bool, convert: bool) 
         if arguments:
             raise ConfigError("--raw takes one text, and no arguments")
         return wire.encode_command(os.fsencode(method))
+    return json_request(method, split_arguments(arguments), convert)
+
+
+def split_arguments(arguments: tuple[str, ...]) -> dict[str, str]:
+    """Return the text of each NAME=VALUE by its name."""
     typed = {}
     for argument in arguments:
         name, equals, text = argument.partition("=")
         if not equals or not name:
             raise ConfigError(f"argument {argument!r} is not name=value")
         typed[name] = text
+    return typed
+
+
+def json_request(method: str, typed: dict[str, str], convert: bool) -> dict[str, Any]:
+    """Return the body of a call whose arguments the member converts."""
     return {
         "method": method,
         **parse_arguments(typed),

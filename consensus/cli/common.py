@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import functools
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Any, Final, NoReturn
 
 import click
@@ -38,15 +38,34 @@ def timeout_s() -> float:
 
 
 def with_client(function: Callable[..., None]) -> Callable[..., None]:
-    """Add ``--endpoints``, ``--timeout`` and the options of TLS, and pass a client first."""
+    """Add the ``client_options``, and pass a client first."""
 
     @functools.wraps(function)
-    def command(endpoints: str, timeout: float, secret_file: str | None, **options: Any) -> None:
-        files = {name: options.pop(name) for name in ("cacert", "cert", "key")}
-        secret = read_secret(secret_file) if secret_file or not any(files.values()) else None
-        with SyncClient(endpoints, secret=secret, operation_timeout_s=timeout, **files) as client:
+    def command(**options: Any) -> None:
+        with connector(options)() as client:
+            for name in ("endpoints", "timeout", *_TLS_OPTIONS):
+                del options[name.replace("-", "_")]
             function(client, **options)
 
+    return client_options(command)
+
+
+def connector(options: Mapping[str, Any]) -> Callable[[], SyncClient]:
+    """Return a picklable function that creates the client for the values of ``client_options``."""
+    files = {name: options[name] for name in ("cacert", "cert", "key")}
+    secret_file = options["secret_file"]
+    secret = read_secret(secret_file) if secret_file or not any(files.values()) else None
+    return functools.partial(
+        SyncClient,
+        options["endpoints"],
+        secret=secret,
+        operation_timeout_s=options["timeout"],
+        **files,
+    )
+
+
+def client_options(command: Callable[..., None]) -> Callable[..., None]:
+    """Add ``--endpoints``, ``--timeout`` and the options of TLS."""
     for name, text in _TLS_OPTIONS.items():
         variable = f"RAFTYARD_{name.upper().replace('-', '_')}"
         click.option(f"--{name}", metavar="PATH", envvar=variable, help=text)(command)

@@ -6,6 +6,7 @@ logged like that of a Python caller, so no member converts when it applies the l
 
 from __future__ import annotations
 
+import ast
 import base64
 import enum
 import functools
@@ -124,16 +125,26 @@ class Converter:
         Raises:
             InvalidCommand: an argument cannot be converted.
         """
-        hints, former = hints_of(method.function), method.mark.former_arguments
+        hints = hints_of(method.function)
+        former = method.mark.former_arguments
+        by_used_name = {name: hints.get(former.get(name, name), Any) for name in arguments}
+        return self.by_hints(method.name, by_used_name, arguments, spellings)
+
+    def by_hints(
+        self,
+        method: str,
+        hints: Mapping[str, Any],
+        arguments: Mapping[str, Any],
+        spellings: Mapping[str, str],
+    ) -> dict[str, Any]:
+        """Do the work of ``arguments`` with only the name and the annotations of a method."""
         try:
             return {
-                name: self._argument(
-                    value, hints.get(former.get(name, name), Any), name, spellings.get(name)
-                )
+                name: self._argument(value, hints.get(name, Any), name, spellings.get(name))
                 for name, value in arguments.items()
             }
         except _Mismatch as error:
-            raise InvalidCommand(f"{method.name}: {error}") from None
+            raise InvalidCommand(f"{method}: {error}") from None
 
     def _argument(self, value: Any, annotation: Any, name: str, spelling: str | None) -> Any:
         try:
@@ -323,6 +334,31 @@ def type_text(annotation: Any) -> str:
     if annotation is type(None):
         return "None"
     return getattr(annotation, "__name__", "..." if annotation is ... else repr(annotation))
+
+
+def standard_annotation(text: str) -> Any:
+    """Return the annotation for a ``type_text`` that has only standard types, and else None."""
+
+    def build(node: ast.expr) -> Any:
+        match node:
+            case ast.Name("Any" | "object"):
+                return Any
+            case ast.Name(name):
+                return _STANDARD_NAMES[name]
+            case ast.Constant(value) if value in (None, ...):
+                return value
+            case ast.BinOp(left, ast.BitOr(), right):
+                return build(left) | build(right)
+            case ast.Subscript(kind, parts):
+                return build(kind)[build(parts)]
+            case ast.Tuple(items):
+                return tuple(map(build, items))
+        raise TypeError(text)
+
+    try:
+        return build(ast.parse(text, mode="eval").body)
+    except (KeyError, *_UNRESOLVED):
+        return None
 
 
 def describe_method(method: Method) -> dict[str, Any]:

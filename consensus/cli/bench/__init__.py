@@ -1,0 +1,1 @@
+"""``raftyard bench``: measures the calls of one method from client processes."""

@@ -1,0 +1,110 @@
+"""The command line of ``raftyard bench``."""
+
+from __future__ import annotations
+
+import json
+import math
+import sys
+import tempfile
+from contextlib import ExitStack
+from functools import partial
+from typing import Any, Final
+
+import click
+from click.core import ParameterSource
+
+from consensus.calls.options import CallOptions
+from consensus.cli.bench.workload import Workload, find_method
+from consensus.cli.calls import ARGUMENTS, CONVERT, split_arguments
+from consensus.cli.common import EXIT_FAILED, client_options, connector, fail
+from consensus.cli.flags import duration_s
+from consensus.errors import ConfigError
+from consensus.remote import wire
+from consensus.remote.client import SyncClient
+
+HTTP_WARNING: Final = (
+    "raftyard: warning: only a member can convert these arguments, so the calls use HTTP. "
+    "The calls of a Python client are faster"
+)
+
+
+@click.command(context_settings={"show_default": True})
+@click.argument("method")
+@ARGUMENTS
+@click.option("--machine", metavar="MODULE:MACHINE", help="Start three temporary members for it.")
+@click.option("--clients", type=click.IntRange(1, 1000), default=8, help="Client processes.")
+@click.option("--duration", metavar="TIME", default="10s", help="Time of the measurement.")
+@click.option("--warmup", metavar="TIME", default="1s", help="Time of the calls before it.")
+@click.option(
+    "--rate",
+    type=click.FloatRange(0.001, 1e9),
+    help="Calls per second of all clients. Latency then counts from each call's planned time.",
+)
+@click.option("--serializable", is_flag=True, help="Answer a query from one member.")
+@CONVERT
+@click.option("--yes", is_flag=True, help="Send commands to a running group without a question.")
+@click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
+@client_options
+def bench(method: str, arguments: tuple[str, ...], machine: str | None, **flags: Any) -> None:
+    """Measure the rate and the latency of a command or query.
+
+    Each client makes one call at a time, to --endpoints or to a temporary group of --machine.
+    Arguments are written as for `raftyard call`. In each call, these placeholders are replaced:
+
+    \b
+    {n}         a number that no other call of this run has
+    {client}    the client's number, from 0
+    {random:N}  a random integer from 0 to N - 1
+    {text:N}    N random letters
+    {uuid}      a random UUID
+
+    Exits with 1 if a call has failed.
+    """
+    # The other commands start without multiprocessing and the launcher.
+    from consensus.cli.bench.group import temporary_group
+    from consensus.cli.bench.measurement import Load, measure
+    from consensus.cli.bench.summary import print_summary, summarize
+
+    typed = split_arguments(arguments)
+    seconds = duration_s(flags["duration"], "--duration") or 0
+    warmup_s = duration_s(flags["warmup"], "--warmup") or 0
+    load = Load(flags["clients"], warmup_s, seconds, flags["rate"] or 0)
+    for flag, value in (
+        ("duration", seconds),
+        ("timeout", flags["timeout"]),
+        ("rate", flags["rate"]),
+    ):
+        if value is not None and not 0 < value < math.inf:
+            raise ConfigError(f"--{flag} must be a number above 0")
+    consistency = "serializable" if flags["serializable"] else "linearizable"
+    options = CallOptions(consistency, min(flags["timeout"], wire.TIMEOUT_S_MAX))
+    source = click.get_current_context().get_parameter_source("endpoints")
+    with ExitStack() as running:
+        if machine is None:
+            connect = connector(flags)
+        elif source is ParameterSource.COMMANDLINE:
+            raise ConfigError("--machine starts a group of its own: pass it or --endpoints")
+        else:
+            click.echo(f"Starting three members, with data in {tempfile.gettempdir()}.", err=True)
+            connect = partial(SyncClient, running.enter_context(temporary_group(machine)))
+        with connect() as client:
+            description = find_method(client, method, options.timeout_s)
+        workload = Workload(description, typed, options, flags["convert"])
+        if workload.is_command and machine is None and not flags["yes"]:
+            _confirm(workload.method, flags["endpoints"])
+        if workload.uses_http:
+            click.echo(HTTP_WARNING, err=True)
+        summary = summarize(workload, load, measure(connect, workload, load))
+    if flags["as_json"]:
+        click.echo(json.dumps(summary))
+    else:
+        print_summary(summary)
+    if summary["failed"]:
+        sys.exit(EXIT_FAILED)
+
+
+def _confirm(method: str, endpoints: str) -> None:
+    effect = f"{method} is a command, so each call changes the data of the group at {endpoints}"
+    if not (sys.stdin and sys.stdin.isatty()):
+        fail(f"{effect}. Add --yes to send it, or use --machine for a temporary group")
+    click.confirm(f"{effect}. Continue?", abort=True, err=True)

@@ -1,0 +1,88 @@
+"""Runs a workload in client processes, and shows its progress."""
+
+from __future__ import annotations
+
+import multiprocessing
+import sys
+import time
+from collections.abc import Callable
+from contextlib import ExitStack
+from functools import partial
+from typing import Any, Final, NamedTuple
+
+import click
+
+from consensus.cli.bench.driver import Calls, Schedule, merge, repeat
+from consensus.cli.bench.workers import ANSWER_TIMEOUT_S, Worker, preload
+from consensus.cli.bench.workload import Workload
+from consensus.codec import ValueCodec
+from consensus.errors import ConfigError
+from consensus.remote.client import SyncClient
+from consensus.runtime.descriptors import raise_fd_limit
+
+SUBMIT_S: Final = 0.05
+"""The clients receive their schedules within this time."""
+
+
+class Load(NamedTuple):
+    """The size of a measurement. ``rate`` is for all clients together; 0 means no limit."""
+
+    clients: int
+    warmup_s: float
+    seconds: float
+    rate: float
+
+
+class _Session:
+    """One client. Only this client writes its place in ``progress``, so that needs no lock."""
+
+    def __init__(
+        self, connect: Callable[[], SyncClient], workload: Workload, place: int, progress: Any
+    ) -> None:
+        self._client = connect()
+        self._codec = ValueCodec()
+        self._workload = workload
+        self._place = place
+        self._progress = progress
+
+    def __call__(self) -> None:
+        number = self._progress[self._place] * len(self._progress) + self._place
+        self._progress[self._place] += 1
+        self._workload.call(self._client, self._codec, self._place, number)
+
+
+def measure(connect: Callable[[], SyncClient], workload: Workload, load: Load) -> Calls:
+    """Start the clients, and return their calls after the load has ended."""
+    raise_fd_limit()
+    preload("consensus.cli.app", __name__)
+    progress = multiprocessing.RawArray("q", load.clients)
+    with ExitStack() as running:
+        workers = []
+        for place in range(load.clients):
+            try:
+                workers.append(Worker(partial(_Session, connect, workload, place, progress)))
+            except (OSError, EOFError) as error:
+                raise ConfigError(f"cannot start {load.clients} clients: {error}") from None
+            running.callback(workers[-1].stop)
+        for worker in workers:  # the load begins when all sessions exist
+            worker.submit(bool)
+            worker.result()
+        first_s = time.monotonic() + SUBMIT_S
+        begin_s = first_s + load.warmup_s
+        end_s = begin_s + load.seconds
+        gap_s = 1 / load.rate if load.rate else 0
+        for place, worker in enumerate(workers):
+            schedule = Schedule(first_s + place * gap_s, begin_s, end_s, load.clients * gap_s)
+            worker.submit(partial(repeat, schedule=schedule, counted=(Exception,)))
+        _show_progress(progress, end_s)
+        timeout_s = workload.options.timeout_s + ANSWER_TIMEOUT_S
+        return merge(worker.result(timeout_s) for worker in workers)
+
+
+def _show_progress(progress: Any, end_s: float) -> None:
+    """Print a line each second, or each tenth of a long load if the lines go to a file."""
+    step_s = 1 if sys.stderr.isatty() else max(1, (end_s - time.monotonic()) // 10)
+    while (left_s := end_s - time.monotonic()) > 0:
+        time.sleep(left_s % step_s)
+        if calls := sum(progress):
+            click.echo(f"{left_s - left_s % step_s:4.0f} s left, {calls:,} calls sent", err=True)
