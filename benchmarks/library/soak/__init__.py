@@ -1,0 +1,1 @@
+"""The resources of members during a million calls: ``python -m benchmarks.soak``."""
