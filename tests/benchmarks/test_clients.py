@@ -3,23 +3,13 @@
 import json
 import subprocess
 import sys
-from types import SimpleNamespace
 from xml.etree import ElementTree
 
 import pytest
 
 from benchmarks.common.pages import PAGE
-from benchmarks.library.clients import workers
 from benchmarks.library.clients.results import COMPARISONS, chart, table
 from benchmarks.library.clients.rounds import Sample
-
-
-def test_the_rate_omits_the_warmup_and_the_late_call_whose_latency_counts(monkeypatch):
-    times = iter([0, 0, 1, 3, 4, 20])
-    clock = SimpleNamespace(monotonic=times.__next__, sleep=lambda _: None, process_time=lambda: 0)
-    monkeypatch.setattr(workers, "time", clock)
-    calls = workers.repeat(SimpleNamespace(read=lambda: None), "read", workers.Period(0, 2, 5))
-    assert (calls.total, calls.in_period, calls.latencies_s) == (4, 2, [2, 1, 16])
 
 
 def test_a_ratio_compares_the_rates_of_one_round():
@@ -39,3 +29,17 @@ def test_every_load_is_measured_with_a_secret(tmp_path):
     measured = {(each["system"], each["load"]) for each in samples if each["server_us"] > 0}
     assert measured >= {(each.system, each.load) for each in COMPARISONS}
     assert printed.strip() in (tmp_path / PAGE).read_text()
+
+
+@pytest.mark.slow
+def test_no_call_is_faster_than_the_usual_delays(tmp_path):
+    command = [sys.executable, "-m", "benchmarks.clients", "--mode=usual", "--clients=1"]
+    command += ["--system=methods", "--rounds=1", "--seconds=0.05", f"--json={tmp_path}/json"]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=110)
+    if "no network delay is possible" in done.stderr:
+        pytest.skip(done.stderr)
+    assert done.returncode == 0, done.stderr
+    samples = {sample["load"]: sample for sample in json.loads((tmp_path / "json").read_text())}
+    assert samples["read"]["p99_ms"] >= 1  # two round trips
+    assert samples["write"]["p99_ms"] >= 2  # and a sync
+    assert 0 < samples["write"]["leader_us"] < samples["write"]["server_us"]

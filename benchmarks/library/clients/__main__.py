@@ -14,12 +14,14 @@ from benchmarks.common.counts import counts
 from benchmarks.common.interrupts import end_on_signals
 from benchmarks.common.pages import PAGE, replace_section, root_of, write_chart
 from benchmarks.common.processes import GroupFailed
+from benchmarks.common.slownet import restart_with_network_delay
+from benchmarks.library.clients.modes import MODES, NETWORK_DELAY_MS, SYNC_DELAY_MS
 from benchmarks.library.clients.results import chart, table
 from benchmarks.library.clients.rounds import START, Sample, run_rounds
 from benchmarks.library.clients.servers import SYSTEMS
+from consensus.cli.bench.workers import WorkerFailed
 
 CHART: Final = "docs/images/clients.svg"
-MODES: Final = ("plain", "secret")
 
 
 @click.command(context_settings={"help_option_names": ["-h", "--help"], "show_default": True})
@@ -29,10 +31,11 @@ MODES: Final = ("plain", "secret")
 @click.option(
     "--mode",
     "modes",
-    type=click.Choice(MODES),
+    type=click.Choice([*MODES]),
     multiple=True,
-    default=MODES,
-    help="With a secret, the peers have TLS and a password.",
+    default=[*MODES],
+    help=f"usual: {NETWORK_DELAY_MS} ms in each direction, and {SYNC_DELAY_MS:g} ms for each sync. "
+    "plain: no delays. secret: no delays, and the peers have TLS and a password.",
 )
 @click.option("--clients", callback=counts, default="1,8,32", help="Client processes.")
 @click.option("--seconds", type=click.FloatRange(min=0.05), default=2.0, help="Of a measurement.")
@@ -53,6 +56,14 @@ def main(
     json_file: TextIO | None,
 ) -> None:
     """Compare Raftyard's methods and its SQL driver with PostgreSQL and Valkey."""
+    if "usual" in modes:
+        try:
+            restart_with_network_delay(NETWORK_DELAY_MS)
+        except click.ClickException as error:
+            modes = [mode for mode in modes if mode != "usual"]
+            if not modes:
+                raise
+            click.echo(f"the mode usual is skipped: {error.message}", err=True)
     end_on_signals()
     for name in list(os.environ):
         if name.startswith(("PG", "RAFTYARD_SECRET")):  # PGHOSTADDR would select another server
@@ -68,7 +79,7 @@ def main(
     releases = ", ".join(dict.fromkeys(kind.release() for kind in kinds))
     records = []
     for mode in modes:
-        samples = _collect(run_rounds(kinds, clients, rounds, seconds, secure=mode == "secret"))
+        samples = _collect(run_rounds(kinds, clients, rounds, seconds, MODES[mode]))
         records += [{"mode": mode, **each._asdict()} for each in samples]
         text = (
             f"`python -m benchmarks.clients --mode {mode} --rounds {rounds} --seconds {seconds:g}`"
@@ -80,7 +91,7 @@ def main(
         if output is not None:
             output = root_of(output)
             replace_section(output, f"benchmarks.clients {mode}", text)
-            if mode == "plain" and (svg := chart(samples)):
+            if mode == modes[0] != "secret" and (svg := chart(samples)):
                 write_chart(output / CHART, svg)
     if json_file is not None:
         json.dump(records, json_file)
@@ -95,7 +106,7 @@ def _collect(measured: Generator[Sample, None, None]) -> list[Sample]:
                 click.echo(
                     f"{each.system:10} {each.rate:8,.0f}/s  {each.load}, {each.clients}", err=True
                 )
-    except GroupFailed as error:
+    except (GroupFailed, WorkerFailed) as error:
         raise click.ClickException(str(error)) from None
     finally:
         measured.close()

@@ -33,10 +33,11 @@ COMPARISONS: Final = (
     Comparison("SQL: linearizable read", Sql.name, "read", "read"),
     Comparison("SQL: local read", Sql.name, "local_read", "read"),
     Comparison("SQL: transaction of five statements", Sql.name, "transaction", "transaction"),
+    Comparison("SQL: batch, against a transaction", Sql.name, "transfer", "transaction"),
 )
 HEADINGS: Final = (
     *("load", "calls/s", "÷ PostgreSQL", "Valkey, calls/s"),
-    *("p99 ms", "servers' CPU µs", "client's CPU µs"),
+    *("p99 ms", "leader's CPU µs", "servers' CPU µs", "client's CPU µs"),
 )
 
 
@@ -61,6 +62,7 @@ class Row(NamedTuple):
             str(self.ratio() or NOTHING),
             _median(self.valkey, "rate"),
             self._pair("p99_ms"),
+            self._pair("leader_us"),
             self._pair("server_us"),
             self._pair("client_us"),
         )

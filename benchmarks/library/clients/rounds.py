@@ -13,17 +13,26 @@ from operator import methodcaller
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from benchmarks.common.figures import quantile
 from benchmarks.common.processes import GroupFailed, run_to_exit
 from benchmarks.library.clients.data import ACCOUNTS, BALANCE
+from benchmarks.library.clients.modes import Mode
 from benchmarks.library.clients.servers import Servers
 from benchmarks.library.clients.sessions import READS, WRITES, Session
-from benchmarks.library.clients.workers import Period, Worker, repeat
+from consensus.cli.bench.driver import Calls, Schedule, merge, repeat
+from consensus.cli.bench.workers import Worker, preload
 
 START: Final = "start"
 """The load of a new process that reads once."""
 WARMUP_SHARE: Final = 0.15
 SUBMIT_S: Final = 0.01
+DRIVERS: Final = (
+    "benchmarks.library.clients.bank",
+    "consensus.client",
+    "statemachines.sqlite.dbapi.blocking",
+    "psycopg",
+    "valkey",
+)
+"""As in gunicorn, the clients are forks of a process that has imported the drivers."""
 
 
 class Sample(NamedTuple):
@@ -36,21 +45,20 @@ class Sample(NamedTuple):
     server_us: float = 0
     rate: float = 0
     p99_ms: float = 0
+    leader_us: float = 0
 
 
 class System:
     """Servers with their accounts and clients, which run until ``running`` is closed."""
 
-    def __init__(
-        self, kind: type[Servers], clients: int, running: ExitStack, *, secure: bool
-    ) -> None:
+    def __init__(self, kind: type[Servers], clients: int, running: ExitStack, mode: Mode) -> None:
         directory = running.enter_context(tempfile.TemporaryDirectory(prefix="raftyard-bench-"))
-        self._servers = kind(Path(directory), secure=secure)
+        self._servers = kind(Path(directory), mode)
         running.callback(self._servers.stop)
         self._servers.start()
         self._workers: list[Worker] = []
         for _ in range(clients):
-            self._workers.append(Worker(kind.session, self._servers.endpoint))
+            self._workers.append(Worker(partial(kind.session, self._servers.endpoint)))
             running.callback(self._workers[-1].stop)
         self.loads = [load for load in (*READS, *WRITES) if hasattr(kind.session, load)]
         self._acknowledged = 0
@@ -60,23 +68,23 @@ class System:
             self._count(load, clients)
 
     def measure(self, load: str, clients: int, seconds: float) -> Sample:
+        self._servers.restore_leader()
         before_s = self._servers.cpu_s()
         warmup_s = time.monotonic() + SUBMIT_S
         begin_s = warmup_s + WARMUP_SHARE * seconds
-        period = Period(warmup_s, begin_s, begin_s + seconds)
-        calls = self._run(partial(repeat, load=load, period=period), clients, seconds)
-        server_s = self._servers.cpu_s() - before_s
-        total = sum(each.total for each in calls)
-        self._count(load, total)
-        latencies_s = sorted(latency for each in calls for latency in each.latencies_s)
+        schedule = Schedule(warmup_s, begin_s, begin_s + seconds)
+        calls = merge(self._run(partial(_repeat, load, schedule), clients, seconds))
+        after_s = self._servers.cpu_s()
+        self._count(load, calls.total)
         return Sample(
             self._servers.name,
             load,
             clients,
-            client_us=1e6 * sum(each.cpu_s for each in calls) / total,
-            server_us=1e6 * server_s / total,
-            rate=sum(each.in_period for each in calls) / seconds,
-            p99_ms=1000 * quantile(latencies_s, 0.99),
+            client_us=1e6 * calls.cpu_s / calls.total,
+            server_us=1e6 * (sum(after_s) - sum(before_s)) / calls.total,
+            leader_us=1e6 * (after_s[0] - before_s[0]) / calls.total,
+            rate=calls.in_period / seconds,
+            p99_ms=calls.percentile_ms(99) or 0,
         )
 
     def measure_start(self) -> Sample:
@@ -111,17 +119,21 @@ class System:
         return [worker.result() for worker in self._workers[:clients]]
 
 
+def _repeat(load: str, schedule: Schedule, session: Session) -> Calls:
+    return repeat(getattr(session, load), schedule)
+
+
 def run_rounds(
     kinds: Sequence[type[Servers]],
     clients: Sequence[int],
     rounds: int,
     seconds: float,
-    *,
-    secure: bool,
+    mode: Mode,
 ) -> Generator[Sample, None, None]:
     """Measure each load on one system after the other, in reverse order in every second round."""
+    preload(__name__, *DRIVERS)
     with ExitStack() as running:
-        systems = [System(kind, max(clients), running, secure=secure) for kind in kinds]
+        systems = [System(kind, max(clients), running, mode) for kind in kinds]
         for _ in range(rounds):
             for count, load, system in product(clients, (*READS, *WRITES), systems):
                 if load in system.loads:

@@ -22,8 +22,10 @@ from benchmarks.common.interrupts import held_back
 from benchmarks.common.machine import ROOT, first_line
 from benchmarks.common.peers import SETUP_BIN
 from benchmarks.common.processes import GroupFailed
+from benchmarks.common.slownet import DELAYED_HOST
+from benchmarks.common.slowsync import sync_delay_prefix
+from benchmarks.library.clients.modes import SYNC_DELAY_MS, Mode
 from benchmarks.library.clients.sessions import (
-    HOST,
     DatabaseSession,
     Endpoint,
     MethodSession,
@@ -33,7 +35,7 @@ from benchmarks.library.clients.sessions import (
     postgres_settings,
 )
 from consensus import SyncClient, __version__
-from consensus.launcher.ports import free_addresses, free_ports
+from consensus.launcher.ports import HOST, free_ports
 from consensus.launcher.processes import log_tail, stop_all
 
 START_TIMEOUT_S: Final = 60.0
@@ -47,7 +49,10 @@ T = TypeVar("T")
 
 
 class Servers(abc.ABC):
-    """Three servers with their data in one directory. The first is the leader or primary."""
+    """Three servers with their data in one directory. The first is the leader or primary.
+
+    The servers listen on ``HOST``. All connections go to ``host``, which may add a delay.
+    """
 
     name: str
     session: type[Session]
@@ -55,14 +60,17 @@ class Servers(abc.ABC):
     driver: str
     stop_signal = signal.SIGKILL
 
-    def __init__(self, directory: Path, *, secure: bool) -> None:
+    def __init__(self, directory: Path, mode: Mode) -> None:
         self.directory = directory
         self.ports = free_ports(3)
-        self.endpoint = Endpoint(self.ports[0], secrets.token_hex() if secure else None, None)
+        self.host = DELAYED_HOST if mode.has_delays else HOST
+        secret = secrets.token_hex() if mode.has_secret else None
+        self.endpoint = Endpoint(self.host, self.ports[0], secret, None)
+        self._sync_delay_ms = SYNC_DELAY_MS if mode.has_delays else 0
         self._log = directory / "servers.log"
         self._processes: list[subprocess.Popen[bytes]] = []
         self._user: dict[str, Any] = {}
-        self._cpu_s: dict[int, float] = {}
+        self._cpu_s: list[dict[int, float]] = [{} for _ in self.ports]
 
     @classmethod
     def is_installed(cls) -> bool:
@@ -84,12 +92,19 @@ class Servers(abc.ABC):
     def stop(self) -> None:
         stop_all(self._processes, self.stop_signal)
 
-    def cpu_s(self) -> float:
-        """Return the CPU time so far. A child that has ended counts with its last known time."""
-        for pid in with_children(process.pid for process in self._processes):
-            with suppress(FileNotFoundError):
-                self._cpu_s[pid] = cpu_seconds([pid])
-        return sum(self._cpu_s.values())
+    def cpu_s(self) -> list[float]:
+        """Return each server's CPU time. A child that has ended counts with its last known time."""
+        for process, times_s in zip(self._processes, self._cpu_s, strict=True):
+            for pid in with_children([process.pid]):
+                with suppress(FileNotFoundError):
+                    times_s[pid] = cpu_seconds([pid])
+        return [sum(times_s.values()) for times_s in self._cpu_s]
+
+    def restore_leader(self) -> None:
+        """Make the first server the leader again, if the system has elections."""
+
+    def _serve(self, *arguments: str) -> None:
+        self._spawn(*sync_delay_prefix(self._sync_delay_ms), self.program, *arguments)
 
     def _spawn(self, *command: str) -> subprocess.Popen[bytes]:
         environment = {**os.environ, "PATH": SEARCH_PATH, "PYTHONPATH": str(ROOT)}
@@ -159,16 +174,21 @@ class Raftyard(Servers):
         return f"Raftyard {__version__}"
 
     def start(self) -> None:
-        peers = {f"m{index}": f"http://{each}" for index, each in enumerate(free_addresses(3))}
-        flags = ["--initial-cluster", ",".join(f"{name}={url}" for name, url in peers.items())]
+        peers = {f"m{index}": port for index, port in enumerate(free_ports(3))}
+        members = ",".join(f"{name}=http://{self.host}:{port}" for name, port in peers.items())
+        flags = ["--initial-cluster", members]
         if self.endpoint.secret:
             flags.append(f"--secret-file={self._secret_file()}")
         urls = [f"http://{HOST}:{port}" for port in self.ports]
         for name, url in zip(peers, urls, strict=True):
-            self._spawn(
-                *(self.program, "-m", "consensus.cli", "serve", self.machine, f"--name={name}"),
-                *(f"--listen-peer-urls={peers[name]}", f"--listen-client-urls={url}", *flags),
+            own = [f"--listen-peer-urls=http://{HOST}:{peers[name]}", f"--listen-client-urls={url}"]
+            self._serve(
+                "-m", "consensus.cli", "serve", self.machine, f"--name={name}", *own, *flags
             )
+        self.restore_leader()
+
+    def restore_leader(self) -> None:
+        urls = [f"http://{HOST}:{port}" for port in self.ports]
         with SyncClient(urls, secret=self.endpoint.secret) as client:
             self._wait_for(lambda: all("error" not in each for each in client.status().values()))
             self._wait_for(lambda: client.transfer_leadership("m0"))
@@ -206,13 +226,15 @@ class Postgres(Servers):
             flags += ["--ssl=on", f"--ssl_cert_file={certificate}", f"--ssl_key_file={key}"]
             access = ["--auth=scram-sha-256", f"--pwfile={self._secret_file()}"]
         self._run("initdb", "-D", "primary", "-U", "bench", "--no-locale", "-E", "UTF8", *access)
-        self._spawn(self.program, "-D", "primary", f"--port={self.ports[0]}", *flags)
+        rules = self.directory / "primary/pg_hba.conf"
+        rules.write_text(rules.read_text().replace(HOST, self.host))
+        self._serve("-D", "primary", f"--port={self.ports[0]}", *flags)
         session = self._wait_for(lambda: PostgresSession(self.endpoint))
         primary = postgres_settings(self.endpoint)
         with session.cursor.connection:
             for port in self.ports[1:]:
                 self._run("pg_basebackup", "-d", primary, "-D", str(port), "-R", "-c", "fast")
-                self._spawn(self.program, "-D", str(port), f"--port={port}", *flags)
+                self._serve("-D", str(port), f"--port={port}", *flags)
             standbys = "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'quorum'"
             self._wait_for(lambda: session.select(standbys) == 2)
 
@@ -229,6 +251,7 @@ class Valkey(Servers):
     def start(self) -> None:
         flags = ["--bind", HOST, "--appendonly", "yes", "--appendfsync", "always", "--save", ""]
         flags += ["--repl-diskless-sync-delay", "0", "--shutdown-on-sigterm", "now force"]
+        flags += ["--protected-mode", "no"]  # some releases accept only 127.0.0.1 as local
         if secret := self.endpoint.secret:
             certificate, key = self._create_certificate()
             flags += ["--port", "0", "--requirepass", secret, "--primaryauth", secret]
@@ -239,8 +262,8 @@ class Valkey(Servers):
             (self.directory / str(port)).mkdir()
             own = ["--dir", str(port), "--tls-port" if secret else "--port", str(port)]
             if port != self.endpoint.port:
-                own += ["--replicaof", HOST, str(self.endpoint.port)]
-            self._spawn(self.program, *flags, *own)
+                own += ["--replicaof", self.host, str(self.endpoint.port)]
+            self._serve(*flags, *own)
         with self._wait_for(lambda: ValkeySession(self.endpoint)).client as client:
             self._wait_for(lambda: client.set("ready", 1) and client.waitaof(1, 2, 1000) == [1, 2])
 

@@ -12,7 +12,6 @@ from typing import Any, Final, NamedTuple
 
 from benchmarks.library.clients.data import ACCOUNTS, BALANCE, NOTE
 
-HOST: Final = "127.0.0.1"
 READS: Final = ("read", "local_read")
 WRITES: Final = ("write", "transfer", "transaction")
 TIMEOUT_S: Final = 30
@@ -22,6 +21,7 @@ FILL_ROWS: Final = 500
 class Endpoint(NamedTuple):
     """The leader or primary. For PostgreSQL and Valkey, the secret is the password."""
 
+    host: str
     port: int
     secret: str | None
     certificate: str | None
@@ -54,7 +54,7 @@ class MethodSession(Session):
         from benchmarks.library.clients.bank import Bank
         from consensus import SyncClient, proxy
 
-        client = SyncClient([f"{HOST}:{endpoint.port}"], secret=endpoint.secret)
+        client = SyncClient([f"{endpoint.host}:{endpoint.port}"], secret=endpoint.secret)
         self._bank = proxy(client, Bank, timeout_s=TIMEOUT_S)
 
     def totals(self) -> tuple[int, int]:
@@ -131,7 +131,7 @@ class DatabaseSession(SqlSession):
 
         self._endpoint = endpoint
         self.cursor = dbapi.connect(
-            [f"{HOST}:{endpoint.port}"],
+            [f"{endpoint.host}:{endpoint.port}"],
             secret=endpoint.secret,
             isolation_level=None,
             timeout=TIMEOUT_S,
@@ -144,6 +144,27 @@ class DatabaseSession(SqlSession):
 
     def local_read(self) -> None:
         self._local.read()
+
+    @cached_property
+    def _database(self) -> Any:
+        from consensus import SyncClient, proxy
+        from statemachines import Database
+
+        address = f"{self._endpoint.host}:{self._endpoint.port}"
+        client = SyncClient([address], secret=self._endpoint.secret)
+        return proxy(client, Database, timeout_s=TIMEOUT_S)
+
+    def transfer(self) -> None:
+        source, target = _two_accounts()
+        self._database.batch(
+            [
+                ["SELECT balance FROM accounts WHERE id = ?", [source]],
+                ["SELECT balance FROM accounts WHERE id = ?", [target]],
+                ["UPDATE accounts SET balance = balance - 1 WHERE id = ?", [source]],
+                ["UPDATE accounts SET balance = balance + 1 WHERE id = ?", [target]],
+                ["INSERT INTO entries (note) VALUES (?)", [NOTE]],
+            ]
+        )
 
 
 class PostgresSession(SqlSession):
@@ -174,7 +195,7 @@ class ValkeySession(Session):
         import valkey
 
         self.client = valkey.Valkey(
-            HOST,
+            endpoint.host,
             endpoint.port,
             password=endpoint.secret,
             ssl=endpoint.secret is not None,
@@ -216,7 +237,8 @@ class ValkeySession(Session):
 
 def postgres_settings(endpoint: Endpoint) -> str:
     """Return the connection string for clients and standbys."""
-    common = f"host={HOST} port={endpoint.port} user=bench dbname=postgres gssencmode=disable"
+    common = f"host={endpoint.host} port={endpoint.port} user=bench dbname=postgres"
+    common += " gssencmode=disable"
     if endpoint.secret is None:
         return f"{common} sslmode=disable"
     tls = f"sslmode=verify-ca sslrootcert='{endpoint.certificate}'"
