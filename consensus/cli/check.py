@@ -50,6 +50,8 @@ def check(
 ) -> None:
     """Check whether a program can use stored data, and how to deploy it. Nothing is changed.
 
+    Against a backup or a group, the new scripts and migrations run on a temporary copy.
+
     The last line is the verdict: "cannot start" (exit code 1), "needs a switch or a version" (a
     warning, exit code 0) or "no obstacle found" (0). The exit code is 2 if the program or the data
     cannot be read.

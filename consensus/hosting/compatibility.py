@@ -15,10 +15,10 @@ import attrs
 
 from consensus.backup.file import open_backup, storage_errors
 from consensus.backup.history import StoredHistory, StoredState, read_history
-from consensus.errors import IncompatibleProgram, StorageError, Unsupported
+from consensus.errors import ConsensusError, IncompatibleProgram, StorageError, Unsupported
 from consensus.group.attachment import takes_calls
 from consensus.group.checks import reports
-from consensus.group.checks.findings import Findings
+from consensus.group.checks.findings import Change, Findings
 from consensus.group.compatibility import CompatibilityCheck, StoredData
 from consensus.group.durable import read_checkpoint
 from consensus.group.failures.notes import Notes
@@ -54,12 +54,14 @@ def check_against(
         findings = _check_directory(machine, path, skip_calls, 0, is_start=False)
     elif isinstance(against, Path) or path.exists() or not _ADDRESS.search(against):
         findings = check_backup(machine, path, skip_calls, is_restore=False)
+        _check_migrations(machine, path, skip_calls, findings)
     else:
         with tempfile.TemporaryDirectory(prefix="raftyard-") as temporary:
             with SyncClient(against, **options) as client:
                 client.backup(path := Path(temporary, "group.backup"))
             source = f"the group at {against}"
             findings = check_backup(machine, path, skip_calls, source, is_restore=False)
+            _check_migrations(machine, path, skip_calls, findings)
     _try_loading(findings)
     return findings
 
@@ -72,6 +74,32 @@ def _check_new_machines(machine: StateMachine) -> None:
         except TypeError as error:
             name = type(adapter.machine).__name__
             raise IncompatibleProgram(f"a new {name} cannot be stored: {error}") from None
+
+
+def _check_migrations(
+    machine: StateMachine, backup: Path, skip_calls: Collection[str], findings: Findings
+) -> None:
+    """Refuse a switch that would not finish. Without a switch, a failure stops no commands."""
+    from consensus.backup.migrations import try_migrations  # a member does not need a replay
+
+    try:
+        trial = try_migrations(machine, backup, skip_calls)
+    except ConsensusError as error:
+        text = f"the migrations could not be tried: {_cause(str(error))}"
+        findings.add(Change(text, "Try them in a group that is restored from a backup"), "")
+        return
+    causes = [_cause(problem) for problem in trial.problems]
+    if findings.changes_label and not trial.is_complete:
+        first = "a switch would not finish: this program cannot migrate a copy of the data."
+        raise IncompatibleProgram("\n- ".join([first, *causes]))
+    for cause in causes:
+        change = Change(f"in a copy of the data, {cause}", "The members would report that error")
+        findings.add(change, "")
+
+
+def _cause(message: str) -> str:
+    """Return the first sentence. The others are advice for the operator of a running member."""
+    return message.partition(". ")[0]
 
 
 def _try_loading(findings: Findings) -> None:
