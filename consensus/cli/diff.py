@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import sys
+from typing import Final
 
 import click
 
-from consensus.cli.common import EXIT_FAILED, timeout_s, with_client
+from consensus.cli.common import EXIT_FAILED, fail, timeout_s, with_client
+from consensus.errors import ConsensusError
 from consensus.remote.client import SyncClient
 from consensus.remote.states import read_states
+
+EXIT_NOT_COMPARED: Final = 2
 
 
 @click.command()
@@ -17,12 +21,16 @@ def diff(client: SyncClient) -> None:
     """Show the first values that differ between the members at --endpoints.
 
     The members are compared at one index, while the group applies commands. The machines' classes
-    are not needed, but all states must fit into this host's memory. Exits with 1 if they differ.
+    are not needed, but all states must fit into this host's memory. Exits with 1 if they differ,
+    and with 2 if a state cannot be read.
     """
     from consensus.backup.statediff import differing_parts  # it needs sqlite3
 
     reading = read_states(client._operations, timeout_s())
-    index, snapshots = client._get_dispatcher().portal.run(reading, writes=False)
+    try:
+        index, snapshots = client._get_dispatcher().portal.run(reading, writes=False)
+    except ConsensusError as error:
+        fail(f"not compared: {error}", EXIT_NOT_COMPARED)
     parts = differing_parts(snapshots, falls_back_to_bytes=False)
     paths = next(iter(parts.values()))
     verdict = "differ" if paths else "have the same values"

@@ -14,22 +14,25 @@ import click
 from consensus.cli.common import fail, with_client
 from consensus.errors import ConsensusError, ReadFailed
 from consensus.group.switch.messages import program
-from consensus.problems import Code
+from consensus.problems import Code, Problem, Severity
 from consensus.remote.client import SyncClient
 from consensus.report import GroupReport
 
 POLL_S: Final = 0.1
+QUIET_S: Final = 3.0
+"""If the switch takes longer after the operator's command, the leader's reasons are printed."""
 
-_STILL_OPEN: Final = (
-    "Commands wait while the switch is open. Restart the members with the new program, or run "
-    "`raftyard switch --abort`"
+_STILL_OPEN: Final = "Commands wait while a switch is open. `raftyard status` says how to continue"
+_NO_MAJORITY: Final = (
+    "Start the members with the new program. If it does not start, start them with the former "
+    "program, and run `raftyard switch --abort`"
 )
 
 
 @click.command()
 @click.argument("label", required=False)
 @click.argument("command", nargs=-1)
-@click.option("--abort", is_flag=True, help="Return to the former program.")
+@click.option("--abort", is_flag=True, help="End an open switch, and keep the former program.")
 @click.option(
     "--wait",
     "wait_s",
@@ -78,7 +81,7 @@ def _deploy(client: SyncClient, command: Sequence[str]) -> None:
     try:
         label = client.abort_switch()
     except ReadFailed:
-        fail(f"{failure}, and the group has no majority. {_STILL_OPEN}")
+        fail(f"{failure}, and the group has no majority. {_NO_MAJORITY}")
     except ConsensusError as error:
         fail(f"{failure}, and the switch was not aborted: {error}")
     fail(f"{failure}. The group continues with {program(label)}: start each member with it")
@@ -86,18 +89,40 @@ def _deploy(client: SyncClient, command: Sequence[str]) -> None:
 
 def _wait_for_end(client: SyncClient, label: str, index: int, wait_s: float) -> GroupReport:
     """Return the first report in which the switch that began at ``index`` has finished, or exit."""
-    ends_s = time.monotonic() + wait_s
-    report = None
+    began_s = time.monotonic()
+    printed: set[str] = set()
     while True:
+        report = None
         with contextlib.suppress(ReadFailed):  # the members are restarting
             report = client.report()
         if report is not None and report.switch_index >= index:
             if report.label == label and report.next_label is None:
                 return report
             _check_progress(report, label)
-        if time.monotonic() >= ends_s:
+        waited_s = time.monotonic() - began_s
+        if waited_s >= min(QUIET_S, wait_s):
+            for reason in _reasons_to_wait(report):
+                if reason not in printed:
+                    click.echo(reason, err=True)
+                    printed.add(reason)
+        if waited_s >= wait_s:
             fail(f"the switch has not ended after {wait_s:g} s. {_STILL_OPEN}")
         time.sleep(POLL_S)
+
+
+def _reasons_to_wait(report: GroupReport | None) -> list[str]:
+    if report is None or report.leader is None:
+        return [f"the group has no leader yet. {_NO_MAJORITY}"]
+    return [
+        problem.text
+        for problem in _leaders_problems(report)
+        if problem.code is Code.SWITCH_OPEN or problem.severity is Severity.ERROR
+    ]
+
+
+def _leaders_problems(report: GroupReport) -> Sequence[Problem]:
+    leader = report.details.get(report.leader or "")
+    return leader.problems if leader else ()
 
 
 def _check_progress(report: GroupReport, label: str) -> None:
@@ -113,6 +138,9 @@ def _check_progress(report: GroupReport, label: str) -> None:
 
 def _print_result(report: GroupReport) -> None:
     click.echo(f"the group runs {program(report.label)}")
+    for problem in _leaders_problems(report):
+        if problem.severity is Severity.ERROR:
+            click.echo(f"{report.leader} reports an error: {problem.text}", err=True)
     for member in report.members:
         if member.reachable and member.details and member.details.label != report.label:
             click.echo(f"{member.name} has reported another label: check `raftyard status`")

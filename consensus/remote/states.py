@@ -28,7 +28,7 @@ async def read_states(client: RemoteOperations, timeout_s: float) -> tuple[int, 
         if len(endpoints) < 2:
             raise ConfigError("a comparison needs the endpoints of at least two members")
         time_ms = max(status["time_ms"] for status in statuses.values()) + lead_ms
-        requests = [_read(client, url, time_ms, timeout_s) for url in endpoints.values()]
+        requests = [_read(client, name, url, time_ms, timeout_s) for name, url in endpoints.items()]
         states = dict(zip(endpoints, await asyncio.gather(*requests), strict=True))
         indexes = {index for index, _ in states.values()}
         if len(indexes) == 1:
@@ -38,13 +38,14 @@ async def read_states(client: RemoteOperations, timeout_s: float) -> tuple[int, 
 
 
 async def _read(
-    client: RemoteOperations, endpoint: str, time_ms: int, timeout_s: float
+    client: RemoteOperations, name: str, endpoint: str, time_ms: int, timeout_s: float
 ) -> tuple[int, bytes]:
     timeout = _timeouts(timeout_s, READ_TIMEOUT_S)
     with _unreachable(endpoint):
         body = {"time_ms": time_ms}
         response = await client._http.post(f"{endpoint}/capture", json=body, timeout=timeout)
     if not response.is_success:
-        raise _error_of(endpoint, response)
+        error = _error_of(endpoint, response)
+        raise ReadFailed(f"the state of {name} at {endpoint} cannot be read: {error}")
     index, _, snapshot = response.content.partition(b"\n")
     return int(index), snapshot

@@ -106,3 +106,19 @@ def test_members_are_compared_at_one_index_under_load(replica_group):
     assert "visits" not in output
     assert diff(group)[0] == 1
     assert "at least two members" in diff(group, "a")[1]
+
+
+def test_a_member_without_a_readable_state_is_named_and_is_no_difference(replica_group):
+    class LabelledShop(Shop, renamed_from="Shop", label="v2"):
+        pass
+
+    group = replica_group(Shop, ports=True, checking=False)
+    group.proxy(Shop).visit()
+    group.stop("c")
+    group.start("c", machines=(LabelledShop,), wait=False)
+    code, output = diff(group)
+    assert code == 2
+    assert "not compared: the state of c at" in output
+    group.stop("c")
+    group.start("c", machines=(Shop,))
+    assert {problem.code for problem in group.problems()} <= {Code.LABEL_DIFFERS}

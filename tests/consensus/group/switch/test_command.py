@@ -99,6 +99,8 @@ def test_each_failure_says_how_to_continue(tmp_path):
     with Cluster(PROGRAM, tmp_path, size=1) as cluster:
         code, output = outcome(raftyard(cluster, "switch", "v1", "--", "./missing.sh"))
         assert code == 1 and "has not begun" in output
+        code, output = outcome(raftyard(cluster, "switch", "--wait=0", "v1", "--", "true"))
+        assert code == 1 and f"Restart {cluster.members[0].name} with that program" in output
         code, output = outcome(raftyard(cluster, "switch", "v1", "--", "false"))
         assert code == 1 and "continues with the program without a label" in output
         assert outcome(raftyard(cluster, "call", "pay", "payment=first")) == (0, "0\n")
