@@ -18,7 +18,7 @@ from benchmarks.library.clients.data import ACCOUNTS, BALANCE
 from benchmarks.library.clients.modes import Mode
 from benchmarks.library.clients.servers import Servers
 from benchmarks.library.clients.sessions import READS, WRITES, Session
-from consensus.cli.bench.driver import Calls, Schedule, merge, repeat
+from consensus.cli.bench.driver import Calls, LoadPlan, merge, repeat
 from consensus.cli.bench.workers import Worker, preload
 
 START: Final = "start"
@@ -72,7 +72,7 @@ class System:
         before_s = self._servers.cpu_s()
         warmup_s = time.monotonic() + SUBMIT_S
         begin_s = warmup_s + WARMUP_SHARE * seconds
-        schedule = Schedule(warmup_s, begin_s, begin_s + seconds)
+        schedule = LoadPlan(warmup_s, begin_s, begin_s + seconds)
         calls = merge(self._run(partial(_repeat, load, schedule), clients, seconds))
         after_s = self._servers.cpu_s()
         self._count(load, calls.total)
@@ -119,7 +119,7 @@ class System:
         return [worker.result() for worker in self._workers[:clients]]
 
 
-def _repeat(load: str, schedule: Schedule, session: Session) -> Calls:
+def _repeat(load: str, schedule: LoadPlan, session: Session) -> Calls:
     return repeat(getattr(session, load), schedule)
 
 

@@ -11,7 +11,7 @@ from typing import NamedTuple
 import attrs
 
 
-class Schedule(NamedTuple):
+class LoadPlan(NamedTuple):
     """The times of one client's load on ``time.monotonic``, which all processes share."""
 
     first_call_s: float
@@ -69,7 +69,7 @@ def merge(parts: Iterable[Calls]) -> Calls:
 
 
 def repeat(
-    call: Callable[[], object], schedule: Schedule, counted: tuple[type[Exception], ...] = ()
+    call: Callable[[], object], schedule: LoadPlan, counted: tuple[type[Exception], ...] = ()
 ) -> Calls:
     """Make calls until the end of the schedule. Exceptions that are not ``counted`` end the load.
 

@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple
 
 import click
 
-from consensus.cli.bench.driver import Calls, Schedule, merge, repeat
+from consensus.cli.bench.driver import Calls, LoadPlan, merge, repeat
 from consensus.cli.bench.workers import ANSWER_TIMEOUT_S, Worker, preload
 from consensus.cli.bench.workload import Workload
 from consensus.codec import ValueCodec
@@ -72,7 +72,7 @@ def measure(connect: Callable[[], SyncClient], workload: Workload, load: Load) -
         end_s = begin_s + load.seconds
         gap_s = 1 / load.rate if load.rate else 0
         for place, worker in enumerate(workers):
-            schedule = Schedule(first_s + place * gap_s, begin_s, end_s, load.clients * gap_s)
+            schedule = LoadPlan(first_s + place * gap_s, begin_s, end_s, load.clients * gap_s)
             worker.submit(partial(repeat, schedule=schedule, counted=(Exception,)))
         _show_progress(progress, end_s)
         timeout_s = workload.options.timeout_s + ANSWER_TIMEOUT_S

@@ -57,7 +57,7 @@ def test_latency_counts_from_the_planned_time(
 ):
     clock = Clock(durations)
     monkeypatch.setattr(driver, "time", clock)
-    calls = driver.merge([driver.repeat(clock.call, driver.Schedule(*schedule))])
+    calls = driver.merge([driver.repeat(clock.call, driver.LoadPlan(*schedule))])
     assert sorted(calls.latencies_s.elements()) == latencies
     assert (calls.total, calls.in_period, calls.unsent) == (len(durations), in_period, unsent)
     assert calls.percentile_ms(50) == 1000 * latencies[(len(latencies) - 1) // 2]

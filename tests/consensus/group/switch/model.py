@@ -108,7 +108,7 @@ def received_states(log, members, member, reports):
 
 
 def leaders_step(name, reports):
-    label, state, is_blocked, _, _ = reports[name]
+    label, state, is_blocked, *_ = reports[name]
     if rules.may_migrate(name, reports, NAMES):
         return SwitchStep(Action.MIGRATE, label, state.step_index)
     if state.target == state.label == label and not is_blocked:
@@ -117,7 +117,7 @@ def leaders_step(name, reports):
 
 
 def proposals(name, reports):
-    label, state, _, _, _ = reports[name]
+    label, state, *_ = reports[name]
     if step := leaders_step(name, reports):
         yield step
     if state.next_label is not None:
