@@ -19,7 +19,7 @@ from consensus.remote.client import SyncClient
 from consensus.report import GroupReport
 
 POLL_S: Final = 0.1
-QUIET_S: Final = 3.0
+QUIET_S: Final = 10.0
 """If the switch takes longer after the operator's command, the leader's reasons are printed."""
 
 _STILL_OPEN: Final = "Commands wait while a switch is open. `raftyard status` says how to continue"

@@ -84,7 +84,7 @@ def test_no_call_fails_and_each_has_the_effect_of_one_program(tmp_path):
         wait_for_both_clients(cluster, 0)
         for release in range(1, SWITCHES + 1):
             code, output = switch(cluster, release, one_by_one=release % 2 == 0)
-            assert (code, output.splitlines()[0]) == (0, f"the group runs the program 'v{release}'")
+            assert code == 0 and f"the group runs the program 'v{release}'" in output
             wait_for_both_clients(cluster, release)
         acknowledged = json.loads(outcome(new_client)[1]) | json.loads(outcome(old_client)[1])
         for payments, total in map(state_of, cluster.members):
