@@ -185,7 +185,10 @@ class ProgramGate(Service):
 
     def problem(self) -> Problem:
         """Return why a member that is not settled takes no commands."""
-        problem = None if self.is_founding else messages.problem(self.progress, self.members())
+        name = self._reports.node_id
+        is_blocked = self._is_blocked and self._parts.state.is_running
+        leads = is_blocked and self._parts.engine.status().leader == name
+        problem = None if self.is_founding else messages.problem(name, self.members(), leads=leads)
         return problem or Problem(Code.SWITCH_OPEN, "this member waits for the label of its group")
 
     @property

@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Collection
 
-from consensus.group.switch.rules import Members, SwitchProgress, SwitchState, latest_state
+from consensus.group.switch.rules import Members, SwitchState, latest_state
 from consensus.problems import Code, Problem
 
 
@@ -14,11 +14,15 @@ def program(label: str) -> str:
     return f"the program {label!r}" if label else "the program without a label"
 
 
-def problem(own: SwitchProgress, members: Members) -> Problem | None:
+def problem(name: str, members: Members, *, leads: bool) -> Problem | None:
     """Return why a member takes no commands, and how to continue."""
+    own = members[name]
     state = latest_state(members)
     if own.is_blocked and not any(other.has_reached(state) for other in members.values()):
         return _no_state(state, members)
+    if leads and own.is_blocked and own.needed_label != own.label:
+        # It hands over if it can. A member behind its log is not blocked, but cannot take over.
+        return _needs_program(name, own.needed_label)
     if own.is_blocked and own.state == state and own.needed_label != state.label:
         state = SwitchState(own.needed_label)  # the member has stopped before that step
     if own.label not in (state.label, state.next_label):
@@ -51,10 +55,15 @@ def _label_differs(own_label: str, state: SwitchState) -> Problem:
 def _no_state(state: SwitchState, members: Members) -> Problem:
     """Name the member with the newest state. Other members may need even earlier programs."""
     name = min(name for name, progress in members.items() if progress.state == state)
+    return _needs_program(name, members[name].needed_label)
+
+
+def _needs_program(name: str, label: str) -> Problem:
+    """Return the problem of a group that continues only when a member has this label."""
     return Problem(
         Code.LABEL_DIFFERS,
         f"no member that answers can apply the rest of the log. Nothing is lost. Start {name} "
-        f"with {program(members[name].needed_label)}, and follow its status",
+        f"with {program(label)}, and follow its status",
     )
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import re
+import time
 from typing import TYPE_CHECKING
 
 from consensus import ConsensusError
@@ -15,6 +16,7 @@ if TYPE_CHECKING:
     from consensus import Node
     from consensus.group.switch.rules import SwitchProgress, SwitchState
 
+HANDOVER_S = 5
 ADVICE = re.compile(r"Start (\w+) with the program (?:'(\w+)'|without)")
 
 
@@ -28,6 +30,7 @@ class Operator(Extension):
     def __init__(self, run: SwitchRun) -> None:
         self._run = run
         self._records = run.records
+        self._blocked_since_s: dict[tuple[str, int], float] = {}
         self._latest: SwitchState | None = None
 
     def _observe(self) -> dict[str, SwitchProgress]:
@@ -83,13 +86,23 @@ class Operator(Extension):
         statuses = {name: run.group.replicas[name].status() for name in members}
         newest = [name for name, progress in members.items() if progress.state == self._latest]
         if any(statuses[name].applied_index and not members[name].is_blocked for name in newest):
-            return
+            newest = self._stuck_leaders(members, statuses)
         for name in newest:
             for subject, label in ADVICE.findall(" ".join(statuses[name].problems)):
                 if members[name].is_blocked and subject in (name, "it"):
                     run.counts["event former program started"] += 1
                     run.install([run.members[name]], run.program(label))
                     return
+
+    def _stuck_leaders(self, members: dict[str, SwitchProgress], statuses: dict) -> list[str]:
+        """Return a blocked leader that has had the time to hand over."""
+        now_s = time.monotonic()
+        for name, status in statuses.items():
+            if members[name].is_blocked and status.engine.leader == name:
+                since_s = self._blocked_since_s.setdefault((name, status.engine.term), now_s)
+                if now_s > since_s + HANDOVER_S:
+                    return [name]
+        return []
 
     def _correct_migration(self, name: str) -> None:
         run = self._run

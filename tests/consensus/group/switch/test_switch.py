@@ -181,6 +181,31 @@ def test_before_the_first_snapshot_the_status_asks_for_the_founding_program(repl
     assert_prices(group, [1], Code.LABEL_DIFFERS)
 
 
+@pytest.mark.slow
+def test_a_blocked_leader_asks_for_its_program_if_the_other_member_is_behind_its_log(replica_group):
+    group = replica_group(in_memory("v1", 1), snapshot_entries=10)
+    shop_of(group).sell()
+    group.settle()
+    group.stop("c")
+    for _ in range(15):
+        shop_of(group).sell()
+    group.settle()
+    for name in "ab":
+        group.replicas[name].save_snapshot()
+    shop_of(group).sell()
+    redeploy(group, in_memory("v2", 2), crash=True)
+    wait_until_sync(lambda: "c" in group.replicas["a"].report().details, 30)
+
+    def asking_members():
+        problems = {name: str(group.replicas[name].status().problems) for name in "ab"}
+        return [name for name in "ab" if f"Start {name} with the program 'v1'" in problems[name]]
+
+    wait_until_sync(asking_members, 30)
+    redeploy(group, in_memory("v1", 1), "a")
+    group.switch(in_memory("v2", 2))
+    assert_prices(group, [1] * 17, Code.LABEL_DIFFERS)
+
+
 def with_users(label, *fields):
     User = dataclasses.make_dataclass("User", fields)
 
