@@ -292,6 +292,11 @@ class GroupMember(Layer):
         must_wait = self.timekeeper.is_starting or self.admission.needs_setup
         return self.gate.is_settled and not must_wait
 
+    @property
+    def saves_in_pause(self) -> bool:
+        progress = self.gate.progress
+        return progress.is_blocked and progress.must_save
+
     def open(self) -> None:
         """Match the machines with the data directory and attach them, before the engine starts.
 

@@ -97,6 +97,11 @@ class Layer:
         """False while linearizable reads must pass through ``admit_read``."""
         return True
 
+    @property
+    def saves_in_pause(self) -> bool:
+        """True while the member is paused between two commands, and needs a snapshot there."""
+        return False
+
     def open(self) -> None:
         """Match the machine with the data directory, before the engine starts."""
 

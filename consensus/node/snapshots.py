@@ -33,7 +33,7 @@ class Snapshots:
         applier.scheduler.finish_batch()
         if applier.failure:  # the state may contain a part of a batch
             raise SnapshotFailed("the node has halted")
-        if applier.paused.is_set():
+        if applier.paused.is_set() and not applier.layer.saves_in_pause:
             index = applier.layer.failures.paused_index
             raise StateUnavailable(f"this member is paused at index {index}")
         position, snapshot = applier.applied, self._begin()

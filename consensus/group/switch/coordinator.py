@@ -143,8 +143,7 @@ class Coordinator(Service):
             self._tasks.run_once(_TAKE_STATE, self._take_state)
         elif progress.is_blocked:  # otherwise the request ends with the restore
             self._tasks.cancel(_TAKE_STATE)
-        has_begun = progress.state.next_label is not None
-        if has_begun and not (progress.is_saved or progress.is_blocked or progress.error):
+        if progress.must_save:
             self._tasks.run_once("save the state of Begin", partial(self._save, progress.state))
 
     async def _take_state(self) -> None:

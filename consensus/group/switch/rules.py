@@ -145,6 +145,14 @@ class SwitchProgress(NamedTuple):
     error: str = ""
     needed_label: str = ""
 
+    @property
+    def must_save(self) -> bool:
+        """Whether the member has yet to save the state of Begin.
+
+        That includes a member that is blocked at Migrate: all other copies may have been lost.
+        """
+        return self.state.next_label is not None and not (self.is_saved or self.error)
+
     def has_reached(self, state: SwitchState) -> bool:
         """Return whether the member has the machines' states that belong to ``state``."""
         return self.state == state and not self.is_blocked

@@ -31,6 +31,8 @@ class Operator(Extension):
         self._run = run
         self._records = run.records
         self._blocked_since_s: dict[tuple[str, int], float] = {}
+        self._intact: set[str] = set()
+        """The latest state can be lost with any of these members."""
         self._latest: SwitchState | None = None
 
     def _observe(self) -> dict[str, SwitchProgress]:
@@ -40,8 +42,14 @@ class Operator(Extension):
             if run.group.is_live(name) and not (member.has_lost_disk or member.is_removed):
                 members[name] = run.group.replicas[name]._run(_progress)
         states = [progress.state for progress in members.values()]
-        if self._latest and self._records is run.records:
+        intact = {
+            name
+            for name, member in run.members.items()
+            if not (member.has_lost_disk or member.is_removed)
+        }
+        if self._latest and self._records is run.records and self._intact <= intact:
             states.append(self._latest)
+        self._intact = intact
         self._records = run.records
         self._latest = max(states, key=lambda state: state.step_index, default=None)
         return members
@@ -89,7 +97,8 @@ class Operator(Extension):
             newest = self._stuck_leaders(members, statuses)
         for name in newest:
             for subject, label in ADVICE.findall(" ".join(statuses[name].problems)):
-                if members[name].is_blocked and subject in (name, "it"):
+                may_restart = members[name].is_blocked and not members[name].must_save
+                if may_restart and subject in (name, "it"):
                     run.counts["event former program started"] += 1
                     run.install([run.members[name]], run.program(label))
                     return

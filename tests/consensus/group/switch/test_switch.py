@@ -206,6 +206,33 @@ def test_a_blocked_leader_asks_for_its_program_if_the_other_member_is_behind_its
     assert_prices(group, [1] * 17, Code.LABEL_DIFFERS)
 
 
+@pytest.mark.slow
+def test_the_former_program_saves_the_state_of_begin_also_after_migrate(replica_group, program):
+    group = replica_group(program("v1", 1))
+    shop_of(group).sell()
+    redeploy(group, program("v2", 2), "b", "c")
+    shop_of(group, "a").sell()
+
+    async def log_both_steps(node):
+        await node.group.coordinator.propose_step(Action.BEGIN, "v2")
+        step = SwitchStep(Action.MIGRATE, "v2", node.group.gate.state.value.step_index)
+        loop = asyncio.get_running_loop()
+        while not node.group.gate.progress.is_blocked:
+            await node.group.parts.proposals.propose_all([encode_step(step)], 0.2, loop)
+
+    async def progress(node):
+        return node.group.gate.progress
+
+    replica = group.replicas["a"]
+    wait_until_sync(lambda: replica.status().engine.leader == "a")
+    replica._run(log_both_steps)
+    group.stop("a")
+    redeploy(group, program("v1", 1), "b")
+    wait_until_sync(lambda: group.replicas["b"]._run(progress).is_saved)
+    redeploy(group, program("v2", 2), "b")
+    assert_prices(group, [1, 1], Code.LABEL_DIFFERS)
+
+
 def with_users(label, *fields):
     User = dataclasses.make_dataclass("User", fields)
 
