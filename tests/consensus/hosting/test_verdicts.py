@@ -19,7 +19,7 @@ def test_the_last_line_is_the_verdict(member, release):
         machine = f"{release(*changes).__name__}:Shop"
         arguments = ["check", machine, "--against", str(member.directory)]
         result = CliRunner().invoke(main, arguments + ["--strict"] * strict)
-        return result.exit_code, result.output.splitlines()[-1].removeprefix("verdict: ")
+        return result.exit_code, result.stdout.splitlines()[-1].removeprefix("verdict: ")
 
     first = release()
     member(first).keep(first.Person("ann@"))
