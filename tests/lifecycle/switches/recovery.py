@@ -9,7 +9,9 @@ from typing import TYPE_CHECKING
 
 from consensus import ConsensusError
 from consensus.problems import Code, Problem
+from consensus.testing.lifecycle.history import Violation
 from consensus.testing.lifecycle.run import TIMEOUT_S, Extension
+from tests.lifecycle.switches.programs import Program
 from tests.lifecycle.switches.run import SwitchRun
 
 if TYPE_CHECKING:
@@ -71,9 +73,28 @@ class Operator(Extension):
                 progress.is_blocked or (progress.is_saved and progress.state == state)
             )
             if progress.label != wanted.label and not is_saving:
-                run.install([run.members[name]], wanted)
+                self._install(name, wanted)
             elif wanted.is_broken and state.next_label is None and progress.has_reached(state):
                 self._correct_migration(name)
+
+    def _install(self, name: str, program: Program) -> None:
+        """Restart a member with a program, or with its last program if the start says so.
+
+        A delayed Begin can lead to a migration after the operator has chosen the program. If the
+        group does need the refused program, the switch never ends and the history fails.
+        """
+        run = self._run
+        member = run.members[name]
+        last = run.installed[name]
+        try:
+            run.install([member], program)
+        except Violation as violation:
+            may_have_migrated = last.label in run.requested and last.migrations > program.migrations
+            if not (may_have_migrated and "newer release" in str(violation)):
+                raise
+            run.counts["event outdated program refused"] += 1
+            run.installed[name] = last
+            run.start(member)
 
     def _is_final(self, members: dict[str, SwitchProgress]) -> bool:
         """Return whether the latest state is that of the end of the log, and not of a replay."""
@@ -100,7 +121,7 @@ class Operator(Extension):
                 may_restart = members[name].is_blocked and not members[name].must_save
                 if may_restart and subject in (name, "it"):
                     run.counts["event former program started"] += 1
-                    run.install([run.members[name]], run.program(label))
+                    self._install(name, run.program(label))
                     return
 
     def _stuck_leaders(self, members: dict[str, SwitchProgress], statuses: dict) -> list[str]:
