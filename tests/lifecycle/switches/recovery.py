@@ -80,7 +80,7 @@ class Operator(Extension):
     def _install(self, name: str, program: Program) -> None:
         """Restart a member with a program, or with its last program if the start says so.
 
-        A delayed Begin can lead to a migration after the operator has chosen the program. If the
+        A concurrent Begin can lead to a migration after the operator has chosen the program. If the
         group does need the refused program, the switch never ends and the history fails.
         """
         run = self._run
