@@ -148,7 +148,8 @@ async def test_deadline(member: Member) -> None:
     text = "context deadline exceeded"
     assert late.json() == {"error": text, "message": text, "code": 4}
     watch = {"create_request": {"key": b64("k")}}
-    lines = (await client.post("/v3/watch", json=watch, headers=brief)).text.splitlines()
+    after_creation = {"Grpc-Timeout": "1S"}
+    lines = (await client.post("/v3/watch", json=watch, headers=after_creation)).text.splitlines()
     assert [list(json.loads(line)) for line in lines] == [["result"], ["error"]]
     assert json.loads(lines[1])["error"]["grpc_code"] == 4
     found = await client.post("/v3/kv/range", json={"key": b64("k")}, headers=long)
