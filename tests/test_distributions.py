@@ -19,7 +19,7 @@ from kvstore.mvcc.speedups import EXTENSION
 from tests.clusters import Cluster, Program, healthy
 from tests.consensus.console.programs import Console
 from tests.examples import test_readme
-from tests.examples.test_readme import ROOT, programs, save_programs
+from tests.examples.readme import ROOT, programs, save_programs
 from tests.interop import free_ports, unavailable
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600), pytest.mark.xdist_group("distributions")]

@@ -6,7 +6,7 @@ import pytest
 
 from consensus import proxy
 from statemachines import Map
-from tests.deploy.test_machine import TIMEOUT_S, Hosts, start_unit
+from tests.deploy.hosts import TIMEOUT_S, Hosts, start_unit
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 

@@ -17,13 +17,13 @@ from rich.console import Console
 
 from kvstore import errors
 from tests.clusters import Cluster, Program
+from tests.differential.alterations import altered
 from tests.differential.coverage import HITS_MIN, NOT_REACHED, REQUIRED_ERRORS, required_options
 from tests.differential.driver import MISMATCHES_MAX, Comparison, Report
 from tests.differential.expected_differences import ANSWERS
 from tests.differential.generator import Generator
 from tests.differential.operations import Answer, Operation
 from tests.differential.tables import coverage_table
-from tests.differential.test_comparer_sees import altered
 from tests.interop import require_program
 
 SEED = 20260727

@@ -4,7 +4,7 @@ import contextlib
 
 import pytest
 
-from tests.examples.test_shop import Reader
+from tests.examples.reader import Reader
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 

@@ -7,30 +7,18 @@ import re
 import subprocess
 import sys
 import textwrap
-from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
 
 import statemachines
 from consensus import Replica
+from tests.examples.readme import ROOT, programs, save_programs
 from tests.interop import free_ports
 from tests.waiting import wait_until_sync
 
-ROOT = Path(__file__).resolve().parents[2]
 FIRST_PORTS = ("7001", "7002", "7003")
 TIMEOUT_S = 60.0
-
-
-def programs(readme: str) -> Sequence[str]:
-    """Return the Python programs of a page."""
-    return re.findall(r"```python\n(.*?)```", (ROOT / readme).read_text(), re.DOTALL)
-
-
-def save_programs(directory: Path, machine: str, program: str) -> None:
-    """Save the two programs of a README under their names."""
-    (directory / "counter.py").write_text(machine)
-    (directory / "member.py").write_text(program)
 
 
 def added(member: subprocess.Popen[str]) -> int:

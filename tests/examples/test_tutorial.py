@@ -8,7 +8,7 @@ import pytest
 
 from tests.consensus.console.programs import TIMEOUT_S, raftyard
 from tests.docs.manual import ROOT
-from tests.examples.test_shop import Reader
+from tests.examples.reader import Reader
 
 TEXT = (ROOT / "docs/library/TUTORIAL.md").read_text()
 FILES = dict(re.findall(r"as `(\w+\.py)`:\n\n```python\n(.*?)```", TEXT, re.DOTALL))

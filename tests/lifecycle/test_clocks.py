@@ -20,15 +20,12 @@ from consensus.testing.lifecycle.run import Run, Skip
 from consensus.testing.lifecycle.search import PATIENCE_S, _perform
 from statemachines import Locks
 from statemachines.recipes.leases import VALID_SHARE
+from tests.lifecycle.faults import FAULTS
 
 pytestmark = pytest.mark.slow
 
 TTL_S = 60
 SHIFTS_S = (0, 0, 120, -120, 86_400, -86_400, 365 * 86_400)
-FAULTS = (
-    *("stop", "crash", "lose_power", "start", "start", "partition", "heal", "heal"),
-    *("rebuild", "join", "snapshot", "transfer_leadership", "advance_clock", "settle"),
-)
 
 
 class Holders:

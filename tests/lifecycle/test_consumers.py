@@ -16,7 +16,7 @@ from consensus.testing.lifecycle.registry import OPERATIONS, Choices
 from consensus.testing.lifecycle.run import Run
 from consensus.testing.lifecycle.search import PATIENCE_S, _perform
 from statemachines import subscribe
-from tests.lifecycle.test_clocks import FAULTS
+from tests.lifecycle.faults import FAULTS
 from tests.waiting import wait_until_sync
 
 pytestmark = pytest.mark.slow

@@ -13,32 +13,13 @@ from hypothesis import strategies as st
 from consensus import Entry, Handle, MethodMachine, Node, Refused
 from consensus.engines.local import LocalEngine, LocalLog
 from statemachines import (
-    Counter,
-    Elections,
     Locks,
-    Map,
-    Queue,
-    Register,
-    Scheduler,
-    Semaphores,
-    ServiceRegistry,
     tick_while_leading,
 )
 from statemachines.timed import Deadlines
+from tests.statemachines.builtin import MACHINES
 from tests.statemachines.driver import Driver, refused, snapshot_bytes
 from tests.waiting import wait_until
-
-MACHINES = [
-    Counter,
-    Elections,
-    Locks,
-    Map,
-    Queue,
-    Register,
-    Scheduler,
-    Semaphores,
-    ServiceRegistry,
-]
 
 ANY = st.one_of(
     st.none(),

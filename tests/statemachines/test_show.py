@@ -6,8 +6,8 @@ import pytest
 
 from consensus.backup.show import state_json
 from statemachines import Map, SessionMachine
+from tests.statemachines.builtin import MACHINES
 from tests.statemachines.driver import Driver, pieces, snapshot_bytes
-from tests.statemachines.test_any_machine import MACHINES
 
 
 def shown(data):

@@ -17,28 +17,9 @@ from consensus.statemachine import NodeContext, digest_steps, run_steps
 from consensus.testing import ReplicaGroup
 from statemachines import Map, Queue
 from tests.interop import free_ports
+from tests.statemachines.builtin import MACHINES
 from tests.statemachines.driver import Driver, pieces, snapshot_bytes
-from tests.statemachines.test_any_machine import MACHINES
-
-
-class Notes:
-    def __init__(self):
-        super().__init__()
-        self.lock = threading.Lock()
-        self.notes = self.same_notes = []
-
-    @command
-    def note(self, text: str, count: int = 1) -> None:
-        with self.lock:
-            self.notes += [(text,)] * count
-
-    @query
-    def noted(self) -> list:
-        return self.same_notes
-
-
-class Jobs(Notes, Queue):
-    pass
+from tests.statemachines.subclasses import Jobs, Notes
 
 
 class IndexedMap(Map):

@@ -24,7 +24,7 @@ from consensus.statemachine import run_steps
 from consensus.types import Entry
 from statemachines import move_subscription, subscribe, subscriptions
 from tests.consensus.served import Served
-from tests.statemachines.test_subscribers import Shop, Sold, drain, numbers
+from tests.statemachines.shop import Shop, Sold, drain, numbers
 from tests.waiting import wait_until_sync
 
 PROGRAM = """
@@ -159,7 +159,7 @@ def test_an_operator_lists_moves_and_removes_a_consumer(tmp_path):
         done = CliRunner().invoke(main, ["consumer", *arguments, "--endpoints", endpoint])
         return done.exit_code, done.output
 
-    with Served(tmp_path, size=1, machine="tests.statemachines.test_subscribers:Shop") as served:
+    with Served(tmp_path, size=1, machine="tests.statemachines.shop:Shop") as served:
         (endpoint,) = served.endpoints
         wait_until_sync(lambda: run("list")[0] == 0, 60)
         with SyncClient([endpoint]) as client:

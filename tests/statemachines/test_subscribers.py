@@ -2,28 +2,15 @@
 
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
 
 import pytest
 
-from consensus import EventsCompacted, MethodMachine, ReadFailed, command, context, proxy
+from consensus import EventsCompacted, ReadFailed, command, context, proxy
 from consensus.group.events import history
 from statemachines import SqliteMachine, subscribe, subscriptions, unsubscribe
+from tests.statemachines.shop import Shop, Sold, drain, numbers
 
 PATIENCE_S = 60
-
-
-@dataclass
-class Sold:
-    number: int
-
-
-class Shop(MethodMachine):
-    @command
-    def sell(self, *, numbers: list):
-        for number in numbers:
-            context.emit(Sold(number))
-            context.emit("noise")
 
 
 class Ledger(SqliteMachine):
@@ -31,14 +18,6 @@ class Ledger(SqliteMachine):
     def sell(self, *, numbers: list):
         for number in numbers:
             context.emit(Sold(number))
-
-
-def drain(shop, name="billing", **options):
-    return list(subscribe(shop, Sold, name=name, idle_s=0, **options))
-
-
-def numbers(deliveries):
-    return [each.value.number for each in deliveries]
 
 
 @pytest.fixture

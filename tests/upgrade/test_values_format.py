@@ -10,7 +10,7 @@ from pathlib import Path
 from consensus.codec.hashing import hash_steps
 from tests.consensus.codec import ordinary
 from tests.consensus.codec.states import describe, every_type, finish, hashes, read, written
-from tests.statemachines.test_subclasses import Jobs
+from tests.statemachines.subclasses import Jobs
 
 STORED = Path(__file__).parent / "stored"
 

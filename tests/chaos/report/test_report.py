@@ -22,7 +22,7 @@ from chaos.report.page import page
 from chaos.report.timeline import assign_lanes, choose_shown, curves, fault_bands, role_spans
 from chaos.workloads.registry import WORKLOADS
 from tests.chaos.report.browser import Page, chromium
-from tests.chaos.runner.test_cli import write_history
+from tests.chaos.runner.histories import write_history
 from tests.interop import require_program
 
 MS = 1_000_000

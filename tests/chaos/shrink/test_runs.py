@@ -23,7 +23,7 @@ from chaos.runner.cell import CellOptions
 from chaos.shrink.runs import FailedRun, Progress, attempt, failed_run, shrink_run
 from chaos.shrink.seeds import DoesNotFail
 from chaos.workloads.base import WorkloadOptions
-from tests.chaos.runner.test_cli import write_history
+from tests.chaos.runner.histories import write_history
 
 LOST = frozenset({Kind.LOST_WRITE})
 KINDS = ("net.latency", "net.partition", "proc.pause", "proc.kill", "net.reset", "net.stall")

@@ -14,7 +14,7 @@ from chaos.toxid.registry import LinkState
 from consensus.transport import wire_pb2 as wire
 from consensus.transport.codec import PREFIX_BYTES, pack, unpack, unpack_prefix
 from tests.chaos.toxid.conftest import EchoServer
-from tests.chaos.toxid.test_toxiproxy_contract import dial, receive, round_trip_s
+from tests.chaos.toxid.connections import dial, receive, round_trip_s
 from tests.waiting import wait_until_sync
 
 

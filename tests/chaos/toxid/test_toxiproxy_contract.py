@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import socket
 import time
-from collections.abc import Iterator
 
 import pytest
 import requests
@@ -14,32 +13,11 @@ from toxiproxy.exceptions import InvalidToxic, NotFound, ProxyExists
 from chaos.cluster.links import LinkState
 from chaos.cluster.proxies import Proxies, ProxyServerError
 from tests.chaos.toxid.conftest import EchoServer
+from tests.chaos.toxid.connections import PATIENCE_S, dial, receive, round_trip_s
 from tests.waiting import wait_until_sync
 
 pytestmark = pytest.mark.interop
-PATIENCE_S = 5.0
 FOREVER_MS = 3_600_000
-
-
-@contextlib.contextmanager
-def dial(address: str) -> Iterator[socket.socket]:
-    host, _, port = address.rpartition(":")
-    with socket.create_connection((host, int(port)), timeout=PATIENCE_S) as sock:
-        yield sock
-
-
-def receive(sock: socket.socket, size: int) -> bytes:
-    data = b""
-    while len(data) < size and (part := sock.recv(size - len(data))):
-        data += part
-    return data
-
-
-def round_trip_s(sock: socket.socket, payload: bytes = b"ping") -> float:
-    began = time.monotonic()
-    sock.sendall(payload)
-    assert receive(sock, len(payload)) == payload
-    return time.monotonic() - began
 
 
 @pytest.fixture

@@ -19,7 +19,7 @@ from consensus.errors import SnapshotFailed
 from consensus.machines.adapter import adapter_of
 from consensus.runtime.releases import RELEASE_0_3, RELEASE_0_4
 from consensus.statemachine import run_steps
-from tests.consensus.codec.test_tables import STORED, apply, saved
+from tests.consensus.codec.tables import STORED, apply, saved
 
 DAY, NOON = date(2030, 1, 1), datetime(2030, 1, 1, 12, tzinfo=UTC)
 

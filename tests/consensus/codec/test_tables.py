@@ -9,7 +9,6 @@ import threading
 from dataclasses import dataclass, field
 from datetime import UTC, date, datetime, timedelta, timezone
 from decimal import Decimal
-from pathlib import Path
 from typing import Any
 from uuid import UUID
 
@@ -24,9 +23,8 @@ from consensus.codec.table import rowtree
 from consensus.codec.table.mapping import current_rows
 from consensus.machines.results import is_failure
 from consensus.statemachine import run_steps
-from consensus.types import Entry, Position
-
-STORED = Path(__file__).parents[2] / "upgrade" / "stored"
+from consensus.types import Position
+from tests.consensus.codec.tables import STORED, apply, saved
 
 
 @dataclass
@@ -103,15 +101,6 @@ class Shop(MethodMachine):
         self.orders[1].total = 99
         if assigns:
             self.orders[7] = Order(7)
-
-
-def apply(machine: MethodMachine, method: str, **arguments: Any) -> Any:
-    call = machine.prepare_command(machine.encode(method, **arguments))
-    return machine.apply(Entry(1, 1, 1, call))
-
-
-def saved(machine: MethodMachine) -> bytes:
-    return b"".join(machine.snapshot().chunks())
 
 
 def restored(data: bytes) -> Shop:

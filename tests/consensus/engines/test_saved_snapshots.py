@@ -11,7 +11,7 @@ from consensus.engines.pysyncobj import PySyncObjEngine
 from consensus.errors import SnapshotFailed
 from consensus.testing.engines import RunningNodes, commands_of, propose_numbers
 from consensus.testing.machines import RecordingMachine
-from tests.consensus.testing.test_engines import LocalGroup, LoopbackGroup, NativeGroup
+from tests.consensus.testing.groups import LocalGroup, LoopbackGroup, NativeGroup
 
 pytestmark = pytest.mark.slow
 

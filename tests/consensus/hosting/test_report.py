@@ -14,6 +14,7 @@ from consensus.remote.reports import combine
 from consensus.report import BackupReport, MemberDetails, MemberView, from_json
 from consensus.testing import ReplicaGroup
 from statemachines import subscribe
+from tests.consensus.hosting.reports import wait_for
 from tests.waiting import wait_until_sync
 
 
@@ -44,18 +45,6 @@ def group():
 
 def codes(report):
     return [each.code for each in report.problems]
-
-
-def wait_for(read, condition):
-    """Return the first report that fulfils a condition."""
-    seen = []
-
-    def is_fulfilled():
-        seen[:] = [read()]
-        return condition(seen[0])
-
-    wait_until_sync(is_fulfilled, 30, "the report shows it")
-    return seen[0]
 
 
 @pytest.mark.slow

@@ -11,7 +11,7 @@ from consensus.machines.unknown_calls import UnknownCall
 from consensus.statemachine import NodeContext
 from consensus.testing import StateMachineContract
 from statemachines import Counter
-from tests.consensus.codec.test_values import Box
+from tests.consensus.machines.boxes import Box
 
 
 class TestContract(StateMachineContract):

@@ -12,7 +12,7 @@ from consensus import Entry, Node, Position, Proposal, ProposalId
 from consensus.engines.local import LocalEngine, LocalLog
 from consensus.errors import ReadFailed, SnapshotFailed
 from consensus.testing import RecordingMachine
-from tests.consensus.node.test_node import ScriptedEngine
+from tests.consensus.node.scripted import ScriptedEngine
 from tests.waiting import wait_until
 
 

@@ -19,7 +19,7 @@ from consensus import (
 from consensus.node import node as node_module
 from consensus.node.leadership import SAME_LEADER_RETRY_S
 from consensus.testing import RecordingMachine
-from tests.consensus.node.test_node import ScriptedEngine, proposals_of
+from tests.consensus.node.scripted import ScriptedEngine, proposals_of
 from tests.waiting import wait_until
 
 NO_LEADER = NotLeader(None, "no leader is known")

@@ -7,8 +7,8 @@ import pytest
 from consensus.errors import GroupUnhealthy, LearnerNotReady
 from consensus.raft.changes import available_members, expect_rebuild, next_configuration
 from consensus.types import AddMember, PromoteMember, RemoveMember
+from tests.consensus.raft.elections import elected
 from tests.consensus.raft.group import Group
-from tests.consensus.raft.test_changes import elected
 
 
 def make_unavailable(group: Group, name: str, cause: str) -> None:

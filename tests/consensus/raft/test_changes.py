@@ -30,18 +30,9 @@ from consensus.types import (
     RemoveMember,
     UpdateMember,
 )
-from tests.consensus.raft.group import Group, group_with_leader
+from tests.consensus.raft.elections import elected
 
 NODES = "abcdefg"
-
-
-def elected(
-    voters: str = "abc", learners: str = "", *, strict: bool = False, outsiders: str = ""
-) -> Group:
-    settings = {"strict_reconfig_check": strict, "learners_max": 2}
-    group = group_with_leader(voters, learners, outsiders=outsiders, settings=settings)
-    group.beat("a")
-    return group
 
 
 class Twin:

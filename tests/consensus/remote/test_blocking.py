@@ -13,7 +13,7 @@ from consensus.launcher.cluster import Cluster, Program
 from consensus.remote import socket_transport
 from consensus.remote.blocking import POOL_SIZE
 from tests.consensus.calls.ledger import Ledger
-from tests.consensus.remote.test_failover import losing_responses
+from tests.consensus.remote.relays import losing_responses
 
 SECRET = "the secret of this test group"
 BOOK = b"Ledger " + Ledger.encode("book", account="a", amount=777)

@@ -1,7 +1,6 @@
 """Calls and subscriptions across lost responses, dead members and frozen members."""
 
 import asyncio
-import contextlib
 import signal
 from pathlib import Path
 
@@ -9,33 +8,8 @@ import pytest
 
 from consensus import Client, OutcomeUnknown, events, observe, proxy, with_options
 from consensus.launcher.cluster import Cluster, Program
-from consensus.runtime.addresses import split_address
 from tests.consensus.calls.ledger import Booking, Ledger, Overdrawn
-
-
-@contextlib.asynccontextmanager
-async def losing_responses(address, markers, reconnects=True):
-    """Yield a relay that disconnects instead of delivering the next marker, which it removes."""
-    handlers = []
-
-    async def copy(reader, writer, markers):
-        with contextlib.closing(writer), contextlib.suppress(ConnectionError):
-            while data := await reader.read(1 << 16):
-                if markers and markers[0] in data:
-                    markers.pop(0)
-                    return
-                writer.write(data)
-
-    async def relay(reader, writer):
-        handlers.append(asyncio.current_task())
-        if not reconnects:
-            server.close()
-        from_member, to_member = await asyncio.open_connection(*split_address(address))
-        await asyncio.gather(copy(reader, to_member, []), copy(from_member, writer, markers))
-
-    async with await asyncio.start_server(relay, "127.0.0.1", 0) as server:
-        yield f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
-        await asyncio.gather(*handlers)
+from tests.consensus.remote.relays import losing_responses
 
 
 async def test_a_lost_response_is_fetched_again(member):

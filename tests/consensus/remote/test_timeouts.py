@@ -10,7 +10,7 @@ from consensus.launcher.ports import free_addresses
 from consensus.remote import operations
 from consensus.remote.surveys import survey
 from statemachines import Locks, Queue, consume, hold
-from tests.consensus.hosting import test_slow_links
+from tests.consensus.hosting import slow_links
 
 
 def members(**answers):
@@ -55,14 +55,14 @@ async def test_operations_do_not_spend_their_timeout_on_a_frozen_member(member, 
 async def test_operations_and_recipes_work_over_a_round_trip_of_more_than_3_s(
     tmp_path, monkeypatch
 ):
-    monkeypatch.setattr(test_slow_links, "DELAY_S", 1.6)
+    monkeypatch.setattr(slow_links, "DELAY_S", 1.6)
     peer, address = free_addresses(2)
     replica = Replica("a", {"a": peer}, tmp_path, client_address=address)
     replica.replicate(Locks())
     jobs = replica.replicate(Queue())
     async with (
         replica,
-        test_slow_links.slow_link(address) as distant,
+        slow_links.slow_link(address) as distant,
         Client([distant], operation_timeout_s=120) as client,
     ):
         await jobs.push.aio("job")

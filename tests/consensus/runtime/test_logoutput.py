@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import select
 import socket
 import subprocess
 import sys
@@ -14,17 +13,7 @@ import pytest
 
 from consensus.runtime import logoutput
 from consensus.runtime.logoutput import LogOutput, lost_log_lines, stream_output
-
-LINE = "x" * 99 + "\n"
-NOTICE = "{} log lines were lost: the output could not be written"
-
-
-def drained(descriptor: int) -> str:
-    """Read all that is in a pipe or socket now."""
-    data = b""
-    while select.select([descriptor], [], [], 0)[0]:
-        data += os.read(descriptor, 1 << 20)
-    return data.decode()
+from tests.consensus.runtime.log_lines import LINE, NOTICE, drained
 
 
 def check_full(write_end: int, read_end: int) -> None:

@@ -17,8 +17,7 @@ from consensus.transport.codec import pack
 from consensus.transport.dialling import connect
 from consensus.transport.listening import listen_for_peers
 from consensus.transport.peer import TLS_DIAL_TIMEOUT_S
-from tests.consensus.transport.test_peer import party
-from tests.consensus.transport.test_tls import dials_over
+from tests.consensus.transport.parties import dials_over, party
 from tests.interop import free_ports
 from tests.waiting import wait_until
 

@@ -14,8 +14,7 @@ from structlog.testing import capture_logs
 
 from consensus.transport import dialling, peer
 from consensus.transport.dialling import LogThrottle, unreachable_reason
-from consensus.transport.handshake import TransportConfig
-from tests.consensus.transport.test_tls import Party
+from tests.consensus.transport.parties import Party, party
 from tests.interop import free_ports
 from tests.waiting import wait_until
 
@@ -34,10 +33,6 @@ def _at_once(monkeypatch: pytest.MonkeyPatch) -> None:
 def logs() -> Iterator[list[Any]]:
     with capture_logs() as captured:
         yield captured
-
-
-def party(name: str, port: int) -> Party:
-    return Party(TransportConfig(node_id=name, cluster="c", listen=f"127.0.0.1:{port}"))
 
 
 async def attempts(ann: Party, count: int) -> None:

@@ -19,7 +19,7 @@ from kvstore.pb.authpb_pb2 import UserAddOptions
 from tests.clusters import Cluster, Program
 from tests.interop import require_program
 from tests.kvstore.auth.member import CHEAP, Raw
-from tests.kvstore.auth.test_authorizer import GET_W, PUT_R, PUT_W, nested, txn
+from tests.kvstore.auth.transactions import GET_W, PUT_R, PUT_W, nested, txn
 from tests.kvstore.auth.users import permission
 from tests.kvstore.grpc_api import Api
 from tests.kvstore.rpc.member import running_member

@@ -16,20 +16,10 @@ from kvstore.errors import (
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.pb.command_pb2 import Caller, Command, LeaseExpire
 from tests.kvstore.apply.driver import Driver
+from tests.kvstore.auth.transactions import GET_W, PUT_R, PUT_W, nested, txn
 from tests.kvstore.auth.users import Users, permission
 
 GET_R = pb.RequestOp(request_range=pb.RangeRequest(key=b"r"))
-GET_W = pb.RequestOp(request_range=pb.RangeRequest(key=b"w"))
-PUT_W = pb.RequestOp(request_put=pb.PutRequest(key=b"w"))
-PUT_R = pb.RequestOp(request_put=pb.PutRequest(key=b"r"))
-
-
-def txn(*success: pb.RequestOp, **fields: Any) -> pb.TxnRequest:
-    return pb.TxnRequest(success=success, **fields)
-
-
-def nested(*operations: pb.RequestOp) -> pb.RequestOp:
-    return pb.RequestOp(request_txn=txn(*operations))
 
 
 ALLOWED = [

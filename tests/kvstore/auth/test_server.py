@@ -29,8 +29,8 @@ from kvstore.pb import v3electionpb_pb2 as electionpb
 from kvstore.pb import v3lockpb_pb2 as lockpb
 from kvstore.server.member import Server
 from tests.certificates import Authority
+from tests.kvstore.auth.clock import Clock
 from tests.kvstore.auth.member import Raw, add_users, as_user, member_with_users
-from tests.kvstore.auth.test_tokens import Clock
 from tests.kvstore.grpc_api import Api
 from tests.kvstore.rpc.member import running_member
 from tests.waiting import wait_until

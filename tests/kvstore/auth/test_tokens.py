@@ -6,16 +6,7 @@ import pytest
 
 from kvstore.auth import tokens
 from kvstore.auth.tokens import SimpleTokens, command_index_of, new_secret
-
-
-class Clock:
-    """A manual clock."""
-
-    def __init__(self) -> None:
-        self.now_s = 1000.0
-
-    def __call__(self) -> float:
-        return self.now_s
+from tests.kvstore.auth.clock import Clock
 
 
 @pytest.fixture

@@ -5,8 +5,6 @@ from __future__ import annotations
 import asyncio
 import signal
 import socket
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
@@ -23,6 +21,7 @@ from kvstore.client import (
 )
 from kvstore.client.endpoints import Dialer, Endpoint
 from tests.interop import free_ports
+from tests.kvstore.client.links import link_to
 from tests.kvstore.client.servers import Server, cluster
 from tests.waiting import wait_until
 
@@ -30,65 +29,6 @@ from tests.waiting import wait_until
 def dead_endpoint() -> str:
     """Return an address where nothing listens."""
     return f"127.0.0.1:{free_ports(1)[0]}"
-
-
-class Link:
-    """A TCP proxy that can be slow to begin, go silent toward the client, or cut everything.
-
-    ``mute_all`` silences the connections that there are; new ones work.
-    """
-
-    def __init__(self, target: str) -> None:
-        self._target = target.rpartition(":")
-        self._writers: list[asyncio.StreamWriter] = []
-        self._tasks: list[asyncio.Task[None]] = []
-        self.delay_s = 0.0
-        self.mute = False
-        self._muted: set[asyncio.StreamWriter] = set()
-        self.sent_while_mute = 0
-        self.endpoint = ""
-
-    async def carry(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        host, _, port = self._target
-        await asyncio.sleep(self.delay_s)
-        far_reader, far_writer = await asyncio.open_connection(host, int(port))
-        self._writers += [writer, far_writer]
-        back = asyncio.create_task(self._pump(far_reader, writer, answers=True))
-        self._tasks.append(back)
-        await self._pump(reader, far_writer, answers=False)
-
-    async def _pump(
-        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, answers: bool
-    ) -> None:
-        try:
-            while data := await reader.read(65536):
-                if writer in self._muted or (self.mute and answers):
-                    continue
-                if self.mute:
-                    self.sent_while_mute += len(data)
-                writer.write(data)
-                await writer.drain()
-        except ConnectionError:
-            pass
-
-    def mute_all(self) -> None:
-        self._muted.update(self._writers)
-
-    def cut(self) -> None:
-        for writer in self._writers:
-            writer.transport.abort()
-
-
-@asynccontextmanager
-async def link_to(server: Server) -> AsyncIterator[Link]:
-    link = Link(server.endpoint)
-    listener = await asyncio.start_server(link.carry, "127.0.0.1", 0)
-    link.endpoint = f"127.0.0.1:{listener.sockets[0].getsockname()[1]}"
-    try:
-        yield link
-    finally:
-        listener.close()
-        link.cut()
 
 
 async def test_dead_first_endpoint_is_skipped(server: Server) -> None:

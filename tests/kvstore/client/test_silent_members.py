@@ -11,8 +11,8 @@ from contextlib import asynccontextmanager
 import pytest
 
 from kvstore.client import AsyncClient, EtcdError, OutcomeUnknown
+from tests.kvstore.client.links import link_to
 from tests.kvstore.client.servers import Server, cluster
-from tests.kvstore.client.test_failover import link_to
 from tests.waiting import wait_until
 
 pytestmark = pytest.mark.slow

@@ -10,7 +10,7 @@ from kvstore.http2 import frames, streams
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.rpc.framing import frame
 from kvstore.rpc.registry import Kind
-from tests.kvstore.http2.test_connection import GREETING, Client
+from tests.kvstore.http2.raw_client import GREETING, Client
 from tests.kvstore.rpc import grpc_server
 from tests.waiting import wait_until
 

@@ -10,7 +10,7 @@ from kvstore.http2 import frames
 from kvstore.http2.fields import FIELDS_MAX, HEADER_LIST_BYTES_MAX
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.rpc.registry import Call, Kind
-from tests.kvstore.http2.test_connection import GREETING, PING, Client, echo, message
+from tests.kvstore.http2.raw_client import GREETING, PING, Client, echo, message
 from tests.kvstore.rpc.grpc_server import echo_method, serve
 
 LETTER_A = 0b00011

@@ -8,7 +8,7 @@ import pytest
 
 from kvstore.http2 import frames
 from kvstore.http2.listener import ProtocolListener
-from tests.kvstore.http2.test_connection import GREETING, TIMEOUT_S, Client, no_app
+from tests.kvstore.http2.raw_client import GREETING, TIMEOUT_S, Client, no_app
 
 pytestmark = pytest.mark.slow
 

@@ -19,7 +19,7 @@ from kvstore.mvcc import fileheader
 from kvstore.server.opening import open_machine
 from tests.interop import unavailable
 from tests.kvstore.damage.flips import Content
-from tests.kvstore.server.test_previous_run import settings
+from tests.kvstore.server.configuration import settings
 
 RECORDS = 60
 PAGE_SIZES = (4096, 16384, 65536)

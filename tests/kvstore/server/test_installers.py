@@ -11,7 +11,7 @@ import pytest
 
 from kvstore.client import Tls
 from tests.certificates import Authority
-from tests.kvstore.flags.test_configfile import SAMPLE
+from tests.kvstore.flags.samples import SAMPLE
 from tests.kvstore.server.processes import (
     TIMEOUT_S,
     Process,

@@ -16,7 +16,7 @@ from kvstore.flags.urls import parse_urls
 from kvstore.rpc.app import host_name
 from kvstore.server.listeners import bind_urls
 from tests.certificates import Authority
-from tests.consensus.runtime.test_sockets import BOTH, dual_stack, served
+from tests.consensus.runtime.loopback import BOTH, dual_stack, served
 from tests.interop import free_ports
 from tests.kvstore.rpc.member import running_member
 

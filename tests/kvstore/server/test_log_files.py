@@ -10,7 +10,7 @@ import pytest
 
 from consensus.runtime.logoutput import lost_log_lines
 from kvstore.server.logs import file_output
-from tests.consensus.runtime.test_logoutput import LINE, NOTICE, drained
+from tests.consensus.runtime.log_lines import LINE, NOTICE, drained
 from tests.disks import fill, small_disk
 
 

@@ -11,10 +11,10 @@ import pytest
 from consensus.errors import DataDamaged
 from kvstore.apply.machine import DATABASE_NAME, KVStateMachine
 from kvstore.pb import etcdserverpb_pb2 as pb
-from kvstore.server.config import ServerConfig, load_config
 from kvstore.server.opening import open_machine
 from kvstore.server.previous_run import CHECKING, SERVING, PreviousRun
 from tests.kvstore.damage.flips import Content
+from tests.kvstore.server.configuration import settings
 
 DIES = """
 import os, signal, sys
@@ -35,16 +35,6 @@ def die(path: Path, stage: bytes, how: str) -> None:
         check=False,
     )
     assert done.returncode < 0, done.stderr.decode()
-
-
-def settings(directory: Path, names: str = "abc") -> ServerConfig:
-    cluster = ",".join(f"{name}=http://127.0.0.1:{port}" for port, name in enumerate(names, 1))
-    return load_config(
-        [
-            *("--name", "a", "--data-dir", str(directory), "--initial-cluster", cluster),
-            *("--initial-advertise-peer-urls", "http://127.0.0.1:1"),
-        ]
-    )
 
 
 @pytest.fixture

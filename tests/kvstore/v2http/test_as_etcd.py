@@ -15,7 +15,7 @@ import pytest
 from tests.clusters import Cluster, Program
 from tests.interop import require_program
 from tests.kvstore.cli.kvctl.running import etcdctl
-from tests.kvstore.cli.kvctl.test_v2 import SCENARIOS, comparable
+from tests.kvstore.cli.kvctl.v2_scenarios import SCENARIOS, comparable
 
 pytestmark = [pytest.mark.interop, pytest.mark.slow]
 

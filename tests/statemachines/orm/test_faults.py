@@ -8,7 +8,7 @@ from chaos.cluster.targets.machine import MachineTarget
 from chaos.history.format import Outcome
 from chaos.runner.cell import CellOptions, run_cell
 from chaos.workloads.sqltransactions import SqlAppendWorkload, SqlTransferWorkload
-from tests.chaos.workloads.test_workloads import run_workload
+from tests.chaos.workloads.running import run_workload
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300), pytest.mark.xdist_group("chaos-clusters")]
 

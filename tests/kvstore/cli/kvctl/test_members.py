@@ -9,7 +9,7 @@ import pytest
 
 from tests.interop import free_ports
 from tests.kvstore.cli.kvctl.running import Output, etcdctl, kvctl
-from tests.kvstore.cli.kvctl.test_same_as_etcdctl import Session
+from tests.kvstore.cli.kvctl.sessions import Session
 from tests.kvstore.client.servers import Server, cluster
 
 pytestmark = pytest.mark.interop

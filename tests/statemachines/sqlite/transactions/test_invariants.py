@@ -3,7 +3,7 @@
 import pytest
 
 from statemachines.sqlite.protocol import Answer, Statement, Status
-from tests.statemachines.sqlite.transactions.test_leases import lock
+from tests.statemachines.sqlite.transactions.leases import lock
 
 READ = Statement("SELECT a FROM t")
 WRITE = Statement("INSERT INTO t VALUES (random() || current_timestamp) RETURNING a")

@@ -18,6 +18,7 @@ from statemachines.sqlite import Database
 from statemachines.sqlite.store import leases
 from statemachines.sqlite.transactions import queries
 from tests.statemachines.sqlite.members import TIMEOUT_S, Driver
+from tests.statemachines.sqlite.transactions.leases import lock
 from tests.waiting import wait_until_sync
 
 SAMPLE = Path(__file__).parents[3] / "upgrade" / "stored" / "sqlite-leases-1.tar.xz"
@@ -25,10 +26,6 @@ SCHEMA = (
     "CREATE TABLE parents (id INTEGER PRIMARY KEY)",
     "CREATE TABLE children (id REFERENCES parents ON DELETE CASCADE, value)",
 )
-
-
-def lock(ticket, lease_ms=1000, shared=False):
-    return "transaction_lock", {"ticket": ticket, "lease_ms": lease_ms, "shared": shared}
 
 
 def commit(ticket, *statements, foreign_keys=None):

@@ -1,0 +1,31 @@
+"""Follows the sections of a page as a reader does."""
+
+import re
+
+from consensus.launcher.ports import free_ports
+from tests.docs.manual import ROOT, Shell
+
+PORT = r"(?:(?<=:)|(?<=--port ))[78]0\d\d\b"
+
+
+def blocks(page, title=None, language="sh"):
+    text = (ROOT / "docs/library" / f"{page}.md").read_text()
+    if title:
+        text = text.split(f"\n## {title}\n")[1].split("\n## ")[0]
+    return re.findall(rf"^```{language}\n(.*?)^```", text, re.MULTILINE | re.DOTALL)
+
+
+class Reader(Shell):
+    """Follows sections, with free ports in place of the written ones."""
+
+    def __init__(self, directory):
+        super().__init__(directory)
+        self.ports = {}
+        self._replacements = {}
+        self.run(f"export HOME={directory} PYTHONPATH={ROOT} no_proxy='*'")
+
+    def follow(self, page, title=None):
+        def free(port):
+            return self.ports.setdefault(f":{port[0]}", f":{free_ports(1)[0]}")[1:]
+
+        return self.run(re.sub(PORT, free, "".join(blocks(page, title))))
