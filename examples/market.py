@@ -14,8 +14,17 @@ from dataclasses import dataclass
 from datetime import datetime
 from decimal import Decimal
 
-from consensus import ConsensusError, MethodMachine, Refused, Table, command, context, proxy, query
-from consensus.client import SyncClient
+from consensus import (
+    ConsensusError,
+    MethodMachine,
+    Refused,
+    SyncClient,
+    Table,
+    command,
+    context,
+    proxy,
+    query,
+)
 from statemachines import subscribe
 
 PRICES = {"tea": Decimal("4.50"), "coffee": Decimal("7.90"), "cocoa": Decimal("5.20")}

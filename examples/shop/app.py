@@ -8,8 +8,15 @@ from uuid import UUID
 from fastapi import FastAPI, Header, Request
 from fastapi.responses import JSONResponse, StreamingResponse
 
-from consensus import ConsensusError, EventsCompacted, Refused, events, proxy, with_options
-from consensus.client import SyncClient
+from consensus import (
+    ConsensusError,
+    EventsCompacted,
+    Refused,
+    SyncClient,
+    events,
+    proxy,
+    with_options,
+)
 from examples.shop.machine import Line, Order, OutOfStock, Shop, UnknownOrder
 
 client = SyncClient(os.environ["RAFTYARD_ENDPOINTS"], secret=os.environ["RAFTYARD_SECRET"])

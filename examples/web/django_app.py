@@ -14,8 +14,7 @@ from django.core.wsgi import get_wsgi_application
 from django.http import HttpRequest, JsonResponse
 from django.urls import path
 
-from consensus import ConsensusError, proxy
-from consensus.client import SyncClient
+from consensus import ConsensusError, SyncClient, proxy
 from examples.web.visits import Visits
 
 visits = proxy(SyncClient(os.environ["ENDPOINTS"].split(",")), Visits)
