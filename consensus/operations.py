@@ -21,6 +21,7 @@ from consensus import errors
 from consensus.calls.callers import blocking
 from consensus.problems import Problem
 from consensus.runtime.addresses import check_address
+from consensus.runtime.exports import declare_types
 from consensus.runtime.timeouts import CHANGE_TIMEOUT_S
 from consensus.types import (
     AddMember,
@@ -36,6 +37,14 @@ if TYPE_CHECKING:
     from consensus.backup.entries import LogFilter, LoggedCommand
     from consensus.backup.file import BackupInfo
     from consensus.report import GroupReport, PendingTimer
+
+declare_types(
+    __name__,
+    {
+        "consensus": ("BackupInfo", "LogFilter", "LoggedCommand"),
+        "consensus.report": ("GroupReport", "PendingTimer"),
+    },
+)
 
 TIMEOUT_S: Final = 30.0
 RETRY_S: Final = 0.05

@@ -11,9 +11,13 @@ import attrs
 
 from consensus.errors import ConfigError
 from consensus.runtime.addresses import check_address as check_address
+from consensus.runtime.exports import declare_types
 
 if TYPE_CHECKING:
     from consensus.engine import Engine
+
+# attrs copies the globals for ``__init__`` before ``MemberSettings`` is defined.
+declare_types(__name__, {"consensus": ("Engine", "MemberSettings")})
 
 EngineName = Literal["native", "pysyncobj", "local"]
 EngineFactory = Callable[["MemberSettings"], "Engine"]

@@ -19,10 +19,13 @@ from consensus import Entry, command, context, query
 from consensus.machines.adapter import Adapter
 from consensus.machines.calls import Call
 from consensus.machines.signatures import Method
+from consensus.runtime.exports import declare_types
 from statemachines.rows import RowsMachine
 
 if TYPE_CHECKING:
     from consensus import Node
+
+declare_types(__name__, {"consensus": ("Node",)})
 
 TICK_INTERVAL_S: Final = 0.5
 """Seconds between two checks of ``tick_while_leading``."""

@@ -123,7 +123,10 @@ class blocking(Generic[P, Result]):
         in_caller: Callable[..., Result] | None = None,
     ) -> None:
         functools.update_wrapper(self, method, updated=())
-        self.method, self.of, self.on_error = method, of, on_error
+        self.__annotations__ = method.__annotations__  # not copied since Python 3.14
+        self.method = method
+        self.of = of
+        self.on_error = on_error
         self.in_caller = in_caller
 
     def __call__(self, owner: Any, /, *args: P.args, **named: P.kwargs) -> Result:
@@ -143,9 +146,12 @@ class BlockingMethod(Generic[P, Result]):
     """A bound blocking method. Coroutines of any event loop await ``method.aio(...)``."""
 
     def __init__(self, declared: blocking[P, Result], owner: Any) -> None:
-        self._declared, self._owner = declared, owner
+        self._declared = declared
+        self._owner = owner
         self.__wrapped__ = declared.method.__get__(owner)
-        self.__name__, self.__doc__ = declared.method.__name__, declared.method.__doc__
+        self.__name__ = declared.method.__name__
+        self.__doc__ = declared.method.__doc__
+        self.__annotations__ = declared.__annotations__
 
     def __call__(self, *args: P.args, **named: P.kwargs) -> Result:
         try:

@@ -19,6 +19,7 @@ from consensus.node.lifecycle import AnswerHandler
 from consensus.node.node import BaseNode
 from consensus.node.parts import NodeParts
 from consensus.runtime.clock import Clock
+from consensus.runtime.exports import declare_types
 from consensus.runtime.steps import wait_steps
 from consensus.runtime.timeouts import CHANGE_TIMEOUT_S, PROPOSE_TIMEOUT_S
 from consensus.statemachine import StateMachine, Steps
@@ -27,6 +28,8 @@ if TYPE_CHECKING:
     from consensus.group.member import GroupMember
     from consensus.group.time.timers import TimerRunner
     from consensus.machines.memory_queries import MemoryQueries
+
+declare_types(__name__, {"consensus.group.member": ("GroupMember",)})
 
 
 class Node(BaseNode):

@@ -19,6 +19,7 @@ from consensus.errors import ConfigError, Stopped
 from consensus.hosting.threaded import RunnerThread, ThreadedMember
 from consensus.machines.prefixes import prefix_of
 from consensus.operations import TIMEOUT_S as TIMEOUT_S
+from consensus.runtime.exports import declare_types
 from consensus.runtime.extras import needs_extra
 from consensus.runtime.starvation import check_switch_interval
 from consensus.settings import (
@@ -38,6 +39,15 @@ if TYPE_CHECKING:
     from consensus.group.node import Node
     from consensus.runtime.clock import Clock
     from consensus.statemachine import StateMachine
+
+declare_types(
+    __name__,
+    {
+        "consensus": ("Engine", "StateMachine"),
+        "consensus.engines.native.options": ("MemberOptions",),
+        "consensus.runtime.clock": ("Clock",),
+    },
+)
 
 T = TypeVar("T")
 

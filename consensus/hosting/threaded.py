@@ -15,6 +15,7 @@ from consensus.errors import ConfigError, ConsensusError, StorageError
 from consensus.hosting.member_operations import MemberOperations, metrics_text
 from consensus.operations import TIMEOUT_S, BlockingOperations, Health
 from consensus.problems import Code, Problem
+from consensus.runtime.exports import declare_types
 from consensus.runtime.extras import needs_extra
 from consensus.runtime.forksafety import call_in_children
 from consensus.runtime.loopthread import LoopThread
@@ -26,6 +27,8 @@ if TYPE_CHECKING:
 
     from consensus.hosting.metrics import MemberCollector
     from consensus.hosting.runner import Runner
+
+declare_types(__name__, {"consensus.hosting.metrics": ("MemberCollector",)})
 
 T = TypeVar("T")
 

@@ -26,6 +26,7 @@ from consensus.remote.wire import (
     decode_result,
     encode_changes,
 )
+from consensus.runtime.exports import declare_types
 from consensus.runtime.extras import needs_extra
 from consensus.runtime.timeouts import CHANGE_TIMEOUT_S
 from consensus.types import Consistency, Member, MemberChange
@@ -36,6 +37,14 @@ if TYPE_CHECKING:
     from consensus.backup.entries import LogFilter, LoggedCommand
     from consensus.backup.file import BackupInfo
     from consensus.report import GroupReport, PendingTimer
+
+declare_types(
+    __name__,
+    {
+        "consensus": ("BackupInfo", "LogFilter", "LoggedCommand"),
+        "consensus.report": ("GroupReport", "PendingTimer"),
+    },
+)
 
 T = TypeVar("T")
 

@@ -5,6 +5,7 @@ file, a program that needs one module would load all of them.
 """
 
 import sys
+import typing
 from collections.abc import Mapping, Sequence
 from importlib import import_module
 from importlib.util import find_spec
@@ -39,6 +40,22 @@ def export_lazily(package_name: str, exports: Mapping[str, Sequence[str]]) -> No
     vars(package).update(__getattr__=get_attribute, __dir__=list_attributes)
     if any(f"{package_name}.{name}" in exports for name in sources):
         package.__class__ = _ExportsFirst
+
+
+def declare_types(module_name: str, types: Mapping[str, Sequence[str]]) -> None:
+    """Let ``typing.get_type_hints`` resolve names that a module has not imported or defined.
+
+    Each name becomes a forward reference, which imports the type when it is evaluated. The module
+    can use such a name in annotations only.
+
+    Args:
+        module_name: the ``__name__`` of the module with the annotations.
+        types: the names of the types by the module that has them.
+    """
+    for source, names in types.items():
+        for name in names:
+            expression = f"__import__('importlib').import_module({source!r}).{name}"
+            setattr(sys.modules[module_name], name, typing.ForwardRef(expression))
 
 
 class _ExportsFirst(ModuleType):

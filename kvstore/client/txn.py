@@ -18,6 +18,7 @@ from typing import Any
 
 import attrs
 
+from consensus.runtime.exports import declare_types
 from kvstore.client.records import (
     DeleteResult,
     Header,
@@ -28,6 +29,9 @@ from kvstore.client.records import (
     to_bytes,
 )
 from kvstore.pb import etcdserverpb_pb2 as pb
+
+# attrs copies the globals for ``__init__`` before these recursive types are defined.
+declare_types(__name__, {__name__: ("Op", "TxnResult")})
 
 
 @attrs.frozen(slots=True)

@@ -47,7 +47,7 @@ def surface(modules: Sequence[str]) -> Surface:
     names = {
         f"{module}:{path}": " ".join(_parameters(found))
         for module in modules
-        for path, found in _public(importlib.import_module(module))
+        for path, found in public_names(importlib.import_module(module))
     }
     return {"names": names, "programs": _commands()}
 
@@ -78,7 +78,7 @@ def missing(old: Surface) -> list[str]:
 # -- names -------------------------------------------------------------------------------------
 
 
-def _public(module: Any) -> Iterator[tuple[str, Any]]:
+def public_names(module: Any) -> Iterator[tuple[str, Any]]:
     """Yield the module's names and their members; a module without ``__all__`` has its own."""
     own = [name for name, value in vars(module).items() if _is_own(value, module.__name__)]
     for name in sorted(getattr(module, "__all__", own)):

@@ -2,8 +2,14 @@
 
 from __future__ import annotations
 
+import importlib
+import inspect
+import itertools
+import typing
+
 import pytest
 
+from consensus import GroupReport, SyncClient
 from tests.upgrade import surface
 from tests.upgrade.releases import ALL_COMMITS, released
 
@@ -78,3 +84,25 @@ def test_missing_names_are_reported(
     monkeypatch.setattr(surface, "PROGRAMS", ("kvctl",) if "programs" in old else ())
     faults = surface.missing({"names": {}, "programs": {}, **old})
     assert told in faults[0]
+
+
+@pytest.mark.slow
+def test_the_type_hints_of_every_public_callable_resolve() -> None:
+    callables = {}
+    for module in itertools.chain(*NEW_MODULES.values(), ["kvstore.embed"]):
+        for path, member in surface.public_names(importlib.import_module(module)):
+            value = getattr(member, "__func__", member)
+            if inspect.isclass(value):
+                callables[f"{module}:{path}.__init__"] = value.__init__
+            if inspect.isclass(value) or (callable(value) and inspect.isroutine(value)):
+                callables[f"{module}:{path}"] = value
+    failures = {}
+    for place, value in callables.items():
+        if (getattr(value, "__module__", None) or "").startswith(surface.PROJECT):
+            try:
+                typing.get_type_hints(value)
+            except (NameError, TypeError) as error:
+                failures[place] = error
+    assert not failures, "import these types, or name them in a call of declare_types"
+    for method in SyncClient.report, SyncClient.report.__get__(object(), SyncClient):
+        assert typing.get_type_hints(method)["return"] is GroupReport
