@@ -15,7 +15,7 @@ from consensus.cli.calls import call, query
 from consensus.cli.check import check
 from consensus.cli.common import EXIT_UNKNOWN, fail
 from consensus.cli.console import console, dev
-from consensus.cli.consumers import consumer
+from consensus.cli.consumers import consumer, list_consumers
 from consensus.cli.credential import credential
 from consensus.cli.diff import diff
 from consensus.cli.members import member
@@ -82,6 +82,7 @@ for command in (
     diff,
     member,
     consumer,
+    list_consumers,
     credential,
     inspection.show_log,
     inspection.state,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import json
 from typing import Any
 
@@ -11,12 +12,14 @@ from consensus.calls.dispatcher import Target
 from consensus.calls.links import Poll
 from consensus.calls.options import CallOptions
 from consensus.cli.common import fail, timeout_s, with_client
-from consensus.cli.output import print_table
+from consensus.cli.output import duration, print_table
+from consensus.cli.status import reports_state
 from consensus.errors import Refused
 from consensus.group.events.consumers import encode_command, logged_position
 from consensus.group.events.requests import explaining_release
 from consensus.machines.results import raise_error
 from consensus.remote.client import SyncClient
+from consensus.report import ConsumerReport, to_json
 from consensus.types import Consistency
 
 _machine = click.option("--machine", default="", help="The machine's name, if there are several.")
@@ -27,17 +30,34 @@ def consumer() -> None:
     """List, move and remove the named consumers of events."""
 
 
-@consumer.command("list")
+@click.command("consumers")
 @_machine
+@click.option("--json", "as_json", is_flag=True, help="Print all fields as JSON.")
 @with_client
-def list_consumers(client: SyncClient, machine: str) -> None:
-    """Print each consumer with the position of the last event that it has handled."""
-    columns = "position", "pending", "missed", "owner"
+def list_consumers(client: SyncClient, machine: str, as_json: bool) -> None:
+    """List the named consumers, with the events that they have not handled."""
+    states = _read_consumers(client, machine)
+    if as_json:
+        click.echo(json.dumps(to_json(states), indent=1))
+        return
     rows = [
-        [name, *("" if state[each] is None else str(state[each]) for each in columns)]
-        for name, state in sorted(_describe(client, machine)["consumers"].items())
+        (
+            state.name,
+            state.machine,
+            state.lag,
+            duration(state.stalled_s) if state.stalled_s else "-",
+            state.missed,
+            state.position,
+            state.owner or "not running",
+        )
+        for state in states
     ]
-    print_table(["name", *columns], rows)
+    print_table(("consumer", "machine", "lag", "stalled", "missed", "position", "owner"), rows)
+
+
+_alias = copy.copy(list_consumers)
+_alias.name = "list"
+consumer.add_command(_alias)
 
 
 @consumer.command()
@@ -70,8 +90,30 @@ def move(client: SyncClient, name: str, after: str, machine: str) -> None:
 def remove(client: SyncClient, name: str, machine: str) -> None:
     """Remove the consumer NAME, so that no events are kept for it. End its loops first."""
     if not _propose(client, "remove", machine, name):
-        fail(f"there is no consumer {name!r}; `raftyard consumer list` prints the names")
+        fail(f"there is no consumer {name!r}; `raftyard consumers` prints the names")
     click.echo(f"removed the consumer {name!r}")
+
+
+def _read_consumers(client: SyncClient, machine: str) -> tuple[ConsumerReport, ...]:
+    """Return the consumers of one machine, or of all machines if ``machine`` is empty."""
+    report = client.report(timeout_s())
+    states = tuple(state for state in report.consumers if machine in ("", state.machine))
+    if states or (reports_state(report) and not machine):
+        return states
+    # Release 0.3.0 answers only this request. It also refuses an unknown machine.
+    described = _describe(client, machine)
+    return tuple(
+        ConsumerReport(
+            described["machine"],
+            name,
+            state["position"],
+            state["pending"],
+            state["missed"],
+            state["owner"],
+            stalled_s=0.0,
+        )
+        for name, state in sorted(described["consumers"].items())
+    )
 
 
 def _describe(client: SyncClient, machine: str) -> dict[str, Any]:

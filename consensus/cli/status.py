@@ -112,7 +112,7 @@ def _facts(report: GroupReport) -> Iterator[tuple[str, str]]:
     """Yield the label and the text of each line after the problems."""
     yield from _labels(report)
     yield "backup", _backup(report)
-    if not _has_state(report):
+    if not reports_state(report):
         yield "timers", _NEEDS_UPGRADE
     if (pending := sum(report.timers_pending.values())) or report.failing_timers:
         text = f"{pending} pending, {len(report.failing_timers)} failing"
@@ -163,7 +163,7 @@ def _backup(report: GroupReport) -> str:
     return "NONE scheduled; see --backup-dir of `raftyard serve`"
 
 
-def _has_state(report: GroupReport) -> bool:
+def reports_state(report: GroupReport) -> bool:
     """Return whether the reporter has told its timers and consumers."""
     return all(each.release for each in report.members if each.name == report.reporter)
 
@@ -198,7 +198,7 @@ def health(client: SyncClient, strict: bool) -> None:
 def timers(client: SyncClient, limit: int, offset: int, as_json: bool) -> None:
     """List the failing timers, and the pending ones in the order of their next runs."""
     report = client.report(timeout_s())
-    if not _has_state(report):
+    if not reports_state(report):
         fail(f"timers are {_NEEDS_UPGRADE}: use the endpoint of an upgraded member")
     pending, failing = client.list_timers(offset, limit), report.failing_timers
     if as_json:
@@ -239,29 +239,4 @@ def _relative(ms: int) -> str:
     return f"in {duration(ms / 1000)}" if ms > 0 else f"{duration(-ms / 1000)} ago"
 
 
-@click.command()
-@_json
-@with_client
-def consumers(client: SyncClient, as_json: bool) -> None:
-    """List the named consumers of all machines, with the events that they have not handled."""
-    report = client.report(timeout_s())
-    if not _has_state(report):
-        fail(f"consumers are {_NEEDS_UPGRADE}: run `raftyard consumer list`")
-    if as_json:
-        click.echo(json.dumps(to_json(report.consumers), indent=1))
-        return
-    rows = [
-        (
-            each.name,
-            each.machine,
-            each.lag,
-            duration(each.stalled_s) if each.lag else "-",
-            each.missed,
-            each.owner or "not running",
-        )
-        for each in report.consumers
-    ]
-    print_table(("consumer", "machine", "lag", "stalled", "missed", "owner"), rows)
-
-
-COMMANDS = (status, health, timers, consumers)
+COMMANDS = (status, health, timers)

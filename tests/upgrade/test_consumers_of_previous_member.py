@@ -5,8 +5,10 @@ import subprocess
 import sys
 
 import pytest
+from click.testing import CliRunner
 
 from consensus import MethodMachine, SyncClient, proxy
+from consensus.cli.app import main
 from consensus.errors import FeatureUnavailable
 from consensus.launcher.ports import free_addresses
 from statemachines import move_subscription, subscribe
@@ -53,5 +55,7 @@ def test_it_gets_its_events_and_is_told_what_needs_an_upgrade(tmp_path):
                     move_subscription(shop, "billing", after="oldest")
                 with pytest.raises(FeatureUnavailable, match="once all members run"):
                     list(subscribe(shop, name="mailer", start="now", idle_s=30))
+            listed = CliRunner().invoke(main, ["consumers", "--endpoints", client_address])
+            assert listed.stdout.splitlines()[1].split()[:2] == ["billing", "Shop"]
         finally:
             member.kill()
