@@ -61,11 +61,11 @@ class CommandCounts:
     """The calls of one command that a member has applied since its start.
 
     Args:
-        machine, command: their names.
-        calls: all of them.
-        failures: the calls that raised an exception.
-        errors: the failures other than ``Refused``.
-        seconds: the total duration.
+        machine, command: the names of the machine and of the command.
+        calls: the number of calls, including those that failed.
+        failures: the number of calls that raised an exception.
+        errors: the number of failures other than ``Refused``.
+        seconds: the total duration of the calls.
     """
 
     machine: str
@@ -81,9 +81,9 @@ class SlowCall:
     """A method that has taken more than 0.5 s since the start of a member.
 
     Args:
-        machine, method: their names.
+        machine, method: the names of the machine and of the method.
         kind: "command" or "query".
-        count: how often it has.
+        count: the number of calls that have taken more than 0.5 s.
     """
 
     machine: str
@@ -97,10 +97,10 @@ class BackupReport:
     """The scheduled backups of one member.
 
     Args:
-        directory, interval_s: the schedule.
-        path: the newest backup; "" before the first.
-        age_s: its age; None before the first.
-        failures: the attempts that have failed since the member's start.
+        directory, interval_s: where and how often the member saves a backup.
+        path: the path of the newest backup. It is "" before the first backup.
+        age_s: the age of the newest backup. It is None before the first backup.
+        failures: the number of attempts that have failed since the member's start.
     """
 
     directory: str
@@ -120,12 +120,12 @@ class ConsumerReport:
     """A named consumer of events.
 
     Args:
-        machine, name: identify it.
-        position: of the last event that it has handled.
-        lag: the events after that position.
-        missed: the events that were dropped before it had handled them.
-        owner: the process that runs it; None if no process does.
-        stalled_s: for how long the member has seen it with a lag at this position.
+        machine, name: the names of the machine and of the consumer.
+        position: the position of the last event that the consumer has handled.
+        lag: the number of events after that position.
+        missed: the number of events that were dropped before the consumer had handled them.
+        owner: the process that runs the consumer. It is None if no process does.
+        stalled_s: for how long the member has seen the consumer with a lag at this position.
     """
 
     machine: str
@@ -142,11 +142,11 @@ class PendingTimer:
     """A call that waits for its time.
 
     Args:
-        machine, command: what it calls.
+        machine, command: the names of the machine and of the command that the timer calls.
         key: the text of its key, shortened to 200 characters. A timer without a key has a name that
             begins with ``#``, or "".
         due_ms: the group's time of its next run, in milliseconds since the epoch.
-        every_s: its period; 0 for a single run.
+        every_s: the period of the timer. It is 0 for a timer that runs once.
     """
 
     machine: str
@@ -158,14 +158,15 @@ class PendingTimer:
 
 @attrs.frozen
 class FailingTimer:
-    """A timer whose last run has failed, not with ``Refused``.
+    """A timer whose last run has raised an exception other than ``Refused``.
 
     Args:
         machine, command, key: as in ``PendingTimer``.
         error: the class of the exception.
-        failures: the consecutive runs that have failed.
+        failures: the number of consecutive runs that have failed.
         failed_ms: the group's time of the last run, in milliseconds since the epoch.
-        has_ended: whether it will not run again, because it was single or a vote has ended it.
+        has_ended: whether the timer will not run again, because it had no period or because the
+            members have voted to end it.
     """
 
     machine: str
@@ -179,23 +180,26 @@ class FailingTimer:
 
 @attrs.frozen
 class MemberDetails:
-    """What a member has said about itself.
+    """The status that a member has reported about itself.
 
     Args:
-        age_s: how long ago it has; about a second at most while it runs.
-        uptime_s: its time since the start then. Divide by its change to get a counter's rate.
+        age_s: the age of these details. A running member renews them about once a second.
+        uptime_s: how long the member had been running when it reported. The rate of a counter is
+            the change of the counter divided by the change of ``uptime_s``.
         role, term, commit_index, applied_index, halted, paused_index, versions, problems: as in
             ``NodeStatus``.
-        paused_s: for how long it has been paused.
-        has_state: false while it joins or is rebuilt.
-        leader_priority: its argument of that name.
-        backup: None without scheduled backups.
+        paused_s: for how long the member has been paused.
+        has_state: whether the member has the group's state. It is false while the member joins or
+            is rebuilt.
+        leader_priority: the ``leader_priority`` with which the member was started.
+        backup: the member's scheduled backups. It is None if the member has no schedule.
         running_query, running_query_s: a slow query that has not ended, and its duration so far.
-        slow_calls, commands: by method.
-        failing_timers: the failures that it has seen since its start.
-        call_seconds, query_seconds: the commands and queries that it has received.
-        label: the label of its program.
-        log_sync_seconds: the syncs of its log.
+        slow_calls, commands: the counts of slow calls and of applied commands, for each method.
+        failing_timers: the timers that the member has seen fail since its start.
+        call_seconds, query_seconds: the durations of the commands and queries that the member has
+            received.
+        label: the label of the member's program.
+        log_sync_seconds: the durations of the syncs of the member's log.
     """
 
     role: str
@@ -230,13 +234,14 @@ class MemberView:
     Args:
         name, address: its name, and where the other members reach it.
         role: "leader", "follower", "learner", "candidate" or "pre_candidate".
-        release: of Raftyard; "" if it is not known.
-        reachable: whether it answers its peers; None if that is not known.
+        release: the release of Raftyard that the member runs. It is "" if that is not known.
+        reachable: whether the member answers its peers. It is None if that is not known.
         available: whether it is reachable, has its state, and has not stopped applying commands.
-        last_contact_s: the time since its last message; None if there was none.
+        last_contact_s: the time since the member's last message. It is None if there was none.
         lag: the committed commands that it has not applied; None if that is not known. For a member
             of release 0.3.0, the entries that its log lacks.
-        details: None if it has said nothing, as a member of release 0.3.0 does.
+        details: the status that the member has reported. It is None if the member has reported
+            nothing, which is always so for release 0.3.0.
     """
 
     name: str
@@ -256,15 +261,16 @@ class GroupReport:
 
     Args:
         reporter: the member that was asked. Consumers and timers are those of its state.
-        leader, term: as the reporter knows them; ``leader`` is None without a leader.
-        members: in the order of their names.
+        leader, term: the leader and the term that the reporter knows. ``leader`` is None if the
+            reporter knows no leader.
+        members: all members, in the order of their names.
         from_leader: whether ``members`` is the leader's view. If not, there is no leader, or the
             leader runs release 0.3.0, and the reporter tells what it knows itself.
         time_ms: the group's time, in milliseconds since the epoch.
         active_release: the release of Raftyard that the group has activated; "" if it is not known.
-        consumers: of all machines.
+        consumers: the named consumers of all machines.
         timers_pending: the number of pending timers of each machine that has had timers.
-        next_timers: the first few of them; ``list_timers`` returns more.
+        next_timers: the pending timers that are due first. ``list_timers`` returns more.
         label: the label of the group's program.
         next_label: the label to which an open switch leads; None if no switch is open.
         switch_index: the index at which ``label`` or ``next_label`` was last set.
@@ -287,7 +293,7 @@ class GroupReport:
     @property
     def details(self) -> dict[str, MemberDetails]:
         """The details of the members that have any, by name."""
-        return {each.name: each.details for each in self.members if each.details}
+        return {member.name: member.details for member in self.members if member.details}
 
     @property
     def tolerated_failures(self) -> int | None:
@@ -295,30 +301,30 @@ class GroupReport:
         voters = self._voters()
         if self.leader is None:
             return 0
-        if any(each.reachable is None for each in voters):
+        if any(voter.reachable is None for voter in voters):
             return None
-        return max(0, sum(each.available for each in voters) - (len(voters) // 2 + 1))
+        return max(0, sum(voter.available for voter in voters) - (len(voters) // 2 + 1))
 
     @property
     def failing_timers(self) -> tuple[FailingTimer, ...]:
         """The failures that any reachable member has seen, the oldest first."""
-        seen = [it for details in self._current().values() for it in details.failing_timers]
-        seen.sort(key=lambda each: (each.failed_ms, each.failures))
-        return tuple({(each.machine, each.command, each.key): each for each in seen}.values())
+        seen = [timer for details in self._current().values() for timer in details.failing_timers]
+        seen.sort(key=lambda timer: (timer.failed_ms, timer.failures))
+        return tuple({(timer.machine, timer.command, timer.key): timer for timer in seen}.values())
 
     @property
     def last_backup(self) -> tuple[str, float] | None:
         """The member that has saved the newest scheduled backup, and its age in seconds."""
         ages = [
-            (name, each.backup.age_s + each.age_s)
-            for name, each in self.details.items()
-            if each.backup and each.backup.age_s is not None
+            (name, details.backup.age_s + details.age_s)
+            for name, details in self.details.items()
+            if details.backup and details.backup.age_s is not None
         ]
-        return min(ages, key=lambda each: each[1], default=None)
+        return min(ages, key=lambda item: item[1], default=None)
 
     @property
     def problems(self) -> dict[Problem, list[str]]:
-        """All problems, errors first, each with the members that have it; none if the group has."""
+        """All problems, errors first, with their members. A problem of the group has no members."""
         found: dict[Problem, list[str]] = defaultdict(list)
         if self.leader is None:
             text = f"there is no leader, so this is only what {self.reporter} knows"
@@ -328,7 +334,7 @@ class GroupReport:
             for problem in (*halted, *details.problems):
                 found[problem].append(name)
         found |= {problem: [] for problem in self.group_warnings()}
-        return dict(sorted(found.items(), key=lambda each: each[0].is_warning))
+        return dict(sorted(found.items(), key=lambda item: item[0].is_warning))
 
     def group_warnings(self) -> Iterator[Problem]:
         """Yield the warnings that are in the status of no member, because they concern them all."""
@@ -336,44 +342,55 @@ class GroupReport:
             if member.reachable is False:
                 text = f"the member {member.name} does not answer at {member.address}"
                 yield Problem(Code.MEMBER_UNREACHABLE, text, [member.name])
-        voters, tolerated = self._voters(), self.tolerated_failures
-        missing = [each.name for each in voters if not each.available]
+        voters = self._voters()
+        tolerated = self.tolerated_failures
+        missing = [voter.name for voter in voters if not voter.available]
         if missing and self.leader and tolerated is not None:
             further = f"only {tolerated} further" if tolerated else "no further"
             text = f"without {', '.join(missing)}, the group tolerates {further} failure"
             yield Problem(Code.REDUNDANCY_LOST, text + "s" * (tolerated > 1), missing)
-        for timer in {(each.machine, each.command): each for each in self.failing_timers}.values():
+        latest = {(timer.machine, timer.command): timer for timer in self.failing_timers}
+        for timer in latest.values():
             call = f"{timer.machine}.{timer.command}"
             end = "does not run again" if timer.has_ended else "keeps running"
             text = f"a timer of {call} has failed with {timer.error}, and {end}"
             yield Problem(Code.TIMER_FAILING, text, [call])
-        for each in self.consumers:
-            if each.stalled_s >= STUCK_CONSUMER_S:
-                state = "has stopped handling events" if each.owner else "does not run"
+        for consumer in self.consumers:
+            if consumer.stalled_s >= STUCK_CONSUMER_S:
+                state = "has stopped handling events" if consumer.owner else "does not run"
                 text = (
-                    f"the consumer {each.name!r} of {each.machine} {state}; its lag is {each.lag}"
+                    f"the consumer {consumer.name!r} of {consumer.machine} {state}; "
+                    f"its lag is {consumer.lag}"
                 )
-                yield Problem(Code.CONSUMER_STUCK, text, [each.name])
+                yield Problem(Code.CONSUMER_STUCK, text, [consumer.name])
         if savers := self._overdue_savers():
             text = f"a backup is overdue: without {', '.join(savers)}, no member saves any"
             yield Problem(Code.BACKUP_OVERDUE, text, savers)
 
     def _overdue_savers(self) -> list[str]:
         """Return the members with a schedule if all are lost, and so cannot report their delay."""
-        schedules = {name: each.backup for name, each in self.details.items() if each.backup}
+        schedules = {
+            name: details.backup for name, details in self.details.items() if details.backup
+        }
         if schedules.keys() & self._current().keys():
             return []
         age_s = self.last_backup[1] if self.last_backup else math.inf
-        is_late = any(age_s > each.interval_s + each.grace_s for each in schedules.values())
+        is_late = any(
+            age_s > schedule.interval_s + schedule.grace_s for schedule in schedules.values()
+        )
         return list(schedules) if is_late else []
 
     def _voters(self) -> list[MemberView]:
-        return [each for each in self.members if each.role != "learner"]
+        return [member for member in self.members if member.role != "learner"]
 
     def _current(self) -> dict[str, MemberDetails]:
         """Return the details without those from before a member was lost."""
-        lost = {each.name for each in self.members if each.reachable is False}
-        return {k: each for k, each in self.details.items() if k not in lost or each.halted}
+        lost = {member.name for member in self.members if member.reachable is False}
+        return {
+            name: details
+            for name, details in self.details.items()
+            if name not in lost or details.halted
+        }
 
     def to_json(self) -> dict[str, Any]:
         """Return the fields and the properties as JSON values."""
@@ -383,7 +400,9 @@ class GroupReport:
             "tolerated_failures": self.tolerated_failures,
             "failing_timers": to_json(self.failing_timers),
             "last_backup": backup and {"member": backup[0], "age_s": backup[1]},
-            "problems": [{**it.to_json(), "members": on} for it, on in self.problems.items()],
+            "problems": [
+                {**problem.to_json(), "members": names} for problem, names in self.problems.items()
+            ],
         }
 
 
@@ -399,9 +418,9 @@ def to_json(value: Any) -> Any:
     if isinstance(value, Problem):
         return value.to_json()
     if isinstance(value, tuple):
-        return [*map(to_json, value)]
+        return list(map(to_json, value))
     if isinstance(value, dict):
-        return {name: to_json(each) for name, each in value.items()}
+        return {name: to_json(item) for name, item in value.items()}
     return to_json(attrs.asdict(value, recurse=False)) if attrs.has(type(value)) else value
 
 
@@ -409,13 +428,15 @@ def from_json(kind: type[T], value: Any) -> T:
     """Return the value of type ``kind`` for a result of ``to_json``."""
     if kind in _SCALARS:
         return value  # type: ignore[no-any-return]
-    origin, arguments, result = get_origin(kind), get_args(kind), value
+    origin = get_origin(kind)
+    arguments = get_args(kind)
+    result = value
     if origin is types.UnionType:
         result = None if value is None else from_json(arguments[0], value)
     elif origin is tuple:
-        result = tuple(from_json(arguments[0], each) for each in value)
+        result = tuple(from_json(arguments[0], item) for item in value)
     elif origin is dict:
-        result = {name: from_json(arguments[1], each) for name, each in value.items()}
+        result = {name: from_json(arguments[1], item) for name, item in value.items()}
     elif kind is Problem:
         result = Problem.from_json(value)
     elif attrs.has(kind):

@@ -114,7 +114,7 @@ class Process(Generic[C]):
     Args:
         slot: number of the client, from 0; it stays when an unknown outcome ends the process.
         rng: the source of this client's random choices, so that a seed repeats them.
-        member: name of the member that gets the next request; ``hop`` changes it.
+        member: name of the member that gets the next request; ``switch_member`` changes it.
         timeout_s: how long to wait for the answer to one request.
     """
 
@@ -140,7 +140,7 @@ class Process(Generic[C]):
     @property
     def client(self) -> C:
         """The connection to the current member."""
-        self.stay()
+        self.ensure_member()
         if self.member not in self._clients:
             address = self._workload.setting.addresses[self.member]
             self._clients[self.member] = self._workload.connect(address, self.timeout_s)
@@ -150,14 +150,18 @@ class Process(Generic[C]):
         """Return a value that no other operation of the run writes."""
         return f"{self.number}-{next(self._written)}"
 
-    def stay(self) -> None:
-        """Keep the current member, unless it has left the group."""
+    def ensure_member(self) -> None:
+        """Switch to another member if the current member has left the group."""
         if self.member not in self._workload.setting.addresses:
-            self.hop()
+            self.switch_member()
 
-    def hop(self) -> None:
+    def switch_member(self) -> None:
         """Switch to a random member."""
         self.member = self.rng.choice(sorted(self._workload.setting.addresses))
+
+    # Released names.
+    stay = ensure_member
+    hop = switch_member
 
     async def attempt(
         self,
@@ -177,7 +181,7 @@ class Process(Generic[C]):
                 the client library, and ``NotApplied``.
         """
         recorder = self._workload.setting.recorder
-        self.stay()
+        self.ensure_member()
         operation = recorder.invoke(self.number, f, key, value, expected, input)
         operation.node = self.member
         try:
@@ -363,7 +367,7 @@ class Workload(abc.ABC, Generic[C]):
                 if process.failed:
                     due = max(due, loop.time() + FAILURE_PAUSE_S)
                 if process.failed or process.rng.random() < self.options.hop:
-                    process.hop()
+                    process.switch_member()
                 await self.wait_until(due)
         finally:
             await process.close()

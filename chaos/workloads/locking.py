@@ -123,7 +123,7 @@ class LockWorkload(KvWorkload):
         while not self.stopping.is_set():
             with suppress(EtcdError):
                 await self._hold_and_pause(process)
-            process.hop()
+            process.switch_member()
             await self.wait_until(asyncio.get_running_loop().time() + POLL_S)
 
     async def _hold_and_pause(self, process: KvProcess) -> None:
@@ -213,5 +213,5 @@ class ElectionWorkload(LockWorkload):
         while not self.stopping.is_set():
             await self.final_read(process)
             if process.failed:
-                process.hop()
+                process.switch_member()
             await self.wait_until(asyncio.get_running_loop().time() + max(pause_s, POLL_S))

@@ -94,7 +94,7 @@ class MembershipWorkload(RegisterWorkload):
                     await self._remove(process, *rng.choice(known))
                 known = None
             if process.failed or rng.random() < HOP:
-                process.hop()
+                process.switch_member()
             await self.wait_until(asyncio.get_running_loop().time() + rng.uniform(*PAUSE_S))
 
     async def _read_members(self, process: KvProcess) -> list[Learner]:

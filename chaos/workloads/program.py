@@ -163,7 +163,7 @@ class ProgramWorkload(OwnApiWorkload):
         if call.reads:
             self._recent_reads.append(call)
         elif time.monotonic() < self._writes_resume_s.get(process.member, 0.0):
-            process.hop()
+            process.switch_member()
             return
         await self._make(process, call)
 

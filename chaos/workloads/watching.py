@@ -91,7 +91,7 @@ class WatchWorkload(KvWorkload):
         previous: Watcher | None = None
         following = 0
         while True:
-            process.stay()
+            process.ensure_member()
             if previous is not None and following and process.rng.random() < RESUME:
                 watcher = attrs.evolve(
                     previous, node=process.member, start=following, resumes=previous.id, notices=[]
@@ -102,7 +102,7 @@ class WatchWorkload(KvWorkload):
             if is_end:
                 return
             previous = watcher
-            process.hop()
+            process.switch_member()
             await self.wait_until(asyncio.get_running_loop().time() + POLL_S)
 
     def _draw_watcher(self, process: KvProcess) -> Watcher:

@@ -38,7 +38,8 @@ class CallRoutes:
         command = await _call_of(request, conversion)
         timeout_s = wire.decode_timeout_s(request)
         check_command(self._link.node, command, request.right)
-        if (key := self._key_of(request)) is not None:
+        key = self._key_of(request)
+        if key is not None:
             command = headers.keyed(key, command)
         node = self._link.node
         began_s = perf_counter()
@@ -50,10 +51,10 @@ class CallRoutes:
         if key is not None and type(applied.result) is ErrorResult:
             with suppress(Refused, CommandFailed):
                 raise_error(applied.result)  # OutcomeUnknown if the first result was not kept
-        position = {"term": applied.term, "index": applied.index}
         return {
             "outcome": wire.APPLIED,
-            **position,
+            "term": applied.term,
+            "index": applied.index,
             "result": await _encode(applied.result, request, conversion),
         }
 

@@ -129,7 +129,8 @@ async def transfer_leadership(node: Node, target: str | None, timeout_s: float) 
 
 async def prepare_rebuild(node: Node, timeout_s: float) -> None:
     """Return when the group can work without this member; raise ``GroupUnhealthy`` otherwise."""
-    name, voters = node.engine.node_id, voters_of(node.engine)
+    name = node.engine.node_id
+    voters = voters_of(node.engine)
     if node.engine.match_indexes() is None:
         raise errors.Unsupported(f"a member of {type(node.engine).__name__} cannot be rebuilt")
     if 2 * len(voters - {name}) <= len(voters) or len(voters) == 1:

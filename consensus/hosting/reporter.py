@@ -63,8 +63,8 @@ class Reporter:
         self._heard: dict[NodeId, tuple[float, MemberDetails]] = {}
         """The details of each other member, after the time at which it has taken them."""
         self._leaders_view: tuple[float, tuple[MemberView, ...]] = -math.inf, ()
-        self._paused = 0, 0.0
-        """The index at which this member is paused, and since when."""
+        self._paused_index = 0
+        self._paused_since_s = 0.0
         self._stalled: dict[tuple[str, str, int], float] = {}
         """Since when a consumer, named with its machine and its position, has had a lag."""
 
@@ -85,34 +85,40 @@ class Reporter:
             request = engine.node_id, to_json(self.details())
             timeout_s = timeout_s or engine.scaled_timeout_s(ASK_TIMEOUT_S)
             answer = await REQUEST.ask(engine, request, timeout_s)
-            now_s, members = monotonic(), from_json(tuple[MemberView, ...], answer)
+            now_s = monotonic()
+            members = from_json(tuple[MemberView, ...], answer)
             self._leaders_view = now_s, members
             self._heard |= {
-                each.name: (now_s - each.details.age_s, each.details)
-                for each in members
-                if each.details
+                member.name: (now_s - member.details.age_s, member.details)
+                for member in members
+                if member.details
             }
 
     def answer(self, request: bytes) -> bytes:
         """Take a member's details, and return this leader's view."""
         name, fields = REQUEST.decode(request)
-        status, details = self._runner.status().engine, from_json(MemberDetails, fields)
+        status = self._runner.status().engine
+        details = from_json(MemberDetails, fields)
         # A member that is behind does not know how much the group has committed.
         self._heard[name] = monotonic(), attrs.evolve(details, commit_index=status.commit_index)
         return REQUEST.encode(to_json(self._own_view(status)))
 
     def report(self) -> GroupReport:
         """Return the report with what this member knows now. It asks nobody."""
-        node, status = self._runner.node, self._runner.status().engine
-        (received_s, members), machine = self._leaders_view, node.group.machine
+        node = self._runner.node
+        status = self._runner.status().engine
+        received_s, members = self._leaders_view
+        machine = node.group.machine
         is_current = monotonic() - received_s < node.engine.scaled_timeout_s(SILENCE_S)
         leads = status.leader == status.node_id
-        has_view = any(each.name == status.leader and each.role == "leader" for each in members)
+        has_view = any(
+            member.name == status.leader and member.role == "leader" for member in members
+        )
         if leads or not (is_current and has_view):
             members = self._own_view(status)
         else:
             members = tuple(
-                attrs.evolve(each, details=self._details_of(each.name)) for each in members
+                attrs.evolve(member, details=self._details_of(member.name)) for member in members
             )
         switch = latest_state(node.group.gate.members())
         return GroupReport(
@@ -126,7 +132,9 @@ class Reporter:
                 node.group.parts.applier.applied.index
             ),
             consumers=self._consumers(),
-            timers_pending={k: len(each.pending) for k, each in machine.schedule.timers.items()},
+            timers_pending={
+                name: len(timers.pending) for name, timers in machine.schedule.timers.items()
+            },
             next_timers=self.timers(0, NEXT_TIMERS),
             label=switch.label,
             next_label=switch.target,
@@ -136,7 +144,8 @@ class Reporter:
     def timers(self, offset: int, limit: int) -> tuple[PendingTimer, ...]:
         """Return a part of the pending timers. The work grows with ``offset + limit`` only."""
         machine = self._runner.node.group.machine
-        offset_ms, machines = machine.time.offset_ms, machine.schedule.timers
+        offset_ms = machine.time.offset_ms
+        machines = machine.schedule.timers
         first = sorted(
             (clock_ms + offset_ms, name, timers.pending[number])
             for name, timers in machines.items()
@@ -150,26 +159,37 @@ class Reporter:
         )
 
     def _own_view(self, status: EngineStatus) -> tuple[MemberView, ...]:
-        members = sorted(status.members, key=lambda each: each.id)
-        return tuple(self._member(each, status) for each in members)
+        members = sorted(status.members, key=lambda member: member.id)
+        return tuple(self._member(member, status) for member in members)
 
     def _member(self, member: Member, status: EngineStatus) -> MemberView:
-        name, engine, details = member.id, self._runner.node.engine, self._details_of(member.id)
-        is_own, leads = name == status.node_id, status.leader == status.node_id
+        name = member.id
+        engine = self._runner.node.engine
+        details = self._details_of(member.id)
+        is_own = name == status.node_id
+        leads = status.leader == status.node_id
         silence_s = engine.scaled_timeout_s(SILENCE_S)
         reachable, contact_s = self._contact(name, details, hears_it=leads or is_own)
-        role = "learner" if member.learner else "leader" if name == status.leader else "follower"
+        if member.learner:
+            role = "learner"
+        elif name == status.leader:
+            role = "leader"
+        else:
+            role = "follower"
         matches = engine.match_indexes() if leads else None
         # Details can be a second old. A leader knows at once when it can rely on a member again.
-        has_state, lag = matches is not None and name in matches, None
+        has_state = matches is not None and name in matches
+        lag = None
         if details and details.age_s < silence_s:
             lag = max(0, details.commit_index - details.applied_index)
             has_state |= details.has_state
-            role = details.role if is_own and not member.learner else role
+            if is_own and not member.learner:
+                role = details.role
         elif matches and name in matches:
             lag = max(0, matches.get(status.node_id, 0) - matches[name])
         else:
-            lag = max(0, status.commit_index - details.applied_index) if details else None
+            if details:
+                lag = max(0, status.commit_index - details.applied_index)
             has_state = matches is None or monotonic() - self._started_s < silence_s
         # A vote pauses a member for a moment, which loses no redundancy.
         is_stopped = details is not None and bool(details.halted or details.paused_s > silence_s)
@@ -187,16 +207,21 @@ class Reporter:
         ``hears_it`` tells whether the member's details come to this member directly. Otherwise only
         an engine that counts its traffic knows whether the member answers.
         """
-        engine, now_s = self._runner.node.engine, monotonic()
-        traffic, silence_s = engine.stats().peers.get(name), engine.scaled_timeout_s(SILENCE_S)
+        engine = self._runner.node.engine
+        now_s = monotonic()
+        traffic = engine.stats().peers.get(name)
+        silence_s = engine.scaled_timeout_s(SILENCE_S)
         contacts_s = [details.age_s] if details else []
         if traffic and traffic.received_s is not None:
             contacts_s.append(now_s - traffic.received_s)
         contact_s = min(contacts_s, default=None)
         if contact_s is not None and (traffic or hears_it):
-            return contact_s < silence_s and (traffic is None or traffic.connected), contact_s
+            is_connected = traffic is None or traffic.connected
+            return contact_s < silence_s and is_connected, contact_s
         would_know = traffic or (hears_it and self._asks_leader)
-        return False if would_know and now_s - self._started_s > silence_s else None, contact_s
+        if would_know and now_s - self._started_s > silence_s:
+            return False, contact_s
+        return None, contact_s
 
     def _details_of(self, name: NodeId) -> MemberDetails | None:
         if name == self._runner.node.engine.node_id:
@@ -208,10 +233,13 @@ class Reporter:
 
     def details(self) -> MemberDetails:
         """Return what this member says about itself."""
-        runner, node = self._runner, self._runner.node
-        status, query = runner.status(), node.queries.long_query()
-        if status.paused_index != self._paused[0]:
-            self._paused = status.paused_index, monotonic()
+        runner = self._runner
+        node = self._runner.node
+        status = runner.status()
+        query = node.queries.long_query()
+        if status.paused_index != self._paused_index:
+            self._paused_index = status.paused_index
+            self._paused_since_s = monotonic()
         return MemberDetails(
             status.engine.role.value,
             status.engine.term,
@@ -220,7 +248,7 @@ class Reporter:
             uptime_s=monotonic() - self._started_s,
             halted=status.halted,
             paused_index=status.paused_index,
-            paused_s=monotonic() - self._paused[1] if status.paused_index else 0.0,
+            paused_s=monotonic() - self._paused_since_s if status.paused_index else 0.0,
             versions=dict(status.versions),
             problems=tuple(map(Problem.of, status.problems)),
             has_state=node.engine.has_state and not runner.is_catching_up,
@@ -245,8 +273,11 @@ class Reporter:
 
     def _consumers(self) -> tuple[ConsumerReport, ...]:
         """Return the consumers, and note the positions at which they have a lag."""
-        node, now_s = self._runner.node, monotonic()
-        history, found, stalled = node.group.machine.events, [], {}
+        node = self._runner.node
+        now_s = monotonic()
+        history = node.group.machine.events
+        found = []
+        stalled = {}
         for machine in node.group.versions():
             for name, state in sorted(history.consumers(machine).items()):
                 place = machine, name, state.position

@@ -25,7 +25,7 @@ from kvstore.mvcc.snapshot import (
     removed_on_error,
     temporary_path,
 )
-from kvstore.mvcc.steps import Steps, in_thread, result_steps, wait_steps
+from kvstore.mvcc.steps import Steps, completion_steps, in_thread, result_steps
 from kvstore.mvcc.store import Store
 
 BACKLOG_BYTES_MAX: Final = 64 * 2**20
@@ -95,7 +95,7 @@ def rewrite_steps(persistence: Persistence, min_lease_ttl_s: int, backlog: Backl
             yield None
             yield from persistence.wait_replaced_steps()
             if not backlog.entries:
-                yield from wait_steps(store.backend.committing)
+                yield from completion_steps(store.backend.committing)
             yield from _apply_backlog(applier, backlog)
         backlog.check()
 
@@ -122,5 +122,5 @@ def _apply_backlog(applier: RequestApplier, backlog: Backlog) -> Steps[None]:
         copy.set_position(entry)
         if copy.uncommitted >= COMMIT_RECORDS:
             copy.begin_commit(sync=False)
-            yield from wait_steps(copy.backend.committing)
+            yield from completion_steps(copy.backend.committing)
             copy.end_commit()

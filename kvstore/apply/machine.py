@@ -38,7 +38,7 @@ from kvstore.mvcc.snapshot import (
     removed_on_error,
     temporary_path,
 )
-from kvstore.mvcc.steps import Steps, started_future, wait_steps
+from kvstore.mvcc.steps import Steps, completion_steps, started_future
 from kvstore.mvcc.store import Store
 from kvstore.pb import etcdserverpb_pb2 as pb
 
@@ -274,7 +274,7 @@ class KVStateMachine(StateMachine):
     def defragment_steps(self) -> Steps[None]:
         """Rewrite the database without free pages; during another defragmentation, wait for it."""
         if self._backlog is not None:
-            yield from wait_steps(self._defragmented)
+            yield from completion_steps(self._defragmented)
             return
         self._backlog, self._defragmented = Backlog(), started_future()
         try:

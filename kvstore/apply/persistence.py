@@ -18,7 +18,7 @@ from consensus.runtime.stats import Durations
 from consensus.types import Position
 from kvstore.mvcc.backend import Backend, lmdb_errors
 from kvstore.mvcc.snapshot import replace_database
-from kvstore.mvcc.steps import Steps, in_thread, run_to_end, wait_steps
+from kvstore.mvcc.steps import Steps, completion_steps, in_thread, run_to_end
 from kvstore.mvcc.store import Store
 
 COMMIT_RECORDS: Final = 10_000
@@ -155,7 +155,7 @@ class Persistence:
     def wait_idle_steps(self) -> Steps[None]:
         """Wait until no commit and no replacement is in progress."""
         while future := self.replacing or self.store.backend.committing:
-            yield from wait_steps(future)
+            yield from completion_steps(future)
             self.poll()
 
     # -- replacing the file ----------------------------------------------------------------------
@@ -183,7 +183,7 @@ class Persistence:
     def wait_replaced_steps(self) -> Steps[None]:
         """Wait until no replacement is in progress."""
         while self.replacing is not None:
-            yield from wait_steps(self.replacing)
+            yield from completion_steps(self.replacing)
             self._poll_replacement()
 
     # -- space -----------------------------------------------------------------------------------

@@ -29,7 +29,7 @@ from consensus.storage.durable import sync_directory
 from kvstore.mvcc.committer import Committer
 from kvstore.mvcc.fileheader import read_header
 from kvstore.mvcc.records import Damaged, add_checksum, verify_checksum
-from kvstore.mvcc.steps import Steps, in_thread, wait_steps
+from kvstore.mvcc.steps import Steps, completion_steps, in_thread
 from kvstore.mvcc.transactions import Changes, Direct, Overlay, Transaction
 
 MAP_SIZE_BYTES: Final = 64 * 2**30
@@ -197,7 +197,7 @@ class Backend:
     def commit_steps(self, *, sync: bool = False) -> Steps[None]:
         """Do ``commit``, and optionally ``sync``, without blocking."""
         self.begin_commit(sync=sync)
-        yield from wait_steps(self.committing)
+        yield from completion_steps(self.committing)
         self.end_commit()
 
     def begin_commit(self, *, sync: bool) -> None:

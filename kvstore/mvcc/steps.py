@@ -42,7 +42,7 @@ def in_thread(work: Callable[[], Result]) -> Future[Result]:
     return future
 
 
-def wait_steps(future: Future[Any] | None) -> Steps[None]:
+def completion_steps(future: Future[Any] | None) -> Steps[None]:
     """Wait until a future is done, without raising its exception."""
     while future is not None and not future.done():
         yield future
@@ -51,7 +51,7 @@ def wait_steps(future: Future[Any] | None) -> Steps[None]:
 
 def result_steps(future: Future[Result]) -> Steps[Result]:
     """Wait for the result of a future."""
-    yield from wait_steps(future)
+    yield from completion_steps(future)
     return future.result()
 
 
@@ -65,7 +65,7 @@ def run_to_end(steps: Steps[Result]) -> Result:
             return result
 
 
-async def run_steps(steps: Steps[Result]) -> Result:
+async def run_in_loop(steps: Steps[Result]) -> Result:
     """Run each step of an operation in its own iteration of the event loop; return its result."""
     try:
         while True:
@@ -81,3 +81,8 @@ async def run_steps(steps: Steps[Result]) -> Result:
                     await asyncio.wrap_future(future)
     finally:
         steps.close()
+
+
+# Released names. The functions of these names in ``consensus`` have other meanings.
+run_steps = run_in_loop
+wait_steps = completion_steps

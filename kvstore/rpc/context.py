@@ -26,7 +26,7 @@ from kvstore.errors import (
     EtcdError,
     Status,
 )
-from kvstore.mvcc.steps import run_steps as run_steps
+from kvstore.mvcc.steps import run_in_loop
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.pb.command_pb2 import Command
 from kvstore.rpc.leader import LeaderMonitor
@@ -172,7 +172,7 @@ class ServerContext:
             if self._auth.enabled and call is not None:
                 check = self.machine.authorizer.check_read
                 await self.authenticator.authorize(call, check, request)
-            response = await run_steps(self.machine.query_steps(request, encoded))
+            response = await run_in_loop(self.machine.query_steps(request, encoded))
         else:
             response = await self.node.query(request, consistency, self.request_timeout_s)
             if self._auth.enabled:  # It was enabled during the query: repeat with authorization.

@@ -17,10 +17,11 @@ from consensus.types import Consistency
 from kvstore.apply.quota import LEASE_BYTES
 from kvstore.auth.authenticator import token_of
 from kvstore.errors import RPC_NOT_SUPPORTED_FOR_LEARNER, TIMEOUT, EtcdError
+from kvstore.mvcc.steps import run_in_loop
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.pb.command_pb2 import Command, LeaderRequest, LeaderResponse, LeaseRemaining
 from kvstore.rpc.batches import CallBatches, PendingCall
-from kvstore.rpc.context import ServerContext, run_steps
+from kvstore.rpc.context import ServerContext
 from kvstore.rpc.kv import ensure_space
 from kvstore.rpc.registry import Call, Service, Stream
 from kvstore.rpc.renewals import SharedRenewals
@@ -196,7 +197,7 @@ class LeaseService(Service):
     async def _readable_keys(self, call: Call, lease_id: int | None = None) -> list[bytes]:
         """Return the keys of one lease or of all, if the caller may read them."""
         context, machine = self._context, self._context.machine
-        keys: list[bytes] = await run_steps(machine.lessor.keys_steps(lease_id))
+        keys: list[bytes] = await run_in_loop(machine.lessor.keys_steps(lease_id))
         await context.authenticator.authorize(call, machine.authorizer.check_keys, keys)
         return keys
 

@@ -24,7 +24,7 @@ from kvstore.errors import (
     Status,
 )
 from kvstore.etcdsnapshot.saving import write_etcd_snapshot, write_stream_snapshot
-from kvstore.mvcc.steps import run_steps
+from kvstore.mvcc.steps import run_in_loop
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.pb.command_pb2 import Command
 from kvstore.pb.fields import BytesField
@@ -104,7 +104,7 @@ class MaintenanceService(Service):
 
     async def hash_kv(self, request: pb.HashKVRequest, _: Call) -> pb.HashKVResponse:
         """Return a checksum of this member's history up to a revision."""
-        response: pb.HashKVResponse | Status = await run_steps(
+        response: pb.HashKVResponse | Status = await run_in_loop(
             self._context.machine.query_steps(request)
         )
         if isinstance(response, Status):
@@ -115,7 +115,7 @@ class MaintenanceService(Service):
     async def defragment(self, _: pb.DefragmentRequest, __: Call) -> pb.DefragmentResponse:
         """Remove free pages from the database; other requests are served in the meantime."""
         try:
-            await run_steps(self._context.machine.defragment_steps())
+            await run_in_loop(self._context.machine.defragment_steps())
         except StorageError as error:
             raise EtcdError(Status(Code.UNKNOWN, f"etcdserver: {error}")) from error
         return pb.DefragmentResponse()

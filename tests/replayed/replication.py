@@ -121,10 +121,10 @@ def a_repeated_append_takes_back_what_was_acknowledged(stage: Stage) -> None:
 @TABLE.replays(
     *issue("atomix/copycat", 265),
     *issue("scylladb/scylladb", 9965),
-    promise="only what the leader vouches for is committed",
+    promise="only entries that match the leader's log are committed",
     mutant=known("an empty append commits entries that may conflict"),
 )
-def an_empty_append_commits_a_tail_that_nobody_vouched_for(stage: Stage) -> None:
+def an_empty_append_commits_entries_that_the_leader_lacks(stage: Stage) -> None:
     """A follower bounded the leader's commit index by the end of its own log, and so committed
     entries of a deposed leader which the message in hand said nothing about.
 

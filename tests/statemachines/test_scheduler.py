@@ -116,7 +116,7 @@ class SchedulerRules(MachineRules):
 
     @precondition(lambda self: self.stale)
     @rule(place=st.integers(0, 9))
-    def finish_what_is_not_ones_own_any_more(self, place: int) -> None:
+    def complete_a_stale_attempt(self, place: int) -> None:
         self.expire()
         worker, task, attempt = self.stale[place % len(self.stale)]
         assert refused(self.do("complete", worker=worker, task=task, attempt=attempt))

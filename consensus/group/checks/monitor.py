@@ -227,7 +227,8 @@ class Monitor(Service):
                     if kept := {k: hashes[k] for k in self._router.in_memory if k in hashes}:
                         unsaved = partial(self.replay.save, index, hasher.hashed_clock_ms, kept)
             if unsaved is not None and (saving is None or saving.done()):
-                saving, unsaved = self._files.submit(unsaved), None
+                saving = self._files.submit(unsaved)
+                unsaved = None
 
     def _hash_steps(self, machine: str) -> Steps[Hashes]:
         adapter = self._adapters[machine]

@@ -30,6 +30,8 @@ NEEDS_UPGRADE: Final = "named consumers need release 0.3.0 on all members"
 NEEDS_0_4: Final = (
     "a consumer can be moved, or begin at the present, once all members run Raftyard 0.4"
 )
+_REFUSAL_OF_0_3: Final = "is no command of a consumer"
+"""Release 0.3.0 sends no code with this refusal, so only its text identifies it."""
 
 
 @contextlib.contextmanager
@@ -38,7 +40,7 @@ def explaining_release(method: str) -> Iterator[None]:
     try:
         yield
     except InvalidCommand as error:
-        if method in COMMANDS_OF_0_4 and "is no command of a consumer" in str(error):
+        if method in COMMANDS_OF_0_4 and _REFUSAL_OF_0_3 in str(error):
             raise FeatureUnavailable(NEEDS_0_4) from None
         raise
 

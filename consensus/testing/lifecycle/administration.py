@@ -7,7 +7,7 @@ from collections.abc import Callable
 from functools import partial
 
 from consensus import errors
-from consensus.node import Node
+from consensus.group.node import Node
 from consensus.testing.lifecycle.invariants import check_invariants
 from consensus.testing.lifecycle.records import Backup
 from consensus.testing.lifecycle.registry import Choices, Work, operation

@@ -126,9 +126,10 @@ class Lifecycle:
         random = choices.random
         # Each history favours some operations and omits others, so that rare ones meet.
         weights = {
-            name: each.weight * (1 if each.weight >= 10 else random.choice([0, 0.5, 1, 1, 2]))
-            for name, each in OPERATIONS.items()
-            if name not in self._without and (each.weight or name == _LAST)
+            name: operation.weight
+            * (1 if operation.weight >= 10 else random.choice([0, 0.5, 1, 1, 2]))
+            for name, operation in OPERATIONS.items()
+            if name not in self._without and (operation.weight or name == _LAST)
         }
         if favoured := set(random.choice(FAVOURED)) & weights.keys():
             weights.update({name: 4 * OPERATIONS[name].weight for name in favoured})

@@ -124,7 +124,8 @@ class ConnectionState:
     def commit(self) -> Steps[None]:
         """Commit the transaction. See ``Connection.commit`` for its state after an error."""
         self.check_open()
-        if (transaction := self.transaction) is None:
+        transaction = self.transaction
+        if transaction is None:
             return
         self._trace("COMMIT")
         if transaction.has_lease:
@@ -277,7 +278,10 @@ class ConnectionState:
         if kind in ("commit", "rollback"):
             if self.transaction is None and not self._begins_at_any_statement:
                 raise sqlite3.OperationalError(f"cannot {kind} - no transaction is active")
-            yield from self.commit() if kind == "commit" else self.rollback()
+            if kind == "commit":
+                yield from self.commit()
+            else:
+                yield from self.rollback()
             return
         self._trace(statement.sql)
         if kind == "vacuum":

@@ -262,7 +262,7 @@ async def test_client_switches_from_a_removed_member(tmp_path: Path) -> None:
             Setting(addresses, addresses, recorder, Random(1), RegisterWorkload.defaults)
         )
         process: KvProcess = KvProcess(workload, 0, Random(1), "n1", 1.0)
-        process.stay()
+        process.ensure_member()
         assert process.member == "n1"
         del addresses["n1"]
         operation = await workload.get(process, "k")  # nothing listens there
