@@ -1,7 +1,8 @@
-"""Whether values are encoded and decoded with the corrections of release 0.4.
+"""Whether values are encoded and decoded with the corrections of a release.
 
 Inside a command or query that depends on the group's activation. Snapshots are written and read
-outside of calls, and always have the corrections that release 0.3 can read.
+outside of calls, and always have the corrections that release 0.3 can read. Only the
+completion of models follows the release that was active in the snapshot; see ``completion``.
 """
 
 from __future__ import annotations
@@ -9,12 +10,14 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterator
 from contextvars import ContextVar
-from typing import Final
+from typing import Final, cast
 
 from consensus.codec.current import active_release
-from consensus.runtime.releases import RELEASE_0_4, Release
+from consensus.runtime.releases import RELEASE_0_4, RELEASE_0_5, Release
+from consensus.statemachine import GroupTime, Steps, T
 
 _RELEASE: Final[ContextVar[Release | None]] = ContextVar("release of values", default=None)
+_SNAPSHOT_TIME: Final[ContextVar[GroupTime | None]] = ContextVar("time of snapshot", default=None)
 
 
 def release_of_values() -> Release:
@@ -35,3 +38,34 @@ def as_release(release: Release) -> Iterator[None]:
         yield
     finally:
         _RELEASE.reset(token)
+
+
+def are_models_completed() -> bool:
+    """Return whether a pydantic model that is read now gets the private defaults that it lacks."""
+    time = _SNAPSHOT_TIME.get()
+    return (release_of_values() if time is None else time.release) >= RELEASE_0_5
+
+
+@contextlib.contextmanager
+def reading_snapshot(time: GroupTime) -> Iterator[None]:
+    """Read a snapshot in the block. ``time`` must have its release before a machine is read.
+
+    An outer block takes precedence, because the snapshot of a group names its own release.
+    """
+    token = _SNAPSHOT_TIME.set(_SNAPSHOT_TIME.get() or time)
+    try:
+        yield
+    finally:
+        _SNAPSHOT_TIME.reset(token)
+
+
+def snapshot_reading_steps(time: GroupTime, steps: Steps[T]) -> Steps[T]:
+    """Run each step in ``reading_snapshot``, which does not affect the work between the steps."""
+    with contextlib.closing(steps):
+        while True:
+            try:
+                with reading_snapshot(time):
+                    step = next(steps)
+            except StopIteration as done:
+                return cast(T, done.value)
+            yield step

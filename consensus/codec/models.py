@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterable
+from collections.abc import Callable, Container, Iterable, Mapping
 from typing import Any, Final
 
 GIVEN: Final = "__fields_set__"
@@ -56,11 +56,9 @@ def take_bookkeeping(model: Any, content: dict[str, Any]) -> None:
     """Move the items of ``bookkeeping_of`` from ``content`` to a new model."""
     object.__setattr__(model, "__pydantic_fields_set__", set(content.pop(GIVEN, content)))
     if not model.__pydantic_root_model__:
-        extra = content.pop(_EXTRA, {} if model.model_config.get("extra") == "allow" else None)
-        object.__setattr__(model, "__pydantic_extra__", extra)
-    private = content.pop(PRIVATE, {} if model.__private_attributes__ else None)
-    if private is not None or not model.__pydantic_root_model__:
-        object.__setattr__(model, "__pydantic_private__", private)
+        object.__setattr__(model, "__pydantic_extra__", content.pop(_EXTRA, None))
+    if PRIVATE in content or not model.__pydantic_root_model__:
+        object.__setattr__(model, "__pydantic_private__", content.pop(PRIVATE, None))
 
 
 def private_defaults(kind: Any) -> dict[str, tuple[Any, Any]]:
@@ -80,9 +78,30 @@ def missing_private(model: Any, names: Iterable[str]) -> list[str]:
     return [name for name in names if name not in (model.__pydantic_private__ or ())]
 
 
-def add_private(model: Any, added: dict[str, Any]) -> None:
-    """Give a model further private attributes, in the order in which its constructor sets them."""
-    if added:
+def is_completable(kind: Any) -> bool:
+    """Return whether ``kind`` is a model whose instances ``complete`` can change."""
+    return is_model(kind) and bool(kind.__private_attributes__ or _allows_extra(kind))
+
+
+def _allows_extra(kind: Any) -> bool:
+    return bool(kind.model_config.get("extra") == "allow")
+
+
+def complete(
+    model: Any, defaults: Mapping[str, Callable[[], Any]], deleted: Container[str] = ()
+) -> None:
+    """Give a model the private defaults that it lacks, in the order of its constructor.
+
+    It also gets the dictionaries for private attributes and extra fields, if its class has those.
+    """
+    if model.__pydantic_extra__ is None and _allows_extra(type(model)):
+        object.__setattr__(model, "__pydantic_extra__", {})
+    if not model.__private_attributes__:
+        return
+    if getattr(model, "__pydantic_private__", None) is None:
+        object.__setattr__(model, "__pydantic_private__", {})
+    missing = missing_private(model, defaults)
+    if added := {name: defaults[name]() for name in missing if name not in deleted}:
         values = model.__pydantic_private__ | added
         declared = {name: values[name] for name in private_defaults(type(model)) if name in values}
         object.__setattr__(model, "__pydantic_private__", declared | values)

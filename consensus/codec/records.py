@@ -13,6 +13,7 @@ from typing import Any, Final
 import attrs
 
 from consensus.codec import models
+from consensus.codec.corrections import are_models_completed
 from consensus.codec.defaults import Default, private_attributes_of
 from consensus.codec.defaults import declared_defaults as declared_defaults
 from consensus.codec.defaults import fields_of as fields_of
@@ -176,7 +177,7 @@ layout_of: Final[Callable[[type], Layout]] = functools.cache(_layout_of)
 """Return the layout of a class; raise ``TypeError`` if attributes are not all of its state."""
 
 
-def content_of(record: Any) -> dict[str, Any]:
+def content_of(record: Any, *, for_hash: bool = False) -> dict[str, Any]:
     """Return the fields of a record, and other attributes such as those of ``__post_init__``."""
     layout = layout_of(type(record))
     try:
@@ -196,7 +197,9 @@ def content_of(record: Any) -> dict[str, Any]:
         content.update(read_slots(record, layout.other_slots))
     if layout.is_model:
         content.update(models.bookkeeping_of(record))
-        if deleted := models.missing_private(record, layout.private):
+        deleted = models.missing_private(record, layout.private)
+        # A hash covers the remaining private attributes, and is equal in all releases.
+        if deleted and not for_hash and are_models_completed():
             content[UNSET] = [*content.get(UNSET, ()), *deleted]
     return _renamed(content, layout.stored_names) if layout.stored_names else content
 
@@ -286,9 +289,8 @@ def fill(record: Any, content: dict[str, Any]) -> Any:
     unset = content.pop(UNSET, ())
     if layout.is_model:
         models.take_bookkeeping(record, content)
-        if missing := models.missing_private(record, layout.private):
-            added = {name: layout.private[name]() for name in missing if name not in unset}
-            models.add_private(record, added)
+        if are_models_completed():
+            models.complete(record, layout.private, unset)
     elif _caches_hash(kind):
         object.__setattr__(record, _HASH_CACHE, None)
     for name, value in content.items():

@@ -233,7 +233,9 @@ class ValueCodec:
 
     def attributes_of(self, record: Any) -> dict[str, Any]:
         """Return the content of a record."""
-        content, caches = records.content_of(record), records.layout_of(type(record)).caches
+        for_hash = self.canonical and self is not self.classes.row_codec
+        content = records.content_of(record, for_hash=for_hash)
+        caches = records.layout_of(type(record)).caches
         if self.canonical:
             return {name: content[name] for name in sorted(content.keys() - caches)}
         for name in caches.intersection(content) if caches else ():

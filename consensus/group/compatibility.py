@@ -24,6 +24,7 @@ from typing import Any
 
 import attrs
 
+from consensus.codec.corrections import reading_snapshot
 from consensus.codec.levels import TAG
 from consensus.codec.pieces import no_garbage_collection
 from consensus.codec.reader import read_steps
@@ -47,6 +48,7 @@ from consensus.group.snapshots import CALLS, EVENTS, VERSIONS, read_lines
 from consensus.group.switch.entries import SWITCH, LabelledCommand, read_entry, read_section
 from consensus.group.time.pending_calls import PENDING_TIMERS, unresolved_call
 from consensus.group.time.schedule import TIME, Schedule
+from consensus.group.versions.activation import RELEASE, ActiveRelease
 from consensus.machines.calls import decode_call
 from consensus.machines.frames import read_sections
 from consensus.machines.labels import are_labels_ignored, label_of
@@ -56,6 +58,7 @@ from consensus.machines.router import PROGRAM, Router, SectionReader, missing_ma
 from consensus.machines.state import renamed_attributes
 from consensus.machines.stored_rows import as_texts, classes_to_decode, replace_groups
 from consensus.machines.versions import PREFIX, missing_version
+from consensus.runtime.releases import RELEASE_0_3
 from consensus.statemachine import GroupTime, run_steps
 from consensus.types import Entry
 
@@ -168,7 +171,9 @@ class CompatibilityCheck:
         return checked
 
     def _check_snapshot(self, chunks: Iterable[bytes]) -> None:
+        active = ActiveRelease(GroupTime(release=RELEASE_0_3))
         readers: dict[str, SectionReader] = {
+            RELEASE: active.load_steps,
             CALLS: self._records.load_steps,
             EVENTS: self._events.load_steps,
             TIME: self._schedule.load_steps,
@@ -183,7 +188,8 @@ class CompatibilityCheck:
             elif name in readers:
                 run_steps(readers[name](section.chunks))
             elif name in self._adapters and self._adapters[name].has_json_state:
-                self._check_state(name, section.chunks)
+                with reading_snapshot(active.time):
+                    self._check_state(name, section.chunks)
             elif section.used and name not in {*self._router.adapters, *self._router.skipped}:
                 self._add("the snapshot", True, _lacks_machine(name), Impact.FATAL)
 

@@ -13,6 +13,7 @@ from time import monotonic
 from typing import TYPE_CHECKING, Any, Final
 
 from consensus.codec import SCALARS
+from consensus.codec.corrections import reading_snapshot, snapshot_reading_steps
 from consensus.group.calls import headers
 from consensus.group.checks.capture import StateCapture
 from consensus.group.events.history import EventHistory
@@ -26,6 +27,7 @@ from consensus.machines.errors import UncertainFailure
 from consensus.machines.large import LARGE_BYTES, has_many_objects, thread_steps
 from consensus.machines.results import load_result
 from consensus.machines.timers import CHANGE
+from consensus.runtime.releases import RELEASE_0_5
 from consensus.statemachine import (
     SLICE_S,
     StateMachine,
@@ -147,15 +149,24 @@ class GroupMachine(StateMachine):
             part = part[:before] or part
             before = bisect.bisect_right(part, self._replay.index, key=_index_of)
             part = part[:before] or part
-            taken = (
-                self._gate.take(self._activation.begin(part)) if self._has_headers(part) else part
-            )
+            taken = part
+            if self._has_headers(part):
+                taken = self._gate.take((yield from self._activate(part)))
             if taken:
                 results += yield from self._apply_part(taken)
             else:
                 results.append(self._apply_to_gate(part[0]))
             yield from self._check_replay()
         return results
+
+    def _activate(self, entries: Sequence[Entry]) -> Steps[list[Entry]]:
+        """Run ``Activation.begin``, and change the states as a newly active release requires."""
+        former = self.time.release
+        part = self._activation.begin(entries)
+        if former < RELEASE_0_5 <= self.time.release:
+            for adapter in self._router.with_methods.values():
+                yield from adapter.state.complete_models()
+        return part
 
     def _apply_to_gate(self, entry: Entry) -> Any:
         """Apply a step of a switch, or a command that the switch drops."""
@@ -339,14 +350,17 @@ class GroupMachine(StateMachine):
         self._begun_index = position.index
         states: dict[Service, Any] = {each: each.new_state() for each in self._with_state}
         readers = {each.section: state.load_steps for each, state in states.items()}
+        stored_time = states[self._activation].time
+        steps = self._router.prepare_restore(chunks, position, readers)
         try:
-            replace_machines = yield from self._router.prepare_restore(chunks, position, readers)
+            replace_machines = yield from snapshot_reading_steps(stored_time, steps)
         except OtherProgram as snapshot:
             self._gate.skip_snapshot(snapshot.state)
             return
         # A machine loads its state by the rules of the snapshot's release.
         self._activation.replace_state(states.pop(self._activation))
-        replace_machines()
+        with reading_snapshot(stored_time):
+            replace_machines()
         states[self._gate] = states.pop(self._gate)  # its listeners see all other states
         for service, state in states.items():
             service.replace_state(state)

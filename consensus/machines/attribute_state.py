@@ -6,12 +6,13 @@ must therefore call ``freeze_snapshots`` first.
 
 from __future__ import annotations
 
+import contextlib
 import functools
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextvars import Context
 from typing import TYPE_CHECKING, Any
 
-from consensus.codec import ValueCodec
+from consensus.codec import ValueCodec, completion
 from consensus.codec.hashing import hash_steps
 from consensus.codec.reader import read_steps
 from consensus.codec.sampling import check_sample
@@ -149,6 +150,18 @@ class AttributeState:
         adapter = self._adapter
         running = RunningCall(self._machine, adapter.clock_ms, adapter.time, may_change=True)
         return Context().run(running.run, function, *args)
+
+    def complete_models(self) -> Steps[None]:
+        """Give the pydantic models in the state the private defaults that they lack."""
+        if self._own.snapshot or self._adapter.is_durable:
+            return
+        codec = self._codec()
+        found = []
+        with contextlib.suppress(Exception):  # ``check`` reports a state that cannot be stored
+            if completion.has_completable_classes(codec):
+                found = yield from completion.find_models(self.dump(), codec)
+        if found:
+            self.change(completion.complete_models, found)
 
     def change_atomically(
         self, machine: Any, function: Callable[..., Any], arguments: dict[str, Any]

@@ -15,6 +15,7 @@ from typing import Any, ClassVar, Final, Self, cast
 
 import attrs
 
+from consensus.codec.corrections import snapshot_reading_steps
 from consensus.machines.adapter import Adapter
 from consensus.machines.attribute_state import AttributeState
 from consensus.machines.calls import Call
@@ -190,4 +191,4 @@ class MethodAdapter(Adapter):
         return self.own.snapshot() if self.own.snapshot else self.state.snapshot(share=False)
 
     def prepare_restore(self, chunks: Iterable[bytes], position: Position) -> Steps[ReplaceState]:
-        return self.state.prepare_restore(chunks, position)
+        return snapshot_reading_steps(self.time, self.state.prepare_restore(chunks, position))
