@@ -50,6 +50,14 @@ SHORT: Final = (
 MIXED: Final = SHORT[:4]
 """The same without its end: at last the members' states are compared between the releases."""
 
+ROLLED_BACK: Final = (
+    *SHORT,
+    Step(0, upgraded=False, catches_up=True),
+    Step(1, upgraded=False),
+    Step(2, upgraded=False),
+)
+"""After the complete upgrade, each member goes back. Only kvstore can, as it has no activation."""
+
 
 def draw_steps(rng: Random, size: int = 3) -> tuple[Step, ...]:
     """Return a longer upgrade: some members forward and back, then all back, then all forward."""

@@ -16,6 +16,7 @@ import pytest
 from tests.upgrade.releases import Release, oldest_peer_release
 from tests.upgrade.rolling import (
     MIXED,
+    ROLLED_BACK,
     draw_steps,
     kvstore_native,
     kvstore_pysyncobj,
@@ -30,7 +31,7 @@ pytestmark = [
 
 
 async def test_kvstore_on_the_native_engine(tmp_path: Path, previous: Release) -> None:
-    assert await kvstore_native(tmp_path, previous) > 0
+    assert await kvstore_native(tmp_path, previous, ROLLED_BACK) > 0
 
 
 async def test_kvstore_on_pysyncobj_and_a_custom_machine(tmp_path: Path, previous: Release) -> None:
