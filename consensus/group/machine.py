@@ -66,23 +66,26 @@ class GroupMachine(StateMachine):
 
     def __init__(self, group: GroupMember, services: Sequence[Service]) -> None:
         self._group = group
-        self._router = router = group.router
+        router = group.router
+        self._router = router
         self._services = services
-        self._by_commands = {each.commands: each for each in services if each.commands}
-        self._with_state = [each for each in services if each.section]
+        self._by_commands = {service.commands: service for service in services if service.commands}
+        self._with_state = [service for service in services if service.section]
         self._activation = group.activation
         self._gate = group.gate
-        self._monitor = monitor = group.monitor
+        self._monitor = group.monitor
         self._resolver = group.failures.resolver
-        self._hasher = monitor.hasher
-        self._replay = monitor.replay
+        self._hasher = group.monitor.hasher
+        self._replay = group.monitor.replay
         self._runs = RunBuilder(router, group.call_service, self._by_commands)
         self._calls = group.call_service
         self.time = group.time
         self.schedule = group.schedule_service.state
         self.due_changed = asyncio.Event()
         """Set when the time of the next timer or expiry may have changed."""
-        self._expiring = sorted(name for name, each in router.adapters.items() if each.has_expiries)
+        self._expiring = sorted(
+            name for name, adapter in router.adapters.items() if adapter.has_expiries
+        )
         self.applied_index = 0
         self.capture = StateCapture(group.parts, lambda: (self.applied_index, self.snapshot()))
         self._applied_ms = 0
@@ -151,7 +154,8 @@ class GroupMachine(StateMachine):
             part = part[:before] or part
             taken = part
             if self._has_headers(part):
-                taken = self._gate.take((yield from self._activate(part)))
+                activated = yield from self._activate(part)
+                taken = self._gate.take(activated)
             if taken:
                 results += yield from self._apply_part(taken)
             else:
@@ -183,7 +187,9 @@ class GroupMachine(StateMachine):
 
     def _check_replay(self) -> Steps[None]:
         if self.applied_index == self._replay.index:
-            self._replay.compare(self._applied_ms, (yield from self._hasher.memory_steps()))
+            applied_ms = self._applied_ms
+            hashes = yield from self._hasher.memory_steps()
+            self._replay.compare(applied_ms, hashes)
         elif self.applied_index > self._replay.index:
             self._replay.cancel()
 
@@ -203,14 +209,16 @@ class GroupMachine(StateMachine):
         return self._gate.is_current
 
     def _apply_part(self, entries: Sequence[Entry]) -> Steps[list[Any]]:
-        first, records = entries[0].index, self._calls.state
+        first = entries[0].index
+        records = self._calls.state
         results: list[Any] = [None] * len(entries)
         is_large = max(map(len, map(_command_of, entries))) > LARGE_BYTES
         if is_large:  # a call with a key is parsed for its checksum
             runs, repetitions = yield from thread_steps(self._runs.divide, entries)
         else:
             runs, repetitions = self._runs.divide(entries)
-        deadline_s, pending = monotonic() + SLICE_S, runs[::-1]
+        deadline_s = monotonic() + SLICE_S
+        pending = runs[::-1]
         failures: dict[int, UncertainFailure] = {}
         while pending:
             if len(runs) > 1 and monotonic() > deadline_s:
@@ -221,7 +229,8 @@ class GroupMachine(StateMachine):
                 name, run = timer
                 runs.append(timer)
             if run[0].index in failures or run[0].index in self._resolver.marked:
-                outcomes = [(yield from self._settle(name, run[0], failures.get(run[0].index)))]
+                outcome = yield from self._settle(name, run[0], failures.get(run[0].index))
+                outcomes = [outcome]
             else:
                 try:
                     outcomes = yield from self._apply_run(name, run)
@@ -231,7 +240,7 @@ class GroupMachine(StateMachine):
             if len(outcomes) < len(run) and (failures or run[0].index in self._resolver.marked):
                 # All members must pause at the same command, so earlier commands go first.
                 pending.append((name, run[len(outcomes) :]))
-                pending.sort(key=lambda each: -each[1][0].index)
+                pending.sort(key=lambda named_run: -named_run[1][0].index)
                 run = run[: len(outcomes)]
             indexes = [entry[1] for entry in run]
             for index, result in zip(indexes, outcomes, strict=True):
@@ -288,10 +297,9 @@ class GroupMachine(StateMachine):
 
     def depends_on_clock(self) -> bool:
         """Return whether a jump of ``Entry.clock_ms`` needs the entry ``resume``."""
-        expiries = (self._router.adapters[name].next_due_ms() for name in self._expiring)
-        return any(each.depends_on_clock() for each in self._services) or any(
-            each is not None for each in expiries
-        )
+        if any(service.depends_on_clock() for service in self._services):
+            return True
+        return any(self._router.adapters[name].next_due_ms() is not None for name in self._expiring)
 
     def _results_before(self, failure: UncertainFailure, name: str) -> list[Any]:
         """Return the results before a failed command; halt if the machine has its own batches."""
@@ -304,7 +312,8 @@ class GroupMachine(StateMachine):
     def _settle(self, name: str, entry: Entry, failure: UncertainFailure | None) -> Steps[Any]:
         """Return the result of a command about which the members decide."""
         effect_steps = partial(self._effect_steps, name)
-        is_stored, applied = self._has_stored(name, entry.index), list[Any]()
+        is_stored = self._has_stored(name, entry.index)
+        applied: list[Any] = []
 
         def apply(entries: Sequence[Entry]) -> Steps[list[Any]]:
             applied[:] = yield from self._apply_run(name, entries)
@@ -326,20 +335,23 @@ class GroupMachine(StateMachine):
         """Return what a failed command has left in a machine; see ``Vote.effect``."""
         if name == TIME:
             return NO_EFFECT
-        hashes = (yield from self._hasher.memory_steps([name])).get(name)
-        return UNKNOWN_EFFECT if hashes is None else effect_of(hashes, self.schedule.effect(name))
+        hashes_by_machine = yield from self._hasher.memory_steps([name])
+        hashes = hashes_by_machine.get(name)
+        if hashes is None:
+            return UNKNOWN_EFFECT
+        return effect_of(hashes, self.schedule.effect(name))
 
     def snapshot(self) -> StateSnapshot:
         self._gate.check_savable()
-        if any(each.state for each in self._with_state):
+        if any(service.state for service in self._with_state):
             return self._snapshot_without(())
         return self._router.snapshot()
 
     def _snapshot_without(self, omitted: Collection[str]) -> StateSnapshot:
         sections = {
-            each.section: each.state.snapshot()
-            for each in self._with_state
-            if each.state or not each.omits_empty_section
+            service.section: service.state.snapshot()
+            for service in self._with_state
+            if service.state or not service.omits_empty_section
         }
         return self._router.snapshot(sections, omitted)
 
@@ -348,8 +360,8 @@ class GroupMachine(StateMachine):
 
     def restore_steps(self, chunks: Iterable[bytes], position: Position) -> Iterator[Step]:
         self._begun_index = position.index
-        states: dict[Service, Any] = {each: each.new_state() for each in self._with_state}
-        readers = {each.section: state.load_steps for each, state in states.items()}
+        states: dict[Service, Any] = {service: service.new_state() for service in self._with_state}
+        readers = {service.section: state.load_steps for service, state in states.items()}
         stored_time = states[self._activation].time
         steps = self._router.prepare_restore(chunks, position, readers)
         try:
@@ -417,13 +429,15 @@ class PlainGroupMachine(GroupMachine):
     def _apply_part(self, entries: Sequence[Entry]) -> Steps[list[Any]]:
         name = self._router.unnamed
         if entries[0].index in self._resolver.marked:  # the applier passes it alone
-            results = [(yield from self._settle(name, entries[0], None))]
+            result = yield from self._settle(name, entries[0], None)
+            results = [result]
         else:
             try:
                 results = yield from self._adapter.apply_steps(entries)
             except UncertainFailure as failure:  # of a method machine inside this one
                 results = self._results_before(failure, name)
-                results.append((yield from self._settle(name, entries[len(results)], failure)))
+                result = yield from self._settle(name, entries[len(results)], failure)
+                results.append(result)
                 if rest := entries[len(results) :]:
                     results += yield from self._apply_part(rest)
         self._applied_runs([(name, [])], entries[-1])
