@@ -22,7 +22,7 @@ from docs.tools.public import INTERNAL, MODULES, PACKAGES, main_paths
 from tests.chaos.report.browser import chromium
 from tests.docs.manual import ROOT
 from tests.interop import require_program, unavailable
-from tests.upgrade.surface import _public
+from tests.upgrade.surface import public_names
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600), pytest.mark.xdist_group("site")]
 
@@ -68,7 +68,7 @@ def test_every_public_name_and_member_has_an_entry(reference):
     aliases = set(re.findall(r"<td><code>([\w.]+)</code></td>", reference))
     missing = []
     for module in map(importlib.import_module, MODULES):
-        for path, _ in _public(module):
+        for path, _ in public_names(module):
             name, _, member = path.partition(".")
             member = member.removesuffix("_v0")  # PySyncObj's second name of a replicated method
             item = getattr(module, name)
