@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import math
+import signal
 import sys
 import tempfile
 from contextlib import ExitStack
@@ -14,6 +15,7 @@ import click
 from click.core import ParameterSource
 
 from consensus.calls.options import CallOptions
+from consensus.cli.bench.placeholders import unknown_placeholders
 from consensus.cli.bench.workload import Workload, find_method
 from consensus.cli.calls import ARGUMENTS, CONVERT, split_arguments
 from consensus.cli.common import EXIT_FAILED, client_options, connector, fail
@@ -23,7 +25,7 @@ from consensus.remote import wire
 from consensus.remote.client import SyncClient
 
 HTTP_WARNING: Final = (
-    "raftyard: warning: only a member can convert these arguments, so the calls use HTTP. "
+    "only a member can convert these arguments, so the calls use HTTP. "
     "The calls of a Python client are faster"
 )
 
@@ -66,6 +68,8 @@ def bench(method: str, arguments: tuple[str, ...], machine: str | None, **flags:
     from consensus.cli.bench.summary import print_summary, summarize
 
     typed = split_arguments(arguments)
+    for text in unknown_placeholders(" ".join(arguments)):
+        _warn(f"{text} is not replaced; `raftyard bench --help` lists the placeholders")
     seconds = duration_s(flags["duration"], "--duration") or 0
     warmup_s = duration_s(flags["warmup"], "--warmup") or 0
     load = Load(flags["clients"], warmup_s, seconds, flags["rate"] or 0)
@@ -80,6 +84,9 @@ def bench(method: str, arguments: tuple[str, ...], machine: str | None, **flags:
     options = CallOptions(consistency, min(flags["timeout"], wire.TIMEOUT_S_MAX))
     source = click.get_current_context().get_parameter_source("endpoints")
     with ExitStack() as running:
+        # An ordinary exit also removes the temporary directory of multiprocessing.
+        former_handler = signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
+        running.callback(signal.signal, signal.SIGTERM, former_handler)
         if machine is None:
             connect = connector(flags)
         elif source is ParameterSource.COMMANDLINE:
@@ -90,10 +97,14 @@ def bench(method: str, arguments: tuple[str, ...], machine: str | None, **flags:
         with connect() as client:
             description = find_method(client, method, options.timeout_s)
         workload = Workload(description, typed, options, flags["convert"])
+        for name in workload.unconverted():
+            _warn(f"the JSON objects in {name} are passed as dicts; add --convert for your classes")
+        if workload.is_command and flags["serializable"]:
+            _warn(f"{workload.method} is a command, so --serializable has no effect")
         if workload.is_command and machine is None and not flags["yes"]:
             _confirm(workload.method, flags["endpoints"])
         if workload.uses_http:
-            click.echo(HTTP_WARNING, err=True)
+            _warn(HTTP_WARNING)
         summary = summarize(workload, load, measure(connect, workload, load))
     if flags["as_json"]:
         click.echo(json.dumps(summary))
@@ -101,6 +112,10 @@ def bench(method: str, arguments: tuple[str, ...], machine: str | None, **flags:
         print_summary(summary)
     if summary["failed"]:
         sys.exit(EXIT_FAILED)
+
+
+def _warn(text: str) -> None:
+    click.echo(f"raftyard: warning: {text}", err=True)
 
 
 def _confirm(method: str, endpoints: str) -> None:

@@ -6,9 +6,12 @@ import math
 import time
 from collections import Counter
 from collections.abc import Callable, Iterable
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 import attrs
+
+UNSENT_STEPS_MAX: Final = 1000
+"""The unsent calls of a client are recorded with at most so many different times."""
 
 
 class LoadPlan(NamedTuple):
@@ -21,6 +24,13 @@ class LoadPlan(NamedTuple):
     interval_s: float = 0
     """The time between two planned calls. With 0, each call follows the previous answer."""
 
+    def call_count(self) -> int | None:
+        """Return the number of planned calls; None without a fixed rate."""
+        if not self.interval_s:
+            return None
+        # Without the microsecond, a rounding error could add the call that is due at the end.
+        return math.ceil((self.end_s - self.first_call_s - 1e-6) / self.interval_s)
+
 
 @attrs.define
 class Calls:
@@ -30,8 +40,9 @@ class Calls:
         total: the calls that were made, including the warm-up and the failures.
         in_period: the calls that succeeded between the begin and the end.
         unsent: the planned calls that were still waiting for an earlier call at the end.
-        latencies_s: counts the calls that succeeded after the begin, however late. The times are
-            rounded to three digits, so that a long load needs little memory.
+        latencies_s: counts the calls that succeeded after the begin, however late, and the unsent
+            calls with their wait so far. The times are rounded to three digits, so that a long load
+            needs little memory.
         failures: counts the exceptions by the names of their classes.
         messages: has one message for each of these names.
     """
@@ -80,7 +91,8 @@ def repeat(
     cpu_s = time.process_time()
     now_s = time.monotonic()
     planned_s = schedule.first_call_s
-    while planned_s < schedule.end_s:
+    call_count = schedule.call_count()
+    while planned_s < schedule.end_s and calls.total != call_count:
         if planned_s > now_s:
             time.sleep(planned_s - now_s)
         calls.total += 1
@@ -93,14 +105,28 @@ def repeat(
         else:
             now_s = time.monotonic()
             if now_s >= schedule.begin_s:
-                calls.latencies_s[float(f"{now_s - planned_s:.2e}")] += 1
+                calls.latencies_s[_rounded(now_s - planned_s)] += 1
                 calls.in_period += now_s < schedule.end_s
         if schedule.interval_s:
             planned_s = schedule.first_call_s + calls.total * schedule.interval_s
         else:
             planned_s = now_s
-        if planned_s < schedule.end_s <= now_s:
-            calls.unsent = math.ceil((schedule.end_s - planned_s) / schedule.interval_s)
+        if call_count is not None and now_s >= schedule.end_s:
+            calls.unsent = call_count - calls.total
+            calls.latencies_s += _waits_s(calls.unsent, now_s - planned_s, schedule.interval_s)
             break
     calls.cpu_s = time.process_time() - cpu_s
     return calls
+
+
+def _waits_s(count: int, longest_s: float, interval_s: float) -> Counter[float]:
+    """Count the times for which consecutive planned calls have waited."""
+    waits_s: Counter[float] = Counter()
+    step = count // UNSENT_STEPS_MAX + 1
+    for number in range(0, count, step):
+        waits_s[_rounded(longest_s - number * interval_s)] += min(step, count - number)
+    return waits_s
+
+
+def _rounded(seconds: float) -> float:
+    return float(f"{seconds:.2e}")

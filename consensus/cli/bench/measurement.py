@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ctypes
 import multiprocessing
 import sys
 import time
@@ -33,6 +34,12 @@ class Load(NamedTuple):
     rate: float
 
 
+class _Progress(ctypes.Structure):
+    """The counts of one client, in shared memory."""
+
+    _fields_ = (("sent", ctypes.c_int64), ("failed", ctypes.c_int64))
+
+
 class _Session:
     """One client. Only this client writes its place in ``progress``, so that needs no lock."""
 
@@ -43,19 +50,24 @@ class _Session:
         self._codec = ValueCodec()
         self._workload = workload
         self._place = place
-        self._progress = progress
+        self._progress = progress[place]
+        self._clients = len(progress)
 
     def __call__(self) -> None:
-        number = self._progress[self._place] * len(self._progress) + self._place
-        self._progress[self._place] += 1
-        self._workload.call(self._client, self._codec, self._place, number)
+        number = self._progress.sent * self._clients + self._place
+        self._progress.sent += 1
+        try:
+            self._workload.call(self._client, self._codec, self._place, number)
+        except Exception:
+            self._progress.failed += 1
+            raise
 
 
 def measure(connect: Callable[[], SyncClient], workload: Workload, load: Load) -> Calls:
     """Start the clients, and return their calls after the load has ended."""
     raise_fd_limit()
     preload("consensus.cli.app", __name__)
-    progress = multiprocessing.RawArray("q", load.clients)
+    progress = multiprocessing.RawArray(_Progress, load.clients)
     with ExitStack() as running:
         workers = []
         for place in range(load.clients):
@@ -84,5 +96,7 @@ def _show_progress(progress: Any, end_s: float) -> None:
     step_s = 1 if sys.stderr.isatty() else max(1, (end_s - time.monotonic()) // 10)
     while (left_s := end_s - time.monotonic()) > 0:
         time.sleep(left_s % step_s)
-        if calls := sum(progress):
-            click.echo(f"{left_s - left_s % step_s:4.0f} s left, {calls:,} calls sent", err=True)
+        if sent := sum(client.sent for client in progress):
+            failed = sum(client.failed for client in progress)
+            counts = f"{sent:,} calls sent, {failed:,} failed"
+            click.echo(f"{left_s - left_s % step_s:4.0f} s left, {counts}", err=True)

@@ -9,7 +9,13 @@ import uuid
 from typing import Final
 
 PLACEHOLDER: Final = re.compile(r"\{(n|client|uuid|random:[1-9]\d{0,18}|text:\d{1,8})\}")
+_SIMILAR: Final = re.compile(r"\{[A-Za-z]+(:[\w .,:-]*)?\}")
 _LETTERS: Final = (string.ascii_lowercase * 10)[:256].encode()
+
+
+def unknown_placeholders(text: str) -> list[str]:
+    """Return the parts of a text that look like placeholders, but are not replaced."""
+    return [found[0] for found in _SIMILAR.finditer(text) if not PLACEHOLDER.fullmatch(found[0])]
 
 
 def expand(text: str, client: int, number: int) -> str:

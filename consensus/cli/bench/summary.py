@@ -46,7 +46,10 @@ def print_summary(summary: dict[str, Any]) -> None:
         text = f"{failure['count']:,} {failure['error']}: {failure['message']}"
         lines.append(("", text))
     if summary["unsent"]:
-        advice = "the clients were behind at the end; lower --rate or raise --clients"
-        lines.append(("unsent", f"{summary['unsent']:,} calls, because {advice}"))
+        text = (
+            f"{summary['unsent']:,} calls still waited for a client at the end. The latency "
+            "includes their wait until then. Lower --rate or raise --clients"
+        )
+        lines.append(("unsent", text))
     for label, text in lines:
         print_wrapped(text, f"{label:9}")

@@ -64,6 +64,16 @@ class Workload:
         self.uses_http = None in self._annotations.values()
         self._first_arguments = self._convert(typed | self._expand(0, 0))
 
+    def unconverted(self) -> list[str]:
+        """Return the arguments with JSON objects that stay dicts, although a class is annotated."""
+        if not self._converter.keeps_objects:
+            return []
+        return [
+            name
+            for name, value in self._first_arguments.items()
+            if self._annotations[name] is None and _has_object(value)
+        ]
+
     def call(self, client: SyncClient, codec: ValueCodec, place: int, number: int) -> None:
         """Make one call as the client at ``place``, and raise the error in its result, if any."""
         expanded = self._expand(place, number)
@@ -98,6 +108,10 @@ class Workload:
         path = "/propose" if self.is_command else "/query"
         posting = post_call(client._operations, path, request, self.options.timeout_s)
         return client._get_dispatcher().portal.run(posting, writes=self.is_command)["result"]
+
+
+def _has_object(value: Any) -> bool:
+    return any(map(_has_object, value)) if isinstance(value, list) else isinstance(value, dict)
 
 
 def _types_of(method: Mapping[str, Any], typed: Mapping[str, str]) -> dict[str, str]:

@@ -4,6 +4,7 @@ import json
 import os
 import pty
 import re
+import signal
 import subprocess
 import sys
 from collections.abc import Mapping, Sequence
@@ -49,7 +50,8 @@ class Clock:
     [
         pytest.param((0, 2, 5), [1, 2, 1, 16], [1, 2, 16], 2, 0, id="warm-up and late answer"),
         pytest.param((0, 0, 40, 10), [25, 1, 1, 1], [1, 7, 16, 25], 4, 0, id="pause at a rate"),
-        pytest.param((0, 0, 40, 10), [30, 30], [30, 50], 1, 2, id="rate too high"),
+        pytest.param((0, 0, 40, 10), [30, 30], [30, 30, 40, 50], 1, 2, id="rate too high"),
+        pytest.param((0, 0, 40, 10), [1, 35], [1, 15, 25, 35], 1, 2, id="pause at the end"),
     ],
 )
 def test_latency_counts_from_the_planned_time(
@@ -62,6 +64,15 @@ def test_latency_counts_from_the_planned_time(
     assert (calls.total, calls.in_period, calls.unsent) == (len(durations), in_period, unsent)
     assert calls.percentile_ms(50) == 1000 * latencies[(len(latencies) - 1) // 2]
     assert calls.percentile_ms(100) == 1000 * latencies[-1]
+
+
+@pytest.mark.parametrize("rate", [10, 49, 100_000])
+@pytest.mark.parametrize("begin_s", [0.1, 15000.05, 16383.9])
+def test_each_planned_call_is_counted_once(monkeypatch, rate, begin_s):
+    clock = Clock([0, 0, 5])
+    monkeypatch.setattr(driver, "time", clock)
+    calls = driver.repeat(clock.call, driver.LoadPlan(begin_s, 0, begin_s + 3, 1 / rate))
+    assert calls.total + calls.unsent == calls.latencies_s.total() == 3 * rate
 
 
 def test_placeholders_are_replaced_and_other_braces_stay():
@@ -171,16 +182,25 @@ def test_a_refused_command_line_sends_no_call(endpoint, shop, line, message):
 
 
 @pytest.mark.slow
-def test_the_clients_of_a_query_end_with_a_killed_command(endpoint):
+def test_likely_mistakes_are_named_before_the_confirmation(endpoint):
+    done = bench(f'--endpoints={endpoint} --serializable place order={{"number":"{{rand:5}}"}}')
+    expected = "{rand:5} is not replaced.*add --convert.*has no effect.*Add --yes"
+    assert re.search(expected, done.stderr, re.DOTALL), done.stderr
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("ending", "code"), [(signal.SIGKILL, -9), (signal.SIGTERM, 143)])
+def test_the_clients_of_a_query_end_with_a_killed_command(endpoint, ending, code):
     words = [*BENCH, f"--endpoints={endpoint}", "--rate=5", "--duration=5m", "count"]
     screen, terminal = pty.openpty()
     with subprocess.Popen(words, stdout=subprocess.PIPE, stderr=terminal) as process:
         os.close(terminal)
         with open(screen) as progress:
             line = progress.readline()
-            process.kill()
+            process.send_signal(ending)
         process.communicate(timeout=60)  # the clients have inherited this pipe
-    assert "calls sent" in line
+    assert "calls sent, 0 failed" in line
+    assert process.returncode == code
 
 
 @pytest.mark.slow
