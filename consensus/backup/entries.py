@@ -7,15 +7,17 @@ import contextlib
 import json
 import re
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any, Final
 
 import attrs
 
-from consensus.backup.history import StoredHistory, paced, read_history
+from consensus.backup.history import StoredHistory, paced, read_history, split_call
 from consensus.backup.programs import dropped_indexes
+from consensus.backup.stored_tail import read_tail
+from consensus.backup.tail import LogTail
 from consensus.backup.times import LogTimes
 from consensus.backup.untagged import loads_untagged
 from consensus.errors import ConfigError, InvalidCommand
@@ -27,7 +29,7 @@ from consensus.machines.calls import decode_call
 from consensus.machines.machine_record import MachineRecord
 from consensus.machines.running import EPOCH
 from consensus.machines.versions import is_activation
-from consensus.types import Entry
+from consensus.types import Committed, Entry
 
 _OF_THE_FRAMEWORK: Final = re.compile(rb"\xffRY. raftyard (\w+) \d+ (.*)", re.DOTALL)
 """An entry such as a vote: its kind, the version of its format, and its fields as JSON."""
@@ -192,7 +194,42 @@ def read_log(directory: Path | str, where: LogFilter | None = None) -> list[Logg
     Raises:
         StorageError: the directory cannot be read.
     """
-    return (where or LogFilter()).select(read_history(directory))
+    return select_stored(Path(directory), where or LogFilter(), read_history)
+
+
+def select_stored(
+    directory: Path, where: LogFilter, read_all: Callable[[Path], StoredHistory]
+) -> list[LoggedCommand]:
+    """Select entries from the end of a directory's log if possible, and else from ``read_all``."""
+    if (where.last is not None or where.start_index) and (tail := read_tail(directory)):
+        for batches in tail_attempts(tail, where):
+            found = select_recent(tail, where, batches)
+            if found is not None:
+                return found
+    return where.select(read_all(directory))
+
+
+def tail_attempts(tail: LogTail, where: LogFilter) -> Iterator[Iterable[Committed]]:
+    """Yield the batches for ``select_recent``. The first attempt suffices if all entries match."""
+    index = (where.start_index or 1) - 1
+    if where.last is not None:
+        end_index = min(where.end_index or tail.last_index, tail.last_index)
+        index = max(index, end_index - where.last)
+    return tail.attempts(index)
+
+
+def select_recent(
+    tail: LogTail, where: LogFilter, batches: Iterable[Committed]
+) -> list[LoggedCommand] | None:
+    """Return the selected entries; None if entries before the batches could change the answer."""
+    history = tail.history_of(batches)
+    if history is None:
+        return None
+    found = where.select(history)
+    first_index = where.start_index or 0
+    if len(found) == where.last:
+        first_index = found[0].index if found else history.last_index + 1
+    return found if tail.has_context(history, first_index) else None
 
 
 class Describer:
@@ -264,14 +301,6 @@ def describe_call(command: bytes) -> dict[str, Any]:
     except (InvalidCommand, ValueError, TypeError, LookupError, AttributeError):
         return {}
     return {"command": call.method, "arguments": arguments}
-
-
-def split_call(command: bytes) -> tuple[bytes, bytes]:
-    """Return the headers that make a logged call apply once, and the call without any header."""
-    try:
-        return headers.split(without_program_headers(command))
-    except InvalidCommand:  # an entry of the framework, or the bytes of a plain machine
-        return b"", command
 
 
 def _data(command: bytes) -> dict[str, str]:

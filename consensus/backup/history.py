@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import fcntl
 import json
 import os
@@ -20,14 +21,17 @@ import attrs
 from consensus.backup.file import storage_errors
 from consensus.engines.native.proposals.batches import decode_batch, entry_command_count
 from consensus.engines.native.startup.repair import newest_configuration
-from consensus.errors import ReadFailed, StorageError, Unsupported
+from consensus.errors import InvalidCommand, ReadFailed, StorageError, Unsupported
+from consensus.group.calls import headers
 from consensus.group.failures.notes import Notes
 from consensus.group.failures.votes import PREFIX, Ballot, Verdict, Vote
+from consensus.group.switch.entries import without_program_headers
 from consensus.raft.configuration import Configuration
 from consensus.runtime.threads import in_thread
 from consensus.storage.directory import IDENTITY
 from consensus.storage.files import File, FileSystem
 from consensus.storage.recovery import LogDamaged, RecoveredLog, read_log
+from consensus.storage.segments import segment_name, segment_numbers
 from consensus.storage.snapshots import SnapshotStore, StoredMeta
 from consensus.types import Entry, Position
 
@@ -71,6 +75,14 @@ def paced(items: Iterable[T]) -> Iterator[T]:
             _check_awaited()
             time.sleep(PAUSE_S)
             due_s = time.perf_counter() + WORK_S
+
+
+def split_call(command: bytes) -> tuple[bytes, bytes]:
+    """Return the headers that make a logged call apply once, and the call without any header."""
+    try:
+        return headers.split(without_program_headers(command))
+    except InvalidCommand:  # an entry of the framework, or the bytes of a plain machine
+        return b"", command
 
 
 class StoredState(NamedTuple):
@@ -149,12 +161,7 @@ def read_history(directory: Path | str, commit_index: int = 0) -> StoredHistory:
     """
     directory = Path(directory)
     with storage_errors(f"cannot read the data directory {directory}"):
-        try:
-            engine = json.loads((directory / IDENTITY).read_bytes())["engine"]
-        except (FileNotFoundError, NotADirectoryError, ValueError, KeyError, TypeError):
-            raise StorageError(
-                f"{directory} is not the data directory of a member: it has no valid {IDENTITY}"
-            ) from None
+        engine = engine_of(directory)
         if engine not in _READERS:
             raise Unsupported(f"the log of the engine {engine!r} cannot be read")
         history = _READERS[engine](directory)
@@ -170,8 +177,19 @@ def read_history(directory: Path | str, commit_index: int = 0) -> StoredHistory:
     return history
 
 
+def engine_of(directory: Path) -> str:
+    """Return the name of a data directory's engine, or raise ``StorageError``."""
+    try:
+        engine: str = json.loads((directory / IDENTITY).read_bytes())["engine"]
+    except (FileNotFoundError, NotADirectoryError, ValueError, KeyError, TypeError):
+        raise StorageError(
+            f"{directory} is not the data directory of a member: it has no valid {IDENTITY}"
+        ) from None
+    return engine
+
+
 def _read_native(directory: Path) -> StoredHistory:
-    log, damage = _read_segments(directory / "wal")
+    log, damage = read_segments(directory)
     compacted = log.compacted or []
     base_index = commit_index = log.base.command_index - sum(map(entry_command_count, compacted))
     entries: list[Entry] = []
@@ -182,34 +200,56 @@ def _read_native(directory: Path) -> StoredHistory:
             entries += (Entry(each.term, index, ms, command) for index, (ms, command) in fields)
         if each.index <= max(log.hard_state.commit_index, log.base.index):
             commit_index = base_index + len(entries)
-    store = SnapshotStore(_ReadOnlyFiles(directory / "snap"))
-    snapshots = [
-        StoredState(
-            Position(each.command_index, each.raft.term, each.clock_ms),
-            partial(_snapshot_chunks, store, each),
-        )
-        for each in store.readable()
-    ]
+    snapshots = stored_snapshots(directory)
     addresses = {each.id: each.address for each in newest_configuration(log, Configuration()).peers}
     return StoredHistory(directory, base_index, entries, commit_index, snapshots, addresses, damage)
 
 
-def _read_segments(path: Path) -> tuple[RecoveredLog, str]:
-    """Return the log up to its first damage, and a description of the damage."""
+def stored_snapshots(directory: Path) -> list[StoredState]:
+    """Return the snapshots of the native engine, the oldest first."""
+    store = SnapshotStore(_ReadOnlyFiles(directory / "snap"))
+    return [
+        StoredState(
+            Position(meta.command_index, meta.raft.term, meta.clock_ms),
+            partial(_snapshot_chunks, store, meta),
+        )
+        for meta in store.readable()
+    ]
+
+
+def read_segments(directory: Path, *, only_last: bool = False) -> tuple[RecoveredLog, str]:
+    """Return the log of the native engine up to its first damage, and a description of the damage.
+
+    Args:
+        only_last: read the log as if the segments that Raft does not need had been purged.
+    """
+    path = directory / "wal"
+    numbers = segment_numbers(_ReadOnlyFiles(path)) if only_last else []
+    count = 1
+    while count < len(numbers):
+        with contextlib.suppress(LogDamaged):  # as when the log's base is in an earlier segment
+            log = _recover(_ReadOnlyFiles(path, segment_name(numbers[-count])))
+            if log.entries or log.compacted:  # otherwise an earlier segment has the last entry
+                return log, ""
+        count *= 2
     attempt = 0
     while True:
         attempt += 1
         try:
-            log, segments = read_log(_ReadOnlyFiles(path), 0, with_compacted=True)
+            return _recover(_ReadOnlyFiles(path)), ""
         except (LogDamaged, FileNotFoundError) as error:
             if attempt < READ_ATTEMPTS:
                 continue
             if not isinstance(error, LogDamaged) or error.recovered.base_missing:
                 raise
             return error.recovered, str(error)
-        for segment in segments:
-            segment.file.close()
-        return log, ""
+
+
+def _recover(files: FileSystem) -> RecoveredLog:
+    log, segments = read_log(files, 0, with_compacted=True)
+    for segment in segments:
+        segment.file.close()
+    return log
 
 
 def _snapshot_chunks(store: SnapshotStore, meta: StoredMeta) -> Iterator[bytes]:
@@ -282,12 +322,15 @@ class _ReadOnlyFiles(FileSystem):
     """Ignores the removal of obsolete files, which reading the log includes."""
 
     _path: Path
+    _first_name: str = ""
+    """The files whose names sort before this name are not listed."""
 
     def open(self, name: str) -> File:
         return _ReadOnlyFile(self._path / name)
 
     def names(self) -> Sequence[str]:
-        return sorted(os.listdir(self._path)) if self._path.exists() else []
+        names = os.listdir(self._path) if self._path.exists() else []
+        return sorted(name for name in names if name >= self._first_name)
 
     def rename(self, old: str, new: str) -> None:
         pass

@@ -66,14 +66,15 @@ def _first_offset_ms(history: StoredHistory, first_change: int) -> int:
     for snapshot in history.snapshots:
         if history.base_index <= snapshot.position.index < first_change:
             with contextlib.suppress(StorageError, OSError):  # damaged, or removed by its member
-                return _stored_offset_ms(snapshot.chunks())
+                return stored_offset_ms(snapshot.chunks())
     checkpoint = read_checkpoint(history.directory)
     if checkpoint and checkpoint.position.index < first_change:
-        return _stored_offset_ms(checkpoint.chunks)
+        return stored_offset_ms(checkpoint.chunks)
     return 0
 
 
-def _stored_offset_ms(chunks: Iterable[bytes]) -> int:
+def stored_offset_ms(chunks: Iterable[bytes]) -> int:
+    """Return the offset of the group's time in the data of a snapshot."""
     for section in read_sections(chunks):
         if section.name == TIME:
             _, head = json.loads(next(section.chunks).partition(b"\n")[0])

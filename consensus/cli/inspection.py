@@ -6,14 +6,14 @@ import json
 import sys
 import tempfile
 from collections.abc import Callable
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from typing import Any, Final
 
 import attrs
 import click
 
-from consensus.backup.entries import LogFilter, LoggedCommand, format_time, time_of
+from consensus.backup.entries import LogFilter, format_time, select_stored, time_of
 from consensus.backup.file import BackupInfo, describe_backup, write_backup
 from consensus.backup.history import StoredHistory, read_history
 from consensus.backup.replay import Replay, base_states, describe_range, index_at
@@ -80,7 +80,11 @@ def show_log(client: SyncClient, data_dir: Path | None, as_json: bool, **conditi
     The renewals of running consumers are listed only with --json or --kind consumers.
     """
     where = LogFilter(**conditions, omit_renewals=not (as_json or conditions["kind"]))
-    read = client.read_log if data_dir is None else partial(_select, _history(data_dir))
+    read = (
+        client.read_log
+        if data_dir is None
+        else partial(select_stored, data_dir, read_all=cache(_history))
+    )
     if not (found := read(where)) and where.command is not None:
         others = read(attrs.evolve(where, command=None, kind="call", last=NAMED_CALLS_MAX))
         if names := ", ".join(sorted({each.name for each in others})):
@@ -132,10 +136,6 @@ def extract(file: Path | None, data_dir: Path, **options: Any) -> None:
         date_ms = LogTimes(history).date_ms(Position(info.index, info.term, info.clock_ms))
         time = f", {format_time(time_of(date_ms))}" if date_ms else ""
         click.echo(f"saved {file} (index {info.index}{time})")
-
-
-def _select(history: StoredHistory, where: LogFilter) -> list[LoggedCommand]:
-    return where.select(history)
 
 
 def _history(directory: Path) -> StoredHistory:

@@ -1,4 +1,4 @@
-"""A running member reads only the end of its log, and gives the answers that its files give."""
+"""A request for recent entries reads the end of the log, and gets the whole log's answer."""
 
 import threading
 from unittest import mock
@@ -6,12 +6,15 @@ from unittest import mock
 import pytest
 
 from consensus import LogFilter, ReadFailed, read_log, with_options
+from consensus.backup import entries, tail
 from consensus.backup.history import read_history
+from consensus.engines.native import driver
 from consensus.group.calls import headers
 from consensus.group.switch.entries import command_header
 from consensus.hosting import log_reader
+from consensus.storage.wal import WriteAheadLog
 from consensus.types import Proposal, ProposalId
-from statemachines import Counter
+from statemachines import Counter, Database
 from tests.consensus.group.switch.programs import in_memory
 from tests.waiting import wait_until_sync
 
@@ -20,7 +23,8 @@ from tests.waiting import wait_until_sync
 def file_reads(monkeypatch):
     reads = mock.Mock(wraps=read_history)
     monkeypatch.setattr(log_reader, "read_history", reads)
-    monkeypatch.setattr(log_reader, "CONTEXT_COMMANDS", 1)
+    monkeypatch.setattr(tail, "CONTEXT_COMMANDS", 1)
+    monkeypatch.setattr(entries, "read_history", reads)
     return reads
 
 
@@ -48,6 +52,45 @@ def test_recent_entries_need_no_files(member, tmp_path, file_reads):
         with_options(counter, idempotency_key="0").add(0)
         assert_as_stored(last=1)
         assert file_reads.call_count == 2
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("machine", [Counter, Database])
+def test_a_directory_is_read_from_its_end(member, tmp_path, file_reads, monkeypatch, machine):
+    monkeypatch.setattr(
+        driver, "WriteAheadLog", lambda files, **_: WriteAheadLog(files, segment_bytes=64 * 1024)
+    )
+    replica, stored = member(machine(), snapshot_entries=20, history_snapshots=100)
+
+    def call(**options):
+        caller = with_options(stored, **options)
+        return caller.add(1) if machine is Counter else caller.execute("DROP TABLE IF EXISTS t")
+
+    def assert_as_whole_log(**conditions):
+        where = LogFilter(**conditions)
+        found = read_log(tmp_path / "a", where)
+        assert found == where.select(read_history(tmp_path / "a"))
+        return found
+
+    with replica:
+        call(idempotency_key="old")
+        for _ in range(100):
+            call()
+        replica.save_snapshot()  # so that the log's base is in the newer half of the segments
+        for key in ("old", "new", "new", None, None):
+            call(idempotency_key=key)
+    recent = assert_as_whole_log(last=2)
+    assert_as_whole_log(last=0)
+    assert_as_whole_log(last=1, kind="repeat")
+    assert_as_whole_log(start_index=recent[0].index)
+    assert_as_whole_log(start_index=1000)
+    assert not file_reads.called
+    assert len(assert_as_whole_log(last=2, kind="repeat")) == 2
+    assert_as_whole_log(last=3, end_index=10)
+
+    if machine is Counter:  # the log of a machine on disk is compacted at no fixed index
+        min((tmp_path / "a" / "wal").glob("*.wal")).write_bytes(b"damaged")
+        assert read_log(tmp_path / "a", LogFilter(last=2)) == recent
 
 
 def test_a_read_ends_with_its_timeout(member, file_reads):
