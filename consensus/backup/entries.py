@@ -270,7 +270,8 @@ class Describer:
         if match := _OF_THE_FRAMEWORK.fullmatch(without_program_headers(logged)):
             with contextlib.suppress(ValueError, TypeError):
                 return {"kind": match[1].decode(), "arguments": dict(json.loads(match[2]))}
-        record, command = self._record, split_call(logged)[1]
+        record = self._record
+        command = split_call(logged)[1]
         machine = record.unnamed if record.is_set else record.machine
         prefix, _, rest = command.partition(b" ")
         name = prefix.decode(errors="replace")
