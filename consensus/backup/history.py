@@ -201,7 +201,7 @@ def _read_native(directory: Path) -> StoredHistory:
         if each.index <= max(log.hard_state.commit_index, log.base.index):
             commit_index = base_index + len(entries)
     snapshots = stored_snapshots(directory)
-    addresses = {each.id: each.address for each in newest_configuration(log, Configuration()).peers}
+    addresses = {peer.id: peer.address for peer in newest_configuration(log, Configuration()).peers}
     return StoredHistory(directory, base_index, entries, commit_index, snapshots, addresses, damage)
 
 
