@@ -25,8 +25,8 @@ from tests.interop import free_ports, unavailable
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600), pytest.mark.xdist_group("distributions")]
 
 PYTHONS = os.environ.get("RAFTYARD_TEST_PYTHONS", sys.executable).split(os.pathsep)
-OPENTELEMETRY = ("opentelemetry-exporter-otlp-proto-grpc==1.39.0", "--no-compile")
-"""Arguments of pip for a widespread package that needs a protobuf older than 7."""
+OPENTELEMETRY = "opentelemetry-exporter-otlp-proto-grpc==1.39.0"
+"""A widespread package that needs a protobuf older than 7."""
 
 
 def run(*command, cwd, code=0):
@@ -35,11 +35,26 @@ def run(*command, cwd, code=0):
     return done.stdout + done.stderr
 
 
-def install(python, source, directory, *beside):
+def install(python, source, directory, *arguments):
     """Return the directory with the programs of a new environment."""
-    run(python, "-m", "venv", "env", cwd=directory)
-    run("env/bin/python", "-m", "pip", "install", source, *beside, cwd=directory)
+    if python == sys.executable:
+        run(python, "-m", "venv", "--without-pip", "env", cwd=directory)
+        pip = python, "-m", "pip", "--python", "env/bin/python"
+    else:  # the pip of this interpreter may not support that one
+        run(python, "-m", "venv", "env", cwd=directory)
+        pip = "env/bin/python", "-m", "pip"
+    run(*pip, "install", "--no-compile", source, *arguments, cwd=directory)
     return directory / "env" / "bin"
+
+
+def has_extension(cluster):
+    return "mvcc/_speedups" in Path(f"/proc/{cluster.members[0].process.pid}/maps").read_text()
+
+
+@pytest.fixture(autouse=True)
+def cached_bytecode(monkeypatch):
+    """Let the programs compile each module once, because pip compiles none."""
+    monkeypatch.delenv("PYTHONDONTWRITEBYTECODE", raising=False)
 
 
 @pytest.fixture(scope="module")
@@ -53,6 +68,7 @@ def sources(tmp_path_factory):
     assert output.count("PASSED") == 4
     return {
         "full wheel": next(clone.glob("dist/raftyard-*manylinux*.whl")),
+        "full sdist": next(clone.glob("dist/raftyard-*.tar.gz")),
         "full git": f"git+{clone.as_uri()}",
         "wheel": next(clone.glob("dist/raftyard_consensus-*.whl")),
         "sdist": next(clone.glob("dist/raftyard_consensus-*.tar.gz")),
@@ -62,7 +78,7 @@ def sources(tmp_path_factory):
 
 @pytest.mark.parametrize("python", PYTHONS)
 def test_the_first_program_runs(sources, python, tmp_path, record_property):
-    scripts = install(python, sources["sdist"], tmp_path)
+    scripts = install(python, sources["sdist"], tmp_path, "--compile")
     (site,) = {path.resolve() for path in tmp_path.glob("env/lib/*/site-packages")}
     installed = [
         each for each in distributions(path=[str(site)]) if each.name not in ("pip", "setuptools")
@@ -110,7 +126,7 @@ def run_the_first_command(scripts, directory):
 
 @pytest.mark.parametrize("source", ["wheel", "git", "full wheel", "full git"])
 def test_installs_next_to_opentelemetry(sources, source, tmp_path):
-    scripts = install(sys.executable, sources[source], tmp_path, *OPENTELEMETRY)
+    scripts = install(sys.executable, sources[source], tmp_path, OPENTELEMETRY)
     both = "import opentelemetry.proto.trace.v1.trace_pb2, consensus.transport.wire_pb2"
     run(scripts / "python", "-c", both, cwd=tmp_path)
     run_the_first_program(scripts, tmp_path)
@@ -123,6 +139,7 @@ def test_installs_next_to_opentelemetry(sources, source, tmp_path):
             assert run(*kvctl, "put", "/config/title", "hello", cwd=tmp_path) == "OK\n"
             assert run(*kvctl, "get", "/config/title", cwd=tmp_path) == "/config/title\nhello\n"
             assert healthy(cluster.endpoints[0], path="/ui/main.js")
+            assert has_extension(cluster)
 
 
 def test_the_wheel_keeps_the_state_when_all_members_are_killed(sources, tmp_path, monkeypatch):
@@ -155,24 +172,12 @@ def test_the_extras_provide_the_command_and_the_other_engine(sources, tmp_path):
             member.kill()
 
 
-@pytest.mark.parametrize("compiler", ["cc", "no-such-compiler"])
-def test_kvstore_installs_with_and_without_a_compiler(compiler, tmp_path, monkeypatch):
-    if compiler == "cc" and EXTENSION is None:
-        unavailable("the C extension is not built here")
-    monkeypatch.setenv("CC", compiler)
+def test_kvstore_installs_without_a_compiler(sources, tmp_path, monkeypatch):
+    monkeypatch.setenv("CC", "no-such-compiler")
     monkeypatch.setenv("PYTHONPATH", str(tmp_path / "site"))
-    run("git", "clone", ROOT, "clone", cwd=tmp_path)
-    run(
-        sys.executable,
-        "-m",
-        "pip",
-        "install",
-        "--no-deps",
-        "--target=site",
-        "./clone",
-        cwd=tmp_path,
-    )
-    assert any(tmp_path.glob("site/kvstore/mvcc/*.so")) == (compiler == "cc")
+    options = "--no-deps", "--no-compile", "--no-cache-dir", "--target=site"
+    run(sys.executable, "-m", "pip", "install", *options, sources["full sdist"], cwd=tmp_path)
+    assert not any(tmp_path.glob("site/kvstore/mvcc/*.so"))
     monkeypatch.chdir(tmp_path)
     with (
         Cluster(Program.kvstore(), tmp_path, size=1) as cluster,
@@ -180,5 +185,4 @@ def test_kvstore_installs_with_and_without_a_compiler(compiler, tmp_path, monkey
     ):
         client.put("a", "1")
         assert [pair.value for pair in client.get_prefix("a")] == [b"1"]
-        maps = Path(f"/proc/{cluster.members[0].process.pid}/maps").read_text()
-        assert ("mvcc/_speedups" in maps) == (compiler == "cc")
+        assert not has_extension(cluster)
