@@ -5,7 +5,12 @@ import sys
 
 import pytest
 
+from benchmarks.library.switch.__main__ import main
 from tests.examples.running import ROOT
+
+
+def test_the_default_sizes_are_accepted():
+    assert main.make_context("switch", []).params["rows"] == (1000, 100_000, 1_000_000)
 
 
 @pytest.mark.slow

@@ -8,6 +8,7 @@ import threading
 import time
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -26,6 +27,7 @@ SWITCH: Final = "switch"
 CHANGED_RECORD: Final = "switch with a further field"
 KINDS: Final = (RESTART, SWITCH, CHANGED_RECORD)
 TIMEOUT_S: Final = 900.0
+ROWS_MAX: Final = 10_000_000
 FILL_ROWS: Final = 2000
 PAUSE_S: Final = 0.01
 
@@ -105,7 +107,12 @@ def measure(rows: int, rounds: int) -> dict[str, float]:
 
 
 @click.command(context_settings={"help_option_names": ["-h", "--help"], "show_default": True})
-@click.option("--rows", callback=counts, default="1000,100000,1000000", help="Rows of the table.")
+@click.option(
+    "--rows",
+    callback=partial(counts, count_max=ROWS_MAX),
+    default="1000,100000,1000000",
+    help="Rows of the table.",
+)
 @click.option("--rounds", type=click.IntRange(min=1), default=3)
 @click.option("--markdown", is_flag=True, help="Print Markdown.")
 def main(rows: Sequence[int], rounds: int, markdown: bool) -> None:
