@@ -1,7 +1,8 @@
 """System calls that cannot block, made without giving up the GIL.
 
 Next to a computing thread, a thread that gives up the GIL gets it back only after the switch
-interval, which is 5 ms by default.
+interval, which is 5 ms by default. Without this module, three members apply half as many commands
+of a caller in such a program; ``python -m benchmarks.library --scenario busy`` measures that.
 """
 
 from __future__ import annotations
