@@ -48,11 +48,23 @@ class _NeedsCodec(ValueError):
     """A value does not fit into a template."""
 
 
-def _write_list(items: list[Any]) -> str:
-    """Return a short list of scalars as JSON, such as the parameters of an SQL statement."""
-    if len(items) > _SHORT_LIST_ITEMS or not SCALARS.issuperset(map(type, items)):
+def _write_list(items: list[Any], is_outer: bool = True) -> str:
+    """Return a short list of scalars as JSON, such as an SQL statement.
+
+    The outer list may also contain such lists, as the statement contains its parameters.
+    """
+    if len(items) > _SHORT_LIST_ITEMS:
         raise _NeedsCodec
-    return f"[{','.join([_WRITERS[type(item)](item) for item in items])}]"
+    texts = []
+    for item in items:
+        kind = type(item)
+        if kind in SCALARS:
+            texts.append(_WRITERS[kind](item))
+        elif kind is list and is_outer:
+            texts.append(_write_list(item, is_outer=False))
+        else:
+            raise _NeedsCodec
+    return f"[{','.join(texts)}]"
 
 
 _WRITERS[list] = _write_list

@@ -101,9 +101,11 @@ class Statement(NamedTuple):
 
 
 def _decode_counters(fields: Sequence[Any]) -> Counters | None:
-    match fields[4:7]:
-        case [int(rowid), int(changes), int(total)]:
-            return Counters(rowid, changes, total)
+    if len(fields) < 7:
+        return None
+    rowid, changes, total = fields[4:7]
+    if isinstance(rowid, int) and isinstance(changes, int) and isinstance(total, int):
+        return Counters(rowid, changes, total)
     return None
 
 

@@ -49,7 +49,10 @@ def words_of(sql: str) -> Iterator[str]:
 
 def first_word(sql: str) -> str:
     """Return the keyword with which a statement begins, in lower case."""
-    return next((token[0].lower() for token in _tokens(sql) if token[0].isalpha()), "")
+    for token in _TOKEN.finditer(sql):
+        if token[0].isalpha():
+            return token[0].lower()
+    return ""
 
 
 def names_in(sql: str) -> set[str]:

@@ -45,6 +45,7 @@ _PRAGMAS: Final = (
     "secure_delete = FAST",
     "recursive_triggers = OFF",
     "temp_store = FILE",
+    "temp.journal_mode = MEMORY",  # each command writes to a temporary table; see ``_SET_ROWID``
 )
 _SET_ROWID: Final = "REPLACE INTO _raftyard_reset VALUES (?, 0)"
 _SET_CHANGES: Final = (

@@ -75,7 +75,8 @@ def autocommit(
     if ticket is None or leases.holder(scope.leases) != ticket:
         if foreign_keys not in (None, scope.store.writer.settings.foreign_keys):
             return Answer(status=Status.EXCLUSIVE)
-        scope.leases = leases.without_expired(scope.leases, context.entry().clock_ms, ticket)
+        if scope.leases:
+            scope.leases = leases.without_expired(scope.leases, context.entry().clock_ms, ticket)
         if leases.holder(scope.leases) not in (None, ticket):
             return Answer(status=Status.BUSY)
     _take_turn(scope, ticket, foreign_keys)
