@@ -210,5 +210,5 @@ def test_a_running_member_reads_no_snapshot_to_list_its_log(hosts, tmp_path, mon
     hosts.stop()
     hosts.start("b", addresses("b"), restore=tmp_path / "saved").add("second")
     stored = read_log(tmp_path / "b")
-    monkeypatch.delattr("consensus.backup.times._stored_offset_ms")
+    monkeypatch.delattr("consensus.backup.times.stored_offset_ms")
     assert [each.time for each in hosts["b"].read_log()] == [each.time for each in stored] != []
