@@ -571,13 +571,14 @@ class SimulatedMember:
             if self.driver is driver:
                 self._sending_to.discard(receiver)
                 settle(receiver)
-                self._report_snapshot(receiver, arrived=settle == driver.outgoing.arrived)
+                arrived = settle == driver.outgoing.arrived
+                self._report_snapshot(receiver, snapshot.meta.raft.index if arrived else 0)
 
         env.network.stream(message, max(env.now, self.busy_until), arrive)
 
-    def _report_snapshot(self, receiver: NodeId, *, arrived: bool = False) -> None:
+    def _report_snapshot(self, receiver: NodeId, index: int = 0) -> None:
         if self.driver is not None:
-            self.driver.core.report_snapshot(receiver, arrived=arrived)
+            self.driver.core.report_snapshot(receiver, arrived=index > 0, index=index)
             self.process_events()
 
     def receive_snapshot(

@@ -178,13 +178,16 @@ def bytes_sent(state: RaftState, peer: NodeId) -> None:
         progress.recent_active = True
 
 
-def report_snapshot(state: RaftState, peer: NodeId, *, arrived: bool) -> None:
-    """Continue replication after the transfer of a snapshot has ended."""
+def report_snapshot(state: RaftState, peer: NodeId, *, arrived: bool, index: int = 0) -> None:
+    """Continue replication after the transfer of a snapshot has ended.
+
+    ``index`` is the last entry in the snapshot that arrived, which can be newer than the requested
+    one. The log may have been compacted up to it, so an earlier probe would need another snapshot.
+    """
     progress = state.progress.get(peer)
     if progress is None or progress.state is not ProgressState.SNAPSHOT:
         return
-    if not arrived:
-        progress.snapshot_index = 0
+    progress.snapshot_index = max(progress.snapshot_index, index) if arrived else 0
     progress.become_probe()
 
 

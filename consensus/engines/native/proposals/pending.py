@@ -166,10 +166,11 @@ class PendingProposals:
         """Report all proposals that a received snapshot may contain as unknown."""
         self._drop_queue(ProposalDropped("this member needed a snapshot first"))
         appended, self._appended = self._appended, []
+        replaced = OutcomeUnknown("a snapshot replaced the log")
         for _, _, batch in appended:
-            self._drop_batch(batch, OutcomeUnknown("a snapshot replaced the log"))
+            self._drop_batch(batch, replaced)
         for request in list(self._forwarded):
-            self._fail_forwarded(request)
+            self._end_forwarded(request, replaced)
 
     def _encode_or_drop(self, proposals: Batch) -> Iterator[_ProposalMessage]:
         """Encode proposals as log entries, grouped by the maximum length of a message."""

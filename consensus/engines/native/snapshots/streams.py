@@ -77,27 +77,28 @@ class SnapshotStreams:
         return _Sink(receiver, self._services)
 
     async def _send(self, peer: NodeId) -> None:
-        arrived = False
+        index = 0
         try:
-            arrived = await self._transfer(peer)
+            index = await self._transfer(peer)
         finally:
             self._receivers.discard(peer)
-            self._core.report_snapshot(peer, arrived=arrived)
+            self._core.report_snapshot(peer, arrived=index > 0, index=index)
             self._services.wake()
 
-    async def _transfer(self, peer: NodeId) -> bool:
+    async def _transfer(self, peer: NodeId) -> int:
+        """Send a snapshot; return the index of its last entry, or 0 if it has not arrived."""
         outgoing = self._outgoing
         await self._host.between_batches()
         if not self._core.is_leader:
-            return False
+            return 0
         try:
             snapshot = outgoing.open(peer)
         except (ReadFailed, StateUnavailable) as error:
             log.debug("no snapshot can be sent yet", peer=peer, reason=str(error))
-            return False
+            return 0
         except Exception as error:
             self._snapshot_failed(peer, error)
-            return False
+            return 0
         meta = snapshot.meta
         log.info("sending a snapshot", peer=peer, index=meta.raft.index)
         header = wire.Snapshot(
@@ -126,7 +127,7 @@ class SnapshotStreams:
             self._snapshot_failed(peer, error)
         finally:
             report(peer)
-        return report == outgoing.arrived
+        return meta.raft.index if report == outgoing.arrived else 0
 
     def _snapshot_failed(self, peer: NodeId, error: Exception) -> None:
         """Handle a machine that cannot make a snapshot: a new member then gets the whole log."""

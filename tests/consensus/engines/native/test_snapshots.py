@@ -23,7 +23,13 @@ from consensus.engines.native.snapshots.incoming import (
 from consensus.engines.native.snapshots.outgoing import OutgoingSnapshots
 from consensus.engines.native.snapshots.streams import SnapshotStreams
 from consensus.errors import SnapshotRefused
-from consensus.raft.messages import AppendEntriesResponse, SnapshotMeta
+from consensus.raft.messages import (
+    AppendEntries,
+    AppendEntriesResponse,
+    HeartbeatResponse,
+    InstallSnapshot,
+    SnapshotMeta,
+)
 from consensus.runtime.tls import TlsFiles, client_context, server_context
 from consensus.statemachine import BytesSnapshot, StateSnapshot
 from consensus.storage.records import crc32c
@@ -320,21 +326,8 @@ def test_limit_on_bytes_kept_for_a_member() -> None:
     assert compacted_bytes() < 3000
 
 
-async def test_transfer_becomes_urgent_near_the_limit(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    monkeypatch.setattr(outgoing, "HELD_COMMANDS_MAX", 12)
-    member = leader(snapshot_entries=10)
-    go_on(member, *range(1, 6))
-    hurried: list[bool] = []
-
-    async def send(
-        peer: str, term: int, header: Any, chunks: Iterator[bytes], hurries: Callable[[], bool]
-    ) -> None:
-        for sequences in (range(6, 12), range(12, 13)):
-            go_on(member, *sequences)
-            hurried.append(hurries())
-
+async def transfer(member, send, monkeypatch) -> None:
+    """Send a snapshot to "c", with ``send`` in place of the connection."""
     tasks: list[asyncio.Task[None]] = []
 
     def spawn(work: Coroutine[None, None, None]) -> None:
@@ -350,7 +343,45 @@ async def test_transfer_becomes_urgent_near_the_limit(
         driver.core, driver._host, driver.incoming, driver.outgoing, transport, services
     ).send("c")
     await asyncio.gather(*tasks)
+
+
+async def test_transfer_becomes_urgent_near_the_limit(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(outgoing, "HELD_COMMANDS_MAX", 12)
+    member = leader(snapshot_entries=10)
+    go_on(member, *range(1, 6))
+    hurried: list[bool] = []
+
+    async def send(
+        peer: str, term: int, header: Any, chunks: Iterator[bytes], hurries: Callable[[], bool]
+    ) -> None:
+        for sequences in (range(6, 12), range(12, 13)):
+            go_on(member, *sequences)
+            hurried.append(hurries())
+
+    await transfer(member, send, monkeypatch)
     assert hurried == [False, True]
+
+
+async def test_entries_follow_a_snapshot_although_the_log_was_compacted_meanwhile(monkeypatch):
+    """The member acknowledges the snapshot only after a sync. It gets no second one until then."""
+    member = leader(snapshot_entries=10)
+    go_on(member, *range(1, 21))
+    member.driver.compact_log(5)
+    sent = member.receive(HeartbeatResponse("c", "b", 1, 0))
+    assert [type(message) for message in sent] == [InstallSnapshot]
+    snapshot_index = member.driver.core.applied_index
+
+    async def send(*_):
+        member.driver.compact_log(20)
+
+    await transfer(member, send, monkeypatch)
+    member.sent.clear()
+    propose(member, 21)
+    (message,) = [message for message in member.sent if message.receiver == "c"]
+    assert isinstance(message, AppendEntries)
+    assert message.prev_log_index == snapshot_index
 
 
 # -- a running group --------------------------------------------------------------------------
