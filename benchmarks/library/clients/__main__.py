@@ -91,7 +91,7 @@ def main(
         if output is not None:
             output = root_of(output)
             replace_section(output, f"benchmarks.clients {mode}", text)
-            if mode == modes[0] != "secret" and (svg := chart(samples)):
+            if mode == "usual" and (svg := chart(samples)):
                 write_chart(output / CHART, svg)
     if json_file is not None:
         json.dump(records, json_file)
