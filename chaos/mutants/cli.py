@@ -18,7 +18,7 @@ import attrs
 import click
 from structlog.testing import capture_logs
 
-from chaos.mutants.checkout import MUTANTS_MODULE, module_of_tests
+from chaos.mutants.checkout import MUTANTS_MODULE, has_checkout, module_of_tests
 from chaos.mutants.replayed import run_replayed
 from chaos.mutants.shrunk import run_shrunk
 from chaos.sim.cli import refuse_options
@@ -32,7 +32,7 @@ STATES: Final = 5_000
 ERROR_CHARS_MAX: Final = 110
 
 
-@click.command()
+@click.command(hidden=not has_checkout())
 @click.argument("names", nargs=-1)
 @click.option("--seeds", type=click.IntRange(min=0), default=SEEDS)
 @click.option(

@@ -9,20 +9,38 @@ from typing import Any, Final, cast
 import click
 
 from consensus import __version__
-from consensus.cli import inspection, operations, scrub, status
-from consensus.cli.bench.command import bench
-from consensus.cli.calls import call, query
-from consensus.cli.check import check
 from consensus.cli.common import EXIT_UNKNOWN, fail
-from consensus.cli.console import console, dev
-from consensus.cli.consumers import consumer, list_consumers
-from consensus.cli.credential import credential
-from consensus.cli.diff import diff
-from consensus.cli.members import member
 from consensus.cli.output import protect_streams
-from consensus.cli.serve import serve
-from consensus.cli.switch import switch
 from consensus.errors import ChangeRefused, ConsensusError, OutcomeUnknown
+from consensus.runtime.commands import LazyCommands
+from consensus.runtime.extras import MissingExtra, needs_extra
+
+COMMANDS: Final = {
+    "activate": "consensus.cli.operations:activate",
+    "backup": "consensus.cli.backup:backup",
+    "bench": "consensus.cli.bench.command:bench",
+    "call": "consensus.cli.calls:call",
+    "check": "consensus.cli.check:check",
+    "console": "consensus.cli.console:console",
+    "consumer": "consensus.cli.consumers:consumer",
+    "consumers": "consensus.cli.consumers:list_consumers",
+    "correct-time": "consensus.cli.operations:correct_time",
+    "credential": "consensus.cli.credential:credential",
+    "dev": "consensus.cli.console:dev",
+    "diff": "consensus.cli.diff:diff",
+    "health": "consensus.cli.status:health",
+    "log": "consensus.cli.inspection:show_log",
+    "member": "consensus.cli.members:member",
+    "query": "consensus.cli.calls:query",
+    "serve": "consensus.cli.serve:serve",
+    "skip": "consensus.cli.operations:skip",
+    "snapshot": "consensus.cli.operations:snapshot",
+    "state": "consensus.cli.inspection:state",
+    "status": "consensus.cli.status:status",
+    "switch": "consensus.cli.switch:switch",
+    "timers": "consensus.cli.status:timers",
+    "transfer-leadership": "consensus.cli.operations:transfer_leadership",
+}
 
 COMMANDS_GROUP: Final = "raftyard.commands"
 """The group of entry points by which other packages add a ``click.Command``."""
@@ -36,7 +54,11 @@ class _Commands(click.Group):
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         if cmd_name in self.commands:
-            return self.commands[cmd_name]
+            try:
+                with needs_extra("cli"):
+                    return self.commands[cmd_name]
+            except MissingExtra as error:
+                fail(error)
         for entry in entry_points(group=COMMANDS_GROUP, name=cmd_name):
             try:
                 return cast(click.Command, entry.load())
@@ -61,35 +83,15 @@ class _Commands(click.Group):
             fail(error)
 
 
-@click.group(cls=_Commands, context_settings={"help_option_names": ["-h", "--help"]})
+@click.group(
+    cls=_Commands,
+    commands=LazyCommands(COMMANDS),
+    context_settings={"help_option_names": ["-h", "--help"]},
+)
 @click.version_option(__version__)
 def main() -> None:
     """Serve a replicated state machine and call it."""
     protect_streams()
-
-
-operations.backup.add_command(inspection.extract)
-operations.backup.add_command(scrub.scrub)
-for command in (
-    serve,
-    dev,
-    console,
-    call,
-    query,
-    bench,
-    check,
-    switch,
-    diff,
-    member,
-    consumer,
-    list_consumers,
-    credential,
-    inspection.show_log,
-    inspection.state,
-    *operations.COMMANDS,
-    *status.COMMANDS,
-):
-    main.add_command(command)
 
 
 if __name__ == "__main__":

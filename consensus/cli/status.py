@@ -237,6 +237,3 @@ def timers(client: SyncClient, limit: int, offset: int, as_json: bool) -> None:
 
 def _relative(ms: int) -> str:
     return f"in {duration(ms / 1000)}" if ms > 0 else f"{duration(-ms / 1000)} ago"
-
-
-COMMANDS = (status, health, timers)

@@ -9,13 +9,13 @@ from collections.abc import Sequence
 import attrs
 
 from consensus.errors import ConfigError, StorageError
+from consensus.runtime.imports import hidden_module, permanent_objects
 from consensus.runtime.logoutput import open_standard_streams
 from kvstore.cli.server_exit import EXIT_FAILED, EXIT_USAGE, log_unraisable, print_failure
 from kvstore.cli.server_help import CONVERT_HELP, help_text
 from kvstore.flags.definitions import KNOWN
 from kvstore.flags.golang import UsageError, parse_flags
 from kvstore.flags.sources import read_settings
-from kvstore.imports import hidden_module, permanent_objects
 from kvstore.version import version_text
 
 

@@ -18,11 +18,12 @@ import uvloop
 
 from consensus.errors import ConfigError
 from consensus.runtime.certificates import Certificates
+from consensus.runtime.imports import hidden_module
 from consensus.runtime.logs import get_logger, log_loop_error
 from consensus.runtime.tls import TlsFiles
 from kvstore.http2.deferred_http1 import HTTP1_MODULES
 from kvstore.http2.listener import ALPN_PROTOCOLS
-from kvstore.imports import hidden_module, preload
+from kvstore.imports import preload
 from kvstore.server.listeners import Clients, Listeners
 from kvstore.server.workers.channel import PING_INTERVAL_S, WorkerConfig, read_authorities
 from kvstore.server.workers.relay import Relay

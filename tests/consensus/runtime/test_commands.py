@@ -1,0 +1,43 @@
+"""A program imports only the command that runs."""
+
+import subprocess
+import sys
+
+import pytest
+
+import chaos.cli
+import consensus.cli.app
+from consensus.cli.backup import backup
+
+CALL_WITHOUT = """
+import sys
+sys.modules[sys.argv.pop(1)] = None
+from consensus.cli import main
+main()
+"""
+
+
+def raftyard_without(module, *arguments):
+    command = [sys.executable, "-c", CALL_WITHOUT, module, *arguments]
+    return subprocess.run(command, capture_output=True, text=True)
+
+
+@pytest.mark.parametrize("group", [consensus.cli.app.main, backup, chaos.cli.main])
+def test_each_command_is_listed_under_its_name(group):
+    assert [command.name for command in group.commands.values()] == list(group.commands)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("command", ["call", "health"])
+def test_a_command_of_a_client_needs_no_engine(command):
+    done = raftyard_without("consensus.engines", command, "--help")
+    assert done.returncode == 0, done.stderr
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("argument", ["serve", "--help"])
+def test_a_missing_package_of_a_command_is_named_in_one_line(argument):
+    done = raftyard_without("uvicorn", argument)
+    assert done.returncode == 1
+    (line,) = done.stderr.splitlines()
+    assert line.startswith("raftyard: uvicorn is missing: pip install")
