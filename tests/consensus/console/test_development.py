@@ -106,7 +106,8 @@ def test_members_follow_the_source_and_end_with_a_killed_command(project):
         wait_until_sync(lambda: not processes_in(project), TIMEOUT_S)
         assert {each.name for each in project.iterdir()} == {"shop.py", "labels.py", "console.log"}
         assert len(endpoints) == 3
-        assert not any(map(is_in_use, endpoints))
+        # A killed process loses its working directory before the kernel closes its sockets.
+        wait_until_sync(lambda: not any(map(is_in_use, endpoints)), TIMEOUT_S)
         other_group.setblocking(False)
         with pytest.raises(BlockingIOError):
             other_group.accept()
