@@ -125,10 +125,13 @@ def run_the_first_command(scripts, directory):
 
 
 @pytest.mark.parametrize("source", ["wheel", "git", "full wheel", "full git"])
-def test_installs_next_to_opentelemetry(sources, source, tmp_path):
-    scripts = install(sys.executable, sources[source], tmp_path, OPENTELEMETRY)
-    both = "import opentelemetry.proto.trace.v1.trace_pb2, consensus.transport.wire_pb2"
-    run(scripts / "python", "-c", both, cwd=tmp_path)
+def test_each_installation_runs_its_programs(sources, source, tmp_path):
+    """The wheels are installed next to OpenTelemetry. All sources have the same requirements."""
+    others = [OPENTELEMETRY] if source.endswith("wheel") else []
+    scripts = install(sys.executable, sources[source], tmp_path, *others)
+    if others:
+        both = "import opentelemetry.proto.trace.v1.trace_pb2, consensus.transport.wire_pb2"
+        run(scripts / "python", "-c", both, cwd=tmp_path)
     run_the_first_program(scripts, tmp_path)
     if source == "full wheel":
         run_the_first_command(scripts, tmp_path)

@@ -28,6 +28,7 @@ def group(request, tmp_path):
         yield SimpleNamespace(replica=replica, client=client, **proxies)
 
 
+@pytest.mark.slow_variants
 def test_holders_take_turns_with_growing_tokens(group):
     steps = []
 
@@ -42,6 +43,7 @@ def test_holders_take_turns_with_growing_tokens(group):
     assert steps == sorted([*range(1, 9)] * 2)
 
 
+@pytest.mark.slow_variants
 async def test_a_semaphore_admits_as_many_as_it_has_permits(group):
     group.semaphores.configure("a", 2)
     inside, pairs = [], asyncio.Barrier(2)
@@ -70,6 +72,7 @@ async def test_many_tasks_of_one_process_take_one_place_and_keep_their_order(gro
     assert order == [*range(20)]
 
 
+@pytest.mark.slow_variants
 async def test_a_waiting_request_delays_neither_a_smaller_one_nor_a_timeout(group):
     group.semaphores.configure("a", 2)
     async with hold(group.semaphores, "a"):
@@ -82,6 +85,7 @@ async def test_a_waiting_request_delays_neither_a_smaller_one_nor_a_timeout(grou
     assert (await waiting).token
 
 
+@pytest.mark.slow_variants
 async def test_waiters_that_give_up_leave_the_queue(group):
     async with hold(group.locks, "a"):
         for timeout_s in (0, 0.02):
@@ -127,6 +131,7 @@ def test_waiting_consumers_cause_no_commands(group):
     assert group.replica.status().applied_index == before
 
 
+@pytest.mark.slow_variants
 def test_consumers_share_the_jobs_until_they_are_closed(group):
     consumer = consume(group.jobs)
     with ThreadPoolExecutor(3) as pool:
@@ -197,6 +202,7 @@ def test_a_coroutine_that_a_singleton_cannot_run_is_reported(group, caplog):
         wait_until_sync(lambda: "returned a coroutine" in caplog.text, PATIENCE_S)
 
 
+@pytest.mark.slow_variants
 def test_mistakes_are_named(group):
     with pytest.raises(TypeError, match="Locks or Semaphores, not of Queue"):
         hold(group.jobs, "a")

@@ -46,6 +46,7 @@ def hash_of(machine):
 
 @pytest.mark.parametrize("count", [1, 5_000])
 @pytest.mark.parametrize("base", MACHINES)
+@pytest.mark.slow_variants
 def test_added_attributes_are_in_snapshots_and_hashes(base, count):
     kind = type(base.__name__, (Notes, base), {})
     driver, other = Driver(lambda: attached(kind)), attached(kind)
@@ -217,6 +218,7 @@ def test_helpers_stay_out_after_an_undone_command_and_a_change_by_the_program(ca
         (lambda: [threading.Lock(), *[0] * 999], lambda it: it.__setitem__(500, 1)),
     ],
 )
+@pytest.mark.slow_variants
 def test_the_log_is_kept_if_a_changed_collection_cannot_be_stored(create, change):
     class Changing(Queue):
         def __init__(self):

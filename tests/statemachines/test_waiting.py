@@ -159,6 +159,7 @@ async def wait_for_watches(count):
 
 
 @pytest.mark.parametrize("machine", [Locks, Semaphores])
+@pytest.mark.slow_variants
 async def test_a_handover_wakes_only_the_next_client(member, machine, monkeypatch):
     order, done = asyncio.Queue(), asyncio.Event()
 

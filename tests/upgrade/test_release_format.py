@@ -40,6 +40,7 @@ def opened(directory):
 
 
 @pytest.mark.parametrize("place", ["log", "snapshot"])
+@pytest.mark.slow_variants
 def test_the_release_is_active_again(tmp_path, place):
     subprocess.run(["tar", "-xf", SAMPLE, "-C", tmp_path], check=True)
     with opened(tmp_path / place) as journal:

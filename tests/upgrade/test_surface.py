@@ -78,6 +78,7 @@ def test_everything_that_a_release_offered_is_still_there(commit: str) -> None:
         ({"programs": {"kvctl put": "--gone --lease"}}, "`kvctl put` has no --gone any more"),
     ],
 )
+@pytest.mark.slow_variants
 def test_missing_names_are_reported(
     old: surface.Surface, told: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

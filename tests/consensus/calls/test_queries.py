@@ -236,6 +236,7 @@ def test_a_member_without_state_and_a_stopped_member_answer_nothing(start, pool)
 
 
 @pytest.mark.parametrize("consistency", ["linearizable", "serializable"])
+@pytest.mark.slow_variants
 def test_each_query_of_a_batch_has_its_own_outcome(pair, consistency):
     proxy = with_options(pair[1], consistency=consistency)
 

@@ -62,6 +62,7 @@ def test_a_renamed_attribute_keeps_its_value_through_a_rollback(member, release)
         ([("remind", "notify")], "no command 'remind'", declare('__dropped__ = ["remind"]')),
     ],
 )
+@pytest.mark.slow_variants
 def test_a_pending_timer_must_match_its_command(member, release, changes, text, remedy):
     member(release()).order("ann")
     assert_refused(member, release(*changes), text, "1 in pending timers")

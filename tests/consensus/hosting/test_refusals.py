@@ -34,6 +34,7 @@ def test_a_repeated_removal_says_that_it_is_done(hosts):
 @pytest.mark.parametrize(
     "reason", ["was removed", "had data", "is of cluster other", "Address already in use"]
 )
+@pytest.mark.slow_variants
 def test_a_refused_start_of_an_added_member_leaves_its_directory_empty(hosts, tmp_path, reason):
     hosts.start("a", addresses("a")).add("first")
     members = hosts["a"].add_member("b", addresses("b")["b"], learner=True)

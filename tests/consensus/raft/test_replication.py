@@ -173,6 +173,7 @@ def test_every_follower_of_figure_7_ends_with_the_leaders_log(name: str) -> None
         pytest.param((2,) * 10_000, (), id="too much"),
     ],
 )
+@pytest.mark.slow_variants
 def test_ten_thousand_divergent_entries_are_repaired_in_three_round_trips(
     theirs: tuple[int, ...], ours: tuple[int, ...]
 ) -> None:

@@ -93,6 +93,7 @@ def test_no_command_is_sent_over_a_connection_that_ended_while_it_was_idle(clien
 
 
 @pytest.mark.parametrize("secret", [None, SECRET], ids=["plain", "secret"])
+@pytest.mark.slow_variants
 def test_a_value_may_exceed_the_buffers_of_the_socket(start_members, secret):
     (member,) = start_members(secret=secret)
     with SyncClient(member.address, secret=secret) as client:

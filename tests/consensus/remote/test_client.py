@@ -189,6 +189,7 @@ async def test_a_serializable_query_needs_no_quorum(tmp_path: Path) -> None:
     ],
 )
 @pytest.mark.timeout(30)
+@pytest.mark.slow_variants
 async def test_bad_requests_get_a_reason(path: str, body: bytes, said: str) -> None:
     import httpx
 

@@ -152,6 +152,7 @@ def test_results_of_commands_displace_the_oldest_answer(port, monkeypatch, kind)
     assert answer(second, kind).count(b"xx") == SIZE // 2
 
 
+@pytest.mark.slow_variants
 def test_a_stalled_client_ends_sooner_if_its_memory_is_needed(port, monkeypatch):
     monkeypatch.setattr(unread, "UNREAD_BYTES_MAX", SIZE // 8)
     stall_after(monkeypatch, "PRECEDENCE_S", 0.05)
@@ -209,6 +210,7 @@ def test_small_steps_of_a_slow_reader_are_progress(port, monkeypatch):
         assert response.read().endswith(b'xx"}')
 
 
+@pytest.mark.slow_variants
 def test_an_answer_is_complete_although_its_connection_closes(port):
     connections = [port.hold(post(b"/query", READ, b"Connection: close\r\n"))]
     if not isinstance(connections[0], ssl.SSLSocket):

@@ -47,6 +47,7 @@ def test_only_the_test_advances_the_clock(replica_group):
 
 
 @pytest.mark.parametrize("crash", [False, True])
+@pytest.mark.slow_variants
 def test_a_restart_restores_a_snapshot_and_a_crash_replays_the_log(replica_group, crash):
     group = replica_group({"visits": Counter})
     counter = group.proxy(Counter, "visits")
@@ -84,6 +85,7 @@ def test_an_instance_is_refused():
 @pytest.mark.parametrize(
     "fault", ["stop", "partition", pytest.param("restart", marks=pytest.mark.slow)]
 )
+@pytest.mark.slow_variants
 def test_streams_and_recipes_move_to_another_member(replica_group, fault):
     group = replica_group(Ledger, Locks)
     ledger, locks = group.proxy(Ledger), group.proxy(Locks)

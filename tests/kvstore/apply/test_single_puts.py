@@ -31,6 +31,7 @@ def random_log(prng, keys):
 
 
 @pytest.mark.parametrize(("key_count", "watched"), [(3, True), (100, True), (100, False)])
+@pytest.mark.slow_variants
 def test_random_commands(tmp_path, monkeypatch, key_count, watched):
     monkeypatch.setattr(blocks, "BLOCK_HEADS", 4)
     monkeypatch.setattr(single_puts, "RUN_BYTES_MAX", 1000)

@@ -240,6 +240,7 @@ def test_a_value_in_another_encoding(path: Path) -> None:
         "unknown",
     ],
 )
+@pytest.mark.slow_variants
 def test_limits(path: Path, text: str, limit: str) -> None:
     with pytest.raises(ConfigError, match=limit):
         read(path, text)

@@ -67,6 +67,7 @@ def request(stream_id: int, more: bytes) -> bytes:
     ],
     ids=["30 KB", "900 KB", "2000 fields", "huffman", "most fields"],
 )
+@pytest.mark.slow_variants
 async def test_headers_that_go_servers_accept(more: bytes) -> None:
     async with serve(echo_method("Echo", Kind.UNARY, echo)) as served:
         client = await Client.connect(served.address)

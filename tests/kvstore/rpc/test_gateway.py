@@ -123,7 +123,7 @@ async def test_unknown_fields_numbers_enum_names_and_empty_bodies(member: Member
 async def test_headers_become_metadata(tmp_path: Path) -> None:
     async with (
         running_member(tmp_path, "--bcrypt-cost", "4") as (_, address),
-        httpx.AsyncClient(base_url=f"http://{address}", timeout=10) as client,
+        httpx.AsyncClient(base_url=f"http://{address}", timeout=10, verify=False) as client,
     ):
         root = {"name": "root", "password": "top"}
         await post(client, "/v3/auth/user/add", root)
@@ -337,7 +337,7 @@ async def test_too_large_body(member: Member) -> None:
 async def test_gateway_can_be_disabled(tmp_path: Path) -> None:
     async with (
         running_member(tmp_path, "--enable-grpc-gateway=false") as (_, address),
-        httpx.AsyncClient(base_url=f"http://{address}", timeout=10) as client,
+        httpx.AsyncClient(base_url=f"http://{address}", timeout=10, verify=False) as client,
     ):
         assert (await client.post("/v3/kv/range", json={})).status_code == 404
         assert (await client.get("/health")).status_code == 200

@@ -161,6 +161,7 @@ async def test_compaction_does_not_affect_synced_watchers(store: AnyStore) -> No
         await client.until(lambda: len(events_of(client.taken)) == 21)
 
 
+@pytest.mark.slow_variants
 async def test_cancel_of_an_unsynced_watcher_stops_reading(store: AnyStore) -> None:
     hub = make_hub(store)
     for _ in range(5000):

@@ -226,6 +226,7 @@ async def test_compacted_start_revision(store: AnyStore) -> None:
         assert [e.kv.mod_revision for e in history.events] == [5, 6, 7, 8, 9]
 
 
+@pytest.mark.slow_variants
 async def test_response_with_history_has_at_most_1000_revisions(store: AnyStore) -> None:
     hub = make_hub(store)
     for _ in range(3500):

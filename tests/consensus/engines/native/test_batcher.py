@@ -188,6 +188,7 @@ def test_tick_releases_delayed_proposals() -> None:
 
 
 @pytest.mark.parametrize("text", ["", "x" * (DELAYED_BYTES_MAX // 8)], ids=["empty", "long"])
+@pytest.mark.slow_variants
 def test_limits_on_delayed_proposals(text: str) -> None:
     member = leader()
     propose(member, 1)

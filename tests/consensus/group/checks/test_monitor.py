@@ -188,6 +188,7 @@ class Zone(datetime.tzinfo):
     ],
     ids=["unknown class", "time zone", "depth"],
 )
+@pytest.mark.slow_variants
 async def test_what_only_a_snapshot_refuses_is_a_problem_until_it_is_removed(
     start, value, needs_snapshot
 ):

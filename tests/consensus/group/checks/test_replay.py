@@ -153,6 +153,7 @@ async def test_a_machine_object_applies_its_log_once_and_has_one_member(run, sta
         ("NEW PAID", ["number"], "Order had count, and now has number"),
     ],
 )
+@pytest.mark.slow_variants
 async def test_a_class_whose_stored_values_change_their_meaning_is_reported(
     run, states, fields, problem
 ):

@@ -27,6 +27,7 @@ slow = pytest.mark.slow
 
 
 @pytest.mark.parametrize("names", ["a", "abc"])
+@pytest.mark.slow_variants
 def test_an_error_of_all_members_reaches_the_caller(members, names):
     group = members(Shelf, names=names)
     shelf, term = group.proxies["a"], group["a"].status().engine.term

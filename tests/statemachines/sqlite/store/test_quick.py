@@ -60,6 +60,7 @@ def test_the_shortcut_has_the_rows_of_the_query(database, sql, parameters, named
         {"sql": COUNT.format("max(length(hex(zeroblob(999999 + i))))"), "parameters": [3000]},
     ],
 )
+@pytest.mark.slow_variants
 def test_what_fails_or_takes_long_is_left_to_the_query(database, arguments):
     assert shortcut(database, **arguments) is None
     assert shortcut(database, sql="SELECT count(*) FROM t") == [(2,)]

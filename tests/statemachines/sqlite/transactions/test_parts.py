@@ -56,6 +56,7 @@ def lose_snapshots(replica):
 
 
 @pytest.mark.parametrize("level", LEVELS)
+@pytest.mark.slow_variants
 def test_a_cursor_holds_one_part_and_sees_no_later_write(replica, level):
     connection, found = dbapi.connect(replica, isolation_level=level), []
     for row in (cursor := connection.execute(ALL)):
@@ -70,6 +71,7 @@ def test_a_cursor_holds_one_part_and_sees_no_later_write(replica, level):
 
 
 @pytest.mark.parametrize("level", LEVELS)
+@pytest.mark.slow_variants
 def test_cursors_take_turns_and_outlast_the_commit(replica, level, monkeypatch):
     monkeypatch.setitem(sqlite3.converters, "COUNTED", bytes)
     connection = dbapi.connect(replica, isolation_level=level, detect_types=dbapi.PARSE_DECLTYPES)
@@ -81,6 +83,7 @@ def test_cursors_take_turns_and_outlast_the_commit(replica, level, monkeypatch):
 
 
 @pytest.mark.parametrize("level", LEVELS)
+@pytest.mark.slow_variants
 def test_a_cursor_continues_after_each_loss_of_its_snapshot(replica, level):
     cursor, found = dbapi.connect(replica, isolation_level=level).execute(ALL), []
     while rows := cursor.fetchmany(45):
@@ -91,6 +94,7 @@ def test_a_cursor_continues_after_each_loss_of_its_snapshot(replica, level):
 
 @pytest.mark.parametrize("level", LEVELS)
 @pytest.mark.parametrize("change", ["UPDATE t SET v = 1 WHERE k = 3", "DELETE FROM t WHERE k > 5"])
+@pytest.mark.slow_variants
 def test_a_cursor_raises_for_good_if_its_rows_have_changed(replica, level, change):
     cursor = dbapi.connect(replica, isolation_level=level).execute(ALL)
     assert cursor.fetchmany(50) == ROWS[:50]
@@ -126,6 +130,7 @@ def test_an_error_in_a_late_row_never_looks_like_the_end(replica, level):
 
 
 @pytest.mark.parametrize("end", ["fetch", "close", "drop", "close the connection", "abandon"])
+@pytest.mark.slow_variants
 def test_the_member_frees_the_snapshot(replica, monkeypatch, end):
     monkeypatch.setattr(store, "_EXPIRY_INTERVAL_S", 0.05)
     connection = dbapi.connect(replica, isolation_level=None)
