@@ -50,7 +50,9 @@ test-all: setup ## Install etcd, Chromium and others, and run all tests (30 minu
 coverage: ## Run the essential tests and measure their branch coverage
 	@$(MAKE) test PYTEST_ARGS="--cov --cov-report=term:skip-covered $(PYTEST_ARGS)"
 
-setup: $(VENV)/.dev ## Install what test-all needs: etcd, Chromium, FUSE, Go programs
+setup: $(VENV)/.dev programs ## Install what test-all needs: etcd, Chromium, FUSE, Go programs
+
+programs:
 	@tests/setup.sh
 
 check: $(VENV)/.dev $(ESLINT) ## Format, lint, types and import contracts; never writes
@@ -106,4 +108,4 @@ upgrade: $(BIN)/python ## Install the newest packages, and write their versions 
 clean: ## Remove the virtual environment and caches
 	rm -rf $(VENV) .setup .mypy_cache .pytest_cache .ruff_cache .import_linter_cache .hypothesis *.egg-info library/*.egg-info library/build build dist site kvstore/*/*.so .ci/eslint/node_modules
 
-.PHONY: help install demo run test test-all coverage setup check fix proto docs docs-serve pictures dist bench-setup bench upgrade clean
+.PHONY: help install demo run test test-all coverage setup programs check fix proto docs docs-serve pictures dist bench-setup bench upgrade clean
