@@ -136,6 +136,7 @@ class Farm(SqliteMachine, label=pathlib.Path("rates.py").read_text()):
 
 
 def test_edits_leave_one_state_and_failures_are_shown_once(tmp_path):
+    """``grow`` imports its rate, so every running member must apply it before the next edit."""
     (tmp_path / "farm.py").write_text(FARM)
     (tmp_path / "rates.py").write_text("RATE = 1")
     (tmp_path / "sql").mkdir()
@@ -143,25 +144,29 @@ def test_edits_leave_one_state_and_failures_are_shown_once(tmp_path):
 
     def set_rate(rate):
         restarts = console.output.count("All members run") + 1
-        (tmp_path / "rates.py").write_text(f"RATE = {rate}")
+        (tmp_path / "edited").write_text(f"RATE = {rate}")
+        (tmp_path / "edited").replace(tmp_path / "rates.py")
         console.wait_for("(?s)" + ".*?".join(["All members run"] * restarts))
 
     def post(endpoint, path, **body):
         url = f"http://{endpoint}{path}"
         return httpx.post(url, json=body, timeout=TIMEOUT_S, trust_env=False, verify=False).json()
 
-    def states():
-        return [post(at, "/query", method="read", timeout_s=30)["result"] for at in endpoints]
+    def states(count=3):
+        running = endpoints[:count]
+        return [post(at, "/query", method="read", timeout_s=30)["result"] for at in running]
 
     with raftyard(tmp_path, "dev", "farm:Farm") as console:
         endpoints = console.wait_for(r"ENDPOINTS=(\S+)")[1].split(",")
         console.call("kill", name="cas")
         grow = partial(post, endpoints[0], "/propose", method="grow", idempotency_key="first")
         wait_until_sync(lambda: grow()["outcome"] == "applied", TIMEOUT_S)  # cas may have led
+        assert states(2) == [[100]] * 2
         set_rate(0)
         assert states() == [[100]] * 3
 
         console.call("command", method="grow")
+        assert states() == [[100]] * 3
         set_rate(-1)
         assert console.output.count("grows by 0") == 1
         assert console.output.count("ZeroDivisionError: ") == 1
