@@ -10,6 +10,7 @@ import re
 import socket
 import ssl
 import sys
+import weakref
 from collections.abc import Awaitable, Callable, Sequence
 from http import HTTPStatus
 from typing import Any, Final, cast
@@ -111,7 +112,8 @@ class _Http1Connection(H11Protocol):
         self.conn = _Parser(h11.SERVER, HEADER_BYTES_MAX)
         super().connection_made(transport)
         forksafety.close_connection_in_children(transport)
-        self.app_state = {"right": right_of(transport)}  # each request gets it as scope["state"]
+        # Each request gets this as scope["state"].
+        self.app_state = {"right": right_of(transport), "connection": weakref.ref(self)}
         self._header = UnfinishedRequest(transport.abort, transport.abort)
         self._header.update(0)
         if self.client is not None:
@@ -122,6 +124,13 @@ class _Http1Connection(H11Protocol):
         self._header.finish()
         self._unset_keepalive_if_required()  # uvicorn keeps this timer after a reset
         super().connection_lost(exc)
+
+    def abort(self) -> None:
+        """Close the connection at once, and expect no response to its request."""
+        if self.cycle is not None:
+            self.cycle.disconnected = True  # ``connection_lost`` runs only in a later iteration
+        if self in self.connections:  # neither lost, nor passed on to a WebSocket
+            self.transport.abort()
 
     def data_received(self, data: bytes) -> None:
         if self._refused:
@@ -231,7 +240,7 @@ class _Http1Connection(H11Protocol):
 
 
 def _cancellable(app: App) -> App:
-    """Let the task of a request end quietly if it is cancelled; uvicorn would log a traceback."""
+    """Close the connection of a cancelled request. uvicorn would log an error, and send 500."""
 
     async def run(scope: Any, receive: Any, send: Any) -> None:
         try:
@@ -240,6 +249,8 @@ def _cancellable(app: App) -> App:
             task = asyncio.current_task()
             if task is None or not task.cancelling():
                 raise
+            if connection := scope["state"]["connection"]():
+                connection.abort()
 
     return run
 
@@ -278,7 +289,7 @@ class Http1:
             connection.shutdown()
         if tasks := set(self._state.tasks):
             _, late = await asyncio.wait(tasks, timeout=timeout_s)
-            if late:  # first, so that uvicorn expects no response from a cancelled task
+            if late:
                 for connection in tuple(self._state.connections):
                     connection.transport.abort()
             for task in late:

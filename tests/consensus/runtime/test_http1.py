@@ -36,6 +36,38 @@ async def test_the_target_may_be_a_whole_url(target, seen):
     assert response.partition(b"\r\n\r\n")[2] == seen
 
 
+@pytest.mark.parametrize("by_server", [True, False])
+@pytest.mark.parametrize("has_header", [True, False])
+async def test_a_cancelled_request_loses_its_connection_without_a_message(
+    by_server, has_header, caplog
+):
+    request = asyncio.get_running_loop().create_future()
+
+    async def work(_, __, send):
+        if has_header:
+            await send({"type": "http.response.start", "status": 200})
+        request.set_result(asyncio.current_task())
+        while True:  # noqa: ASYNC110 - it must run before the loop reports the connection's end
+            await asyncio.sleep(0)
+
+    bound = listen("127.0.0.1", 0)
+    server = Http1Server(work, [bound])
+    await server.start()
+    reader, writer = await asyncio.open_connection(*bound.getsockname())
+    writer.write(b"GET / HTTP/1.1\r\nhost: name\r\n\r\n")
+    task = await request
+    if by_server:
+        await server.stop(0)
+    else:
+        task.cancel()  # as at the end of an event loop
+    await task
+    response = await reader.read()
+    writer.close()
+    await server.stop(60)
+    assert [each.message for each in caplog.records if each.name.startswith("uvicorn")] == []
+    assert response.partition(b"\r\n\r\n")[2] == b""
+
+
 def test_accepted_connections_have_tcp_keepalive():
     with (
         listen("127.0.0.1", 0) as bound,
