@@ -11,13 +11,13 @@ import shutil
 import time
 import traceback
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 import attrs
-import grpc
 
+from chaos.cluster.asking import ask
 from chaos.cluster.control import MemberStatus, reports_leader
 from chaos.cluster.hosts import Hosts, host_name
 from chaos.cluster.links import (
@@ -41,13 +41,9 @@ from consensus.runtime.clock import CLOCK_FILE, CLOCK_FILE_VARIABLE
 
 START_TIMEOUT_S: Final = 60.0
 CONTROL_TIMEOUT_S: Final = 1.0
-CANCEL_AFTER_S: Final = 1.0
-"""A call of a ``Control`` that exceeds its timeout by so much is cancelled."""
 PEER_PORT: Final = 2380
 """On a member's own host."""
 POLL_S: Final = 0.05
-
-T = TypeVar("T")
 
 
 class ClusterFailed(Exception):
@@ -311,14 +307,14 @@ class Cluster:
     async def status(self, member: str) -> MemberStatus | None:
         self._status_errors.pop(member, None)
         try:
-            return await _ask(self._control[member].status, CONTROL_TIMEOUT_S)
+            return await ask(self._control[member].status, CONTROL_TIMEOUT_S)
         except CallFailed as error:
             self._status_errors[member] = f"{member}: {error.details}"
             return None
 
     async def probe(self, member: str, timeout_s: float = CONTROL_TIMEOUT_S) -> None:
         """Raise ``CallFailed`` unless a member serves."""
-        await _ask(lambda: self._control[member].probe(timeout_s), timeout_s)
+        await ask(lambda: self._control[member].probe(timeout_s), timeout_s)
 
     async def leader(self, timeout_s: float = 10.0, among: Sequence[str] | None = None) -> str:
         """Return the leader; if several members claim to lead, the one with the highest term."""
@@ -457,17 +453,6 @@ class Cluster:
     async def _set_links(self, states: Mapping[str, LinkState]) -> None:
         if states:
             await asyncio.to_thread(self.proxies.set_links, states)
-
-
-async def _ask(call: Callable[[], Awaitable[T]], timeout_s: float) -> T:
-    """Call a ``Control``, which may be a user's code; each failure becomes ``CallFailed``."""
-    try:
-        async with asyncio.timeout(timeout_s + CANCEL_AFTER_S):
-            return await call()
-    except CallFailed:
-        raise
-    except Exception as error:
-        raise CallFailed(grpc.StatusCode.UNAVAILABLE, f"{type(error).__name__}: {error}") from error
 
 
 def _with_line(error: Exception) -> str:

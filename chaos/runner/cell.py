@@ -414,6 +414,7 @@ async def _run_load(
         await clients
         await _guarded(workload.final_reads)
     finally:
+        workload.stop()  # a user's client may drop its cancellation
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
