@@ -13,6 +13,7 @@ from consensus.cli.flags import read_secret
 from consensus.errors import ConsensusError
 from consensus.node.node import PROPOSE_TIMEOUT_S
 from consensus.remote.client import SyncClient
+from consensus.statemachine import T
 
 DEFAULT_CLIENT_URL: Final = "http://localhost:2379"
 EXIT_FAILED: Final = 1
@@ -42,7 +43,7 @@ def with_client(function: Callable[..., None]) -> Callable[..., None]:
 
     @functools.wraps(function)
     def command(**options: Any) -> None:
-        with connector(options)() as client:
+        with connector(SyncClient, options)() as client:
             for name in ("endpoints", "timeout", *_TLS_OPTIONS):
                 del options[name.replace("-", "_")]
             function(client, **options)
@@ -50,13 +51,13 @@ def with_client(function: Callable[..., None]) -> Callable[..., None]:
     return client_options(command)
 
 
-def connector(options: Mapping[str, Any]) -> Callable[[], SyncClient]:
+def connector(kind: Callable[..., T], options: Mapping[str, Any]) -> Callable[[], T]:
     """Return a picklable function that creates the client for the values of ``client_options``."""
     files = {name: options[name] for name in ("cacert", "cert", "key")}
     secret_file = options["secret_file"]
     secret = read_secret(secret_file) if secret_file or not any(files.values()) else None
     return functools.partial(
-        SyncClient,
+        kind,
         options["endpoints"],
         secret=secret,
         operation_timeout_s=options["timeout"],

@@ -5,14 +5,15 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import signal
+from typing import Any
 
 import click
 
-from consensus.cli.common import timeout_s, with_client
+from consensus.cli.common import client_options, connector, timeout_s
 from consensus.console.development import DevelopmentGroup
 from consensus.console.operations import ConsoleOperations
 from consensus.console.server import serving
-from consensus.remote.client import Client, SyncClient
+from consensus.remote.client import Client
 from consensus.runtime.timeouts import PROPOSE_TIMEOUT_S
 
 _port = click.option(
@@ -25,22 +26,25 @@ _port = click.option(
 
 @click.command()
 @_port
-@with_client
-def console(client: SyncClient, port: int) -> None:
+@client_options
+def console(port: int, **options: Any) -> None:
     """Show a group in the browser: members, problems, charts, log, state and calls.
 
     The page is served on loopback until Ctrl-C. Whoever has the printed address can use the
     credentials of this command.
     """
-    operations = ConsoleOperations(client._operations, timeout_s())
+    connect = connector(Client, options)
 
     async def run() -> None:
-        async with serving(operations.routes, port) as address:
+        async with (
+            connect() as client,
+            serving(ConsoleOperations(client, timeout_s()).routes, port) as address,
+        ):
             click.echo(f"Console: {address}\nCtrl-C stops it.")
             await asyncio.Event().wait()
 
     with contextlib.suppress(KeyboardInterrupt):
-        client._get_dispatcher().portal.run(run(), writes=False)  # in the event loop of the client
+        asyncio.run(run())
 
 
 @click.command()

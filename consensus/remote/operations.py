@@ -325,6 +325,8 @@ class RemoteOperations(Operations):
             timeout_s, patience_s = _check_timeout_s(self._timeout_s), PATIENCE_S
 
         async def ask(endpoint: str) -> Answer:
+            if http.is_closed:  # before this task began
+                raise errors.Stopped("the client was closed")
             try:
                 with _unreachable(endpoint):
                     response = await http.get(endpoint + path, headers=headers, timeout=timeout_s)

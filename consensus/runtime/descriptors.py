@@ -103,13 +103,19 @@ class Acceptor:
             self._loop.remove_reader(self._bound.fileno())
             self._bound.close()
             for task in self._starting:
-                self._loop.call_soon(task.cancel)  # after its transport has taken the socket
+                self._loop.call_soon(self._end_handshake, task)  # once its transport has the socket
 
     async def stop(self) -> None:
         """Like ``close``; afterwards no further protocol is created."""
         self.close()
         if self._starting:
             await asyncio.wait(self._starting)
+
+    def _end_handshake(self, task: asyncio.Task[None]) -> None:
+        # Without TLS the task ends at once anyway. If it were cancelled, uvloop would close the
+        # transport and never call ``connection_lost``.
+        if self._tls is not None:
+            task.cancel()
 
     def _resume(self) -> None:
         if self._bound.fileno() >= 0:
@@ -132,14 +138,14 @@ class Acceptor:
             if len(self._starting) >= HANDSHAKES_MAX:
                 oldest = next(iter(self._starting))
                 del self._starting[oldest]
-                oldest.cancel()
+                self._end_handshake(oldest)
             task = self._loop.create_task(self._start(connection))
             self._starting[task] = None
             task.add_done_callback(lambda done: self._starting.pop(done, None))
 
     async def _start(self, connection: socket.socket) -> None:
         try:
-            await self._loop.connect_accepted_socket(
+            transport, _ = await self._loop.connect_accepted_socket(
                 self._new_protocol,
                 connection,
                 ssl=self._tls,
@@ -147,3 +153,6 @@ class Acceptor:
             )
         except OSError:  # the client has disconnected, or its handshake has failed
             connection.close()
+        else:
+            if self._bound.fileno() < 0:
+                transport.close()

@@ -94,7 +94,9 @@ def _websocket_protocol(**arguments: Any) -> asyncio.Protocol:
     """Return uvicorn's WebSocket protocol, which most processes never need to import."""
     from uvicorn.protocols.websockets.wsproto_impl import WSProtocol
 
-    return WSProtocol(**arguments)
+    protocol = WSProtocol(**arguments)
+    protocol.app = _cancellable(protocol.app)
+    return protocol
 
 
 class _Http1Connection(H11Protocol):
@@ -112,8 +114,8 @@ class _Http1Connection(H11Protocol):
         self.conn = _Parser(h11.SERVER, HEADER_BYTES_MAX)
         super().connection_made(transport)
         forksafety.close_connection_in_children(transport)
-        # Each request gets this as scope["state"].
-        self.app_state = {"right": right_of(transport), "connection": weakref.ref(self)}
+        self.app_state = {"right": right_of(transport)}  # each request gets it as scope["state"]
+        self.app = _cancellable(self.config.loaded_app, weakref.ref(self))
         self._header = UnfinishedRequest(transport.abort, transport.abort)
         self._header.update(0)
         if self.client is not None:
@@ -129,7 +131,7 @@ class _Http1Connection(H11Protocol):
         """Close the connection at once, and expect no response to its request."""
         if self.cycle is not None:
             self.cycle.disconnected = True  # ``connection_lost`` runs only in a later iteration
-        if self in self.connections:  # neither lost, nor passed on to a WebSocket
+        if self in self.connections:  # it is not lost yet
             self.transport.abort()
 
     def data_received(self, data: bytes) -> None:
@@ -239,8 +241,11 @@ class _Http1Connection(H11Protocol):
         self.loop.call_later(LINGER_S, self.transport.close)
 
 
-def _cancellable(app: App) -> App:
-    """Close the connection of a cancelled request. uvicorn would log an error, and send 500."""
+def _cancellable(app: App, connection: weakref.ref[_Http1Connection] | None = None) -> App:
+    """Let a cancelled request end quietly, and close its ``connection``.
+
+    uvicorn would log an error and send status 500, although the request may have had its effect.
+    """
 
     async def run(scope: Any, receive: Any, send: Any) -> None:
         try:
@@ -249,8 +254,8 @@ def _cancellable(app: App) -> App:
             task = asyncio.current_task()
             if task is None or not task.cancelling():
                 raise
-            if connection := scope["state"]["connection"]():
-                connection.abort()
+            if connection is not None and (existing := connection()):
+                existing.abort()
 
     return run
 
@@ -266,7 +271,8 @@ class Http1:
     def __init__(self, app: App, *, websockets: bool = False) -> None:
         self._state = ServerState()
         self._config = Config(
-            _cancellable(app),
+            app,
+            interface="asgi3",
             http="h11",
             ws=cast(Any, _websocket_protocol) if websockets else "none",
             ws_per_message_deflate=False,

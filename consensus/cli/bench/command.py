@@ -88,7 +88,7 @@ def bench(method: str, arguments: tuple[str, ...], machine: str | None, **flags:
         former_handler = signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
         running.callback(signal.signal, signal.SIGTERM, former_handler)
         if machine is None:
-            connect = connector(flags)
+            connect = connector(SyncClient, flags)
         elif source is ParameterSource.COMMANDLINE:
             raise ConfigError("--machine starts a group of its own: pass it or --endpoints")
         else:

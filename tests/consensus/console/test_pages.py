@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import signal
 import time
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from decimal import Decimal
 from pathlib import Path
 
+import httpx
 import pytest
 
 from consensus import MethodMachine, Refused, Replica, Table, command, context, query
@@ -19,6 +22,7 @@ from statemachines import subscribe
 from tests.chaos.report.browser import chromium
 from tests.consensus.console.programs import TIMEOUT_S, GroupTab, raftyard
 from tests.interop import require_program
+from tests.waiting import wait_until_sync
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300), pytest.mark.xdist_group("console")]
 
@@ -202,6 +206,28 @@ def test_a_credential_for_queries_shows_what_it_may_and_why_not_more(tab, addres
         console.process.send_signal(signal.SIGINT)
         assert console.process.wait(TIMEOUT_S) == 0
         assert console.output.endswith("Ctrl-C stops it.\n")
+
+
+def test_ctrl_c_during_requests_prints_nothing(address, tmp_path):
+    answers = []
+
+    def poll():
+        with contextlib.suppress(httpx.TransportError):
+            while True:
+                answers.append(console.call("timers"))
+
+    with (
+        ThreadPoolExecutor(8) as pool,
+        raftyard(tmp_path, "console", "--endpoints", address, RAFTYARD_SECRET=SECRET) as console,
+    ):
+        pollers = [pool.submit(poll) for _ in range(8)]
+        wait_until_sync(lambda: len(answers) > 16, TIMEOUT_S)
+        console.process.send_signal(signal.SIGINT)
+        assert console.process.wait(TIMEOUT_S) == 0
+    for poller in pollers:
+        poller.result()
+    assert console.output.endswith("Ctrl-C stops it.\n")
+    assert [answer for answer in answers if "timers" not in answer] == []
 
 
 def test_percentiles_are_interpolated_within_a_bucket(tab, url):
