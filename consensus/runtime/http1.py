@@ -91,10 +91,10 @@ class _ResponseWriter:
 
 
 def _websocket_protocol(**arguments: Any) -> asyncio.Protocol:
-    """Return uvicorn's WebSocket protocol, which most processes never need to import."""
-    from uvicorn.protocols.websockets.wsproto_impl import WSProtocol
+    """Return the WebSocket protocol, which most processes never need to import."""
+    from consensus.runtime.websocket import WebSocketConnection
 
-    protocol = WSProtocol(**arguments)
+    protocol = WebSocketConnection(**arguments)
     protocol.app = _cancellable(protocol.app)
     return protocol
 

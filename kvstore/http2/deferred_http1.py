@@ -16,7 +16,7 @@ log = get_logger(__name__)
 HTTP1_MODULES: Final = (
     "consensus.runtime.http1",
     "uvicorn.lifespan.off",
-    "uvicorn.protocols.websockets.wsproto_impl",
+    "consensus.runtime.websocket",
 )
 
 

@@ -1,11 +1,12 @@
 """The HTTP/1.1 server of client ports."""
 
 import asyncio
+import contextlib
 import socket
 
 import pytest
 
-from consensus.runtime.http1 import Http1Server
+from consensus.runtime.http1 import Http1, Http1Server
 from consensus.runtime.sockets import listen
 
 
@@ -66,6 +67,30 @@ async def test_a_cancelled_request_loses_its_connection_without_a_message(
     await server.stop(60)
     assert [each.message for each in caplog.records if each.name.startswith("uvicorn")] == []
     assert response.partition(b"\r\n\r\n")[2] == b""
+
+
+async def test_a_stop_during_the_handshake_of_a_websocket_logs_no_error(caplog):
+    began, stops = asyncio.Event(), asyncio.Event()
+
+    async def greet(_, __, send):
+        began.set()
+        await stops.wait()
+        with contextlib.suppress(OSError):
+            await send({"type": "websocket.accept"})
+            await send({"type": "websocket.send", "text": "hello"})
+
+    server = Http1(greet, websockets=True)
+    client, accepted = socket.socketpair()
+    with client:
+        await asyncio.get_running_loop().connect_accepted_socket(server.protocol, accepted)
+        client.sendall(
+            b"GET / HTTP/1.1\r\nhost: name\r\nconnection: upgrade\r\nupgrade: websocket\r\n"
+            b"sec-websocket-version: 13\r\nsec-websocket-key: %b==\r\n\r\n" % (b"A" * 22)
+        )
+        await began.wait()
+        stops.set()
+        await server.drain(60)
+    assert [each.message for each in caplog.records if each.levelname == "ERROR"] == []
 
 
 def test_accepted_connections_have_tcp_keepalive():
