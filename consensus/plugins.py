@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from consensus.machines.running import timer_savepoint
     from consensus.machines.short_calls import NeedsThread, attempt_deadline_s
     from consensus.machines.versions import logged_migration
+    from consensus.runtime.exits import call_after_exit_handlers
     from consensus.runtime.forksafety import call_in_children
     from consensus.runtime.stats import Durations, EngineStats, PeerTraffic
     from consensus.runtime.threads import Flag, start_thread, unpatched
@@ -45,6 +46,7 @@ __all__ = [
     "Steps",
     "StoredTable",
     "attempt_deadline_s",
+    "call_after_exit_handlers",
     "call_in_children",
     "channel_of",
     "client_proxy",

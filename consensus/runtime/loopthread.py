@@ -8,13 +8,16 @@ import logging
 import os
 import sys
 import traceback
+import weakref
+from _queue import Empty, SimpleQueue  # gevent replaces the class in ``queue``
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Executor
 from typing import Any, Final, TypeVar
 
 from consensus.runtime import forksafety
+from consensus.runtime.exits import call_last
 from consensus.runtime.portal import Portal
-from consensus.runtime.threads import Flag, in_thread, run_hub, start_thread
+from consensus.runtime.threads import Flag, in_thread, run_hub, start_thread, under_gevent
 from consensus.runtime.turns import LoopClass, Turns, new_lending_loop
 
 T = TypeVar("T")
@@ -24,6 +27,10 @@ JOIN_TIMEOUT_S: Final = 10.0
 WAIT_IN_LOGGING_S: Final = 1.0
 """Seconds that ``close`` waits in a signal handler that has interrupted ``logging``. The loop
 cannot write a log record until that handler returns."""
+HALT_TIMEOUT_S: Final = 2.0
+"""Seconds that the end of a program waits for a busy loop; see ``_halt_gevent_loops``."""
+
+_gevent_loops: Final[weakref.WeakSet[LoopThread]] = weakref.WeakSet()
 
 
 class LoopThread(Portal):
@@ -42,6 +49,8 @@ class LoopThread(Portal):
         started.wait()
         if self._errors:
             raise self._errors.pop()
+        if under_gevent():
+            _gevent_loops.add(self)
 
     def close(self, last: Coroutine[Any, Any, object] | None = None) -> None:
         """Run ``last``, cancel all other coroutines and end the thread.
@@ -63,6 +72,21 @@ class LoopThread(Portal):
         if last is not None and not is_first:
             last.close()
         self.call_soon(self._closing.set)
+
+    def halt(self) -> None:
+        """Block the loop's thread forever, and refuse further calls. No task is cancelled."""
+        halted: SimpleQueue[None] = SimpleQueue()  # a ``Flag`` would let other greenlets run
+
+        def block() -> None:
+            self.closed = True
+            self._ended.set()
+            halted.put(None)
+            SimpleQueue().get()
+
+        if self._process == os.getpid() and not self.closed:
+            self.call_soon(block)
+            with contextlib.suppress(Empty):
+                halted.get(timeout=HALT_TIMEOUT_S)
 
     def forked(self) -> None:
         super().forked()
@@ -137,6 +161,19 @@ class ProcessLoopThread:
             if self._threads.setdefault(process, created) is not created:
                 created.close()
         return self._threads[process]
+
+
+def _halt_gevent_loops() -> None:
+    """Keep the threads of open loops out of gevent's hub while the interpreter is finalized.
+
+    Python ends a daemon thread that wakes up then by unwinding its C stack. In a greenlet such as
+    the hub, a part of that stack is outdated, and the unwinding corrupts memory.
+    """
+    for thread in list(_gevent_loops):
+        thread.halt()
+
+
+call_last(_halt_gevent_loops)
 
 
 def _inside_logging() -> bool:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import atexit
 import functools
 import os
 import sys
@@ -12,7 +11,7 @@ from collections.abc import Callable, Coroutine
 from typing import Any, Final, Protocol
 from weakref import WeakKeyDictionary, WeakValueDictionary
 
-from consensus.plugins import Flag, channel_of
+from consensus.plugins import Flag, call_after_exit_handlers, channel_of
 
 _EXIT_WAIT_S: Final = 2.0
 """A process that cannot reach its group ends after this time, and its leases expire."""
@@ -97,11 +96,4 @@ def _watch_worker_process(process: int) -> None:
         util.Finalize(None, finish, exitpriority=-100)
 
 
-class _AfterExitHandlers:
-    """``atexit`` drops this argument after its last handler. Any handler may still commit."""
-
-    def __del__(self) -> None:
-        _finish_all()
-
-
-atexit.register(id, _AfterExitHandlers())
+call_after_exit_handlers(_finish_all)  # any handler may still commit

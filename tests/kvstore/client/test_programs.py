@@ -36,6 +36,25 @@ def test_a_waiting_greenlet_lets_the_others_call(server, start):
     assert "Traceback" not in done.stderr
 
 
+AT_THE_END = """
+from consensus.runtime.exits import call_last
+
+def show_threads():
+    print([it.f_code.co_name for it in sys._current_frames().values() if "gevent" in str(it)])
+
+client.get("/a")
+call_last(show_threads)
+"""
+
+
+@pytest.mark.slow
+def test_under_gevent_exit_handlers_can_call_and_then_no_thread_is_in_a_hub(server):
+    handler = "import atexit; atexit.register(lambda: print(client.get('/missing')))\n"
+    command = [sys.executable, "-c", PATCH + handler + CREATE + AT_THE_END, server.endpoint]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=90)
+    assert (done.returncode, done.stdout) == (0, "None\n[]\n"), done.stderr
+
+
 INTERRUPTED = """
 import signal, threading
 handled = []

@@ -1,0 +1,30 @@
+"""Work at the very end of a program, while its daemon threads still run."""
+
+from __future__ import annotations
+
+import atexit
+from collections.abc import Callable
+from typing import Final
+
+_functions: Final[list[Callable[[], object]]] = []
+
+
+def call_after_exit_handlers(function: Callable[[], object]) -> None:
+    """Call a function after all handlers of ``atexit``. It can still use clients."""
+    _functions.insert(0, function)
+
+
+def call_last(function: Callable[[], object]) -> None:
+    """Call a function after those of ``call_after_exit_handlers``."""
+    _functions.append(function)
+
+
+class _AfterExitHandlers:
+    """``atexit`` drops this argument after its last handler."""
+
+    def __del__(self) -> None:
+        for function in _functions.copy():
+            function()
+
+
+atexit.register(id, _AfterExitHandlers())
