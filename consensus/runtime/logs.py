@@ -113,8 +113,18 @@ def log_loop_error(_: asyncio.AbstractEventLoop, context: dict[str, Any]) -> Non
     error = context.get("exception")
     if error is None:
         log.error("the event loop reports a problem", problem=context.get("message"))
+    elif isinstance(error, OSError) and _is_abandoned_handshake(error, context):
+        log.debug("an abandoned TLS handshake has failed", error=repr(error))
     else:  # without the context's message, which contains the callback's arguments
         log.error("a callback of the event loop failed", exc_info=error)
+
+
+def _is_abandoned_handshake(error: OSError, context: dict[str, Any]) -> bool:
+    """uvloop never awaits the handshake of a connection whose start is cancelled."""
+    origin = error.__traceback__
+    if origin is None or "future" not in context:
+        return False
+    return origin.tb_frame.f_code.co_filename.endswith("sslproto.pyx")
 
 
 def is_journal(stream: TextIO | None) -> bool:

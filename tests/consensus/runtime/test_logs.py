@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import logging
+import socket
+import ssl
 import subprocess
 import sys
 
 import pytest
 import structlog
+import uvloop
 from structlog.testing import capture_logs
 
 from consensus.runtime.logs import get_logger, log_loop_error, without_message
@@ -102,6 +106,29 @@ def test_messages_that_quote_requests_are_withheld(caplog: pytest.LogCaptureFixt
     assert "return int(password)" in caplog.text
     assert "MessageWithheld: ValueError" in caplog.text
     assert "hunter2" not in caplog.text
+
+
+def test_a_connection_that_is_cancelled_as_its_handshake_fails_is_no_error():
+    async def cancel_after(iterations):
+        asyncio.get_running_loop().set_exception_handler(log_loop_error)
+        own, other = socket.socketpair()
+        other.shutdown(socket.SHUT_WR)
+        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        with other:
+            task = asyncio.create_task(
+                asyncio.open_connection(sock=own, ssl=tls, server_hostname="a")
+            )
+            for _ in range(iterations):
+                await asyncio.sleep(0)
+            task.cancel()
+            await asyncio.gather(task, return_exceptions=True)
+        own.detach()  # uvloop closes it
+
+    with capture_logs() as captured:
+        for iterations in range(1, 6):
+            uvloop.run(cancel_after(iterations))
+        gc.collect()
+    assert [entry for entry in captured if entry["event"].startswith("a callback")] == []
 
 
 async def test_exceptions_of_callbacks_are_logged() -> None:
