@@ -23,6 +23,7 @@ from chaos.history.format import LISTED, REMOVED
 from chaos.history.recorder import Recorder
 from chaos.nemesis.faults import FAULT_TYPES
 from consensus.runtime.failpoints import EXIT_CODE
+from consensus.storage.durable import sync_directory
 from tests.chaos.nemesis.pinger import EXIT_DAMAGED, EXIT_IO_ERROR
 from tests.chaos.nemesis.pinging import (
     PATIENCE_S,
@@ -418,6 +419,7 @@ async def test_power_loss_drops_unsynced_writes(disks: Cluster, leaves: str) -> 
         process = cluster.processes["n2"]
         await wait_until(lambda: _back_or(cluster, process.exit_code == EXIT_DAMAGED), PATIENCE_S)
         (cluster.data_directory("n2") / "unsynced").unlink()
+        sync_directory(cluster.data_directory("n2"))  # or the next power loss restores the holes
         await cluster.restart(["n2"])
     await wait_until_healthy(cluster)
     found = (await status_of(cluster, "n2"))["found"]
