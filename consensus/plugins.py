@@ -83,6 +83,7 @@ export_lazily(
         "consensus.machines.running": ("timer_savepoint",),
         "consensus.machines.short_calls": ("NeedsThread", "attempt_deadline_s"),
         "consensus.machines.versions": ("logged_migration",),
+        "consensus.runtime.exits": ("call_after_exit_handlers",),
         "consensus.runtime.forksafety": ("call_in_children",),
         "consensus.runtime.stats": ("Durations", "EngineStats", "PeerTraffic"),
         "consensus.runtime.threads": ("Flag", "start_thread", "unpatched"),
