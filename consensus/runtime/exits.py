@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import atexit
+import contextlib
 from collections.abc import Callable
 from typing import Final
 
@@ -23,8 +24,9 @@ class _AfterExitHandlers:
     """``atexit`` drops this argument after its last handler."""
 
     def __del__(self) -> None:
-        for function in _functions.copy():
-            function()
+        with contextlib.ExitStack() as stack:  # an error in one function omits no other
+            for function in reversed(_functions):
+                stack.callback(function)
 
 
 atexit.register(id, _AfterExitHandlers())
