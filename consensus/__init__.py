@@ -91,7 +91,7 @@ if TYPE_CHECKING:
         UpdateMember,
     )
 
-__version__ = "0.5.0"
+__version__ = "0.6.0"
 
 __all__ = [
     "AddMember",

@@ -13,7 +13,8 @@ RELEASE_0_3: Final[Release] = (0, 3)
 """Active in a group until its log activates a later release."""
 RELEASE_0_4: Final[Release] = (0, 4)
 RELEASE_0_5: Final[Release] = (0, 5)
-NEWEST_RELEASE: Final = RELEASE_0_5
+RELEASE_0_6: Final[Release] = (0, 6)
+NEWEST_RELEASE: Final = RELEASE_0_6
 OLDEST_RELEASE: Final = "0.3"
 """Members of earlier releases are refused in every group."""
 

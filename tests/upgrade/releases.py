@@ -31,9 +31,11 @@ THIRD_COMMIT: Final = "864be27"
 """Release 0.2.0. Its data and clients work; its members do not."""
 OLDEST_PEER_COMMIT: Final = "40be719"
 """Release 0.3.0, the oldest whose members can form a group with those of the present one."""
-PREVIOUS_COMMIT: Final = "33497a1"
+FIFTH_COMMIT: Final = "33497a1"
 """Release 0.4.0."""
-ALL_COMMITS: Final = (*COMMITS, THIRD_COMMIT, OLDEST_PEER_COMMIT, PREVIOUS_COMMIT)
+PREVIOUS_COMMIT: Final = "763847f"
+"""Release 0.5.0."""
+ALL_COMMITS: Final = (*COMMITS, THIRD_COMMIT, OLDEST_PEER_COMMIT, FIFTH_COMMIT, PREVIOUS_COMMIT)
 """Every release, in order."""
 
 
