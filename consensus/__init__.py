@@ -62,6 +62,7 @@ if TYPE_CHECKING:
     from consensus.group.node import Node
     from consensus.machines.durable_machine import DurableMethodMachine
     from consensus.machines.machine_set import MachineSet
+    from consensus.machines.sources import source_label
     from consensus.methods import MethodMachine, Refused, command, migration, query
     from consensus.operations import Health
     from consensus.problems import Problem
@@ -188,6 +189,7 @@ __all__ = [
     "register_type",
     "restore_backup",
     "scrub_backup",
+    "source_label",
     "with_options",
     "write_backup_json",
 ]
@@ -246,6 +248,7 @@ export_lazily(
         ),
         "consensus.machines.durable_machine": ("DurableMethodMachine",),
         "consensus.machines.machine_set": ("MachineSet",),
+        "consensus.machines.sources": ("source_label",),
         "consensus.methods": ("MethodMachine", "Refused", "command", "migration", "query"),
         "consensus.group.node": ("Node",),
         "consensus.operations": ("Health",),

@@ -44,6 +44,7 @@ class CommandCode:
         hashes: for each part, the hash of its source, and that with the oldest declared names.
         classes: the stored classes that the code names, with their subclasses and fields.
         library_functions: the functions of libraries that the code names, with their packages.
+        modules: the modules of the program that contain the parts.
         names: all names of global variables and attributes in the code.
         operands: the names that occur otherwise than before a dot.
         positional: the names of the functions and classes that get positional arguments.
@@ -54,6 +55,7 @@ class CommandCode:
         self._machine = table.machine
         self.classes: set[str] = set()
         self.library_functions: set[str] = set()
+        self.modules: set[ModuleType] = set()
         self.names: set[str] = set()
         self.operands: set[str] = set()
         self.positional: set[str] = set()
@@ -122,6 +124,7 @@ class CommandCode:
     def _add(
         self, part: str, trees: list[Any], module: ModuleType, variables: Set[str] = frozenset()
     ) -> None:
+        self.modules.add(module)
         self._trees[part].append(trees)
         self._pending.append((trees, module, variables))
 
@@ -158,6 +161,7 @@ class CommandCode:
         for base in own_bases(kind):
             if (module := self._own_module(base.__module__)) and self._is_new("special", base):
                 part = f"the special methods and validators of {base.__name__}"
+                self.modules.add(module)
                 self._trees.setdefault(part, [])
                 for name, member in vars(base).items():
                     if name.endswith("__") and not name.startswith("__annotate"):

@@ -8,10 +8,18 @@ from typing import Final
 
 from consensus.errors import ConfigError
 from consensus.machines.adapter import Adapter
+from consensus.machines.sources import require_sources
 
 LABEL_CHARACTERS_MAX: Final = 100
 
 _IGNORED: Final = threading.Event()
+_overriding_label: str | None = None
+
+
+def override_label(label: str) -> None:
+    """Give all programs in this process a label that their host has chosen."""
+    global _overriding_label
+    _overriding_label = label
 
 
 def ignore_labels() -> None:
@@ -38,12 +46,16 @@ def label_of(adapters: Iterable[Adapter]) -> str:
     """Return the label of the program with these machines; "" if no machine declares a label.
 
     Raises:
-        ConfigError: the machines declare different labels.
+        ConfigError: the machines declare different labels, or a label lacks its source.
     """
     labels = {type(adapter.machine)._raftyard_options.label for adapter in adapters} - {""}
+    for label in labels:
+        require_sources(label)
     if len(labels) > 1:
         raise ConfigError(
             f"the machines have the labels {', '.join(map(repr, sorted(labels)))}, but a program "
             "has one label. Declare it in one machine, or use the same constant in each"
         )
+    if _overriding_label is not None:
+        return _overriding_label
     return "" if are_labels_ignored() else str(next(iter(labels), ""))

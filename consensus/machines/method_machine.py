@@ -89,7 +89,7 @@ class MethodMachine(StateMachine, adapter=_new_adapter):
     ``uncertain_errors`` lists the exceptions of libraries that one member may get alone, such as
     those of a database. The members vote about them.
 
-    ``label`` names the program, for example by its version or its commit. A member runs commands
+    ``label`` names the program, usually with a ``source_label``. A member runs commands
     only while its group has that label, and ``raftyard switch`` changes the group's label. So two
     programs with different labels never apply the same command. In a program with several machines,
     one machine declares the label.
