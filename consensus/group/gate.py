@@ -16,6 +16,9 @@ class Gate(Protocol):
     is_settled: bool
     listeners: list[Callable[[], None]]
 
+    @property
+    def is_switching(self) -> bool: ...
+
     async def wait_changed(self, timeout_s: float | None = None) -> None: ...
 
     def may_block(self, entries: Sequence[Entry]) -> bool: ...

@@ -145,6 +145,11 @@ class ProgramGate(Service):
         self._changed.set()
         self._changed = asyncio.Event()
 
+    @property
+    def is_switching(self) -> bool:
+        """Whether the member is in a switch, or has missed one."""
+        return self.state.value.is_open or self._is_blocked
+
     async def wait_changed(self, timeout_s: float | None = None) -> None:
         """Return when ``progress`` changes or the member stops, or after ``timeout_s``."""
         with contextlib.suppress(TimeoutError):

@@ -3,12 +3,16 @@
 Only the leader proposes them, and it keeps no state of its own: what is due follows from the
 applied state. A proposal can be lost or repeated, because an entry runs only what is still due.
 Like a caller's command, a timer waits for the scripts and migrations that can be applied.
+
+After a switch, the calls that it has held back come before the timers. Otherwise a lease would
+expire although its heartbeat was sent in time.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import time
 from collections.abc import Awaitable, Callable
 from typing import Final
 
@@ -30,6 +34,8 @@ PAUSE_S: Final = 0.01
 RETRY_S: Final = 0.05
 TIMEOUT_S: Final = 7.0
 BATCH_TIMERS: Final = 256
+AFTER_SWITCH_S: Final = 3.0
+"""The time in which clients find a restarted member, and repeat their calls."""
 
 
 class TimerRunner:
@@ -65,6 +71,19 @@ class TimerRunner:
         """Whether ``run`` was called. A bare node with a plain machine does not call it."""
         self.propose_expiry: Callable[[bytes], Awaitable[object]] | None = None
         """None on a bare node, whose machines receive no commands for their expiries."""
+        self._was_switching = False
+        self._held_until_s = 0.0
+        gate.listeners.append(self._note_switch)
+
+    def _note_switch(self) -> None:
+        """Note the end of a switch. Followers do so too, because the leader can change."""
+        if self._gate.is_switching:
+            self._was_switching = True
+        elif self._was_switching and self._gate.is_settled:
+            self._was_switching = False
+            if self.next_timer_ms() is not None:
+                hold_s = self._parts.engine.scaled_timeout_s(AFTER_SWITCH_S)
+                self._held_until_s = time.monotonic() + hold_s
 
     def next_timer_ms(self) -> int | None:
         """Return the timestamp at which the first timer is due, or None."""
@@ -104,6 +123,9 @@ class TimerRunner:
                 await leading.wait()
             if not self._gate.is_settled:
                 await self._gate.wait_changed()
+                continue
+            if (held_s := self._held_until_s - time.monotonic()) > 0:
+                await asyncio.sleep(held_s)
                 continue
             changed.clear()
             self._report_unknown_zones()
