@@ -36,6 +36,7 @@ T = TypeVar("T")
 STUCK_CONSUMER_S: Final = 30.0
 """A consumer that has events and handles none for this time is a problem."""
 KEY_CHARACTERS_MAX: Final = 200
+ENDED_TIMER_WARNS_MS: Final = 24 * 3600 * 1000
 BACKUP_GRACE_S: Final = 10.0
 
 _SCALARS: Final = frozenset({int, float, str, bool, type(None)})
@@ -167,6 +168,8 @@ class FailingTimer:
         failed_ms: the group's time of the last run, in milliseconds since the epoch.
         has_ended: whether the timer will not run again, because it had no period or because the
             members have voted to end it.
+        arguments: the arguments of the command as a JSON object, shortened to 2,000 characters.
+        every_s: as in ``PendingTimer``.
     """
 
     machine: str
@@ -176,6 +179,8 @@ class FailingTimer:
     failures: int
     failed_ms: int
     has_ended: bool
+    arguments: str = ""
+    every_s: float = 0
 
 
 @attrs.frozen
@@ -195,7 +200,7 @@ class MemberDetails:
         backup: the member's scheduled backups. It is None if the member has no schedule.
         running_query, running_query_s: a slow query that has not ended, and its duration so far.
         slow_calls, commands: the counts of slow calls and of applied commands, for each method.
-        failing_timers: the timers that the member has seen fail since its start.
+        failing_timers: the timers whose last run has failed.
         call_seconds, query_seconds: the durations of the commands and queries that the member has
             received.
         label: the label of the member's program.
@@ -349,7 +354,7 @@ class GroupReport:
             further = f"only {tolerated} further" if tolerated else "no further"
             text = f"without {', '.join(missing)}, the group tolerates {further} failure"
             yield Problem(Code.REDUNDANCY_LOST, text + "s" * (tolerated > 1), missing)
-        latest = {(timer.machine, timer.command): timer for timer in self.failing_timers}
+        latest = {(timer.machine, timer.command): timer for timer in recent_failures(self)}
         for timer in latest.values():
             call = f"{timer.machine}.{timer.command}"
             end = "does not run again" if timer.has_ended else "keeps running"
@@ -406,9 +411,18 @@ class GroupReport:
         }
 
 
-def shortened_key(key: str) -> str:
+def recent_failures(report: GroupReport) -> list[FailingTimer]:
+    """Return the failing timers that are a warning. Those that ended earlier are only listed."""
+    return [
+        timer
+        for timer in report.failing_timers
+        if not timer.has_ended or report.time_ms - timer.failed_ms < ENDED_TIMER_WARNS_MS
+    ]
+
+
+def shortened_key(key: str, limit: int = KEY_CHARACTERS_MAX) -> str:
     """Return a timer's key as reports have it. Members exchange reports once a second."""
-    return key if len(key) <= KEY_CHARACTERS_MAX else f"{key[:KEY_CHARACTERS_MAX]}..."
+    return key if len(key) <= limit else f"{key[:limit]}..."
 
 
 def to_json(value: Any) -> Any:

@@ -8,6 +8,7 @@ from typing import Any
 
 from consensus.group.events.consumers import ConsumerState
 from consensus.group.snapshots import CALLS, EVENTS, LinesSnapshot, read_lines
+from consensus.group.time.failing import FAILURES
 from consensus.group.time.schedule import TIME
 from consensus.machines.frames import Section
 from consensus.machines.timers import Timer
@@ -17,8 +18,8 @@ class Remnants:
     """Counts these values by their description, while it removes those that nobody needs.
 
     Attributes:
-        removed: results, and events that all named consumers have handled.
-        kept: the other events, and timers.
+        removed: results, failed timers, and events that all named consumers have handled.
+        kept: the other events, and pending timers.
     """
 
     def __init__(self) -> None:
@@ -65,7 +66,9 @@ class Remnants:
 
     def _timers(self, lines: Iterable[Any]) -> Iterator[Any]:
         for line in lines:
-            machine, _, *rows = line
+            machine, head, *rows = line
+            if not machine:
+                self.removed["failed timers"] += len(head.pop(FAILURES, ()))
             for _, *fields in rows:
                 self.kept[f"pending timers of {machine}.{Timer(*fields).method}"] += 1
             yield line

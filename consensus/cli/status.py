@@ -213,11 +213,14 @@ def timers(client: SyncClient, limit: int, offset: int, as_json: bool) -> None:
                 each.failures,
                 each.error,
                 "no" if each.has_ended else "yes",
+                duration(each.every_s) if each.every_s else "-",
                 each.key,
+                each.arguments,
             )
             for each in failing
         ]
-        print_table(("failing", "last run", "failures", "error", "repeats", "key"), rows)
+        outcome = "failing", "last run", "failures", "error", "repeats"
+        print_table((*outcome, "period", "key", "arguments"), rows)
         click.echo()
     if pending:
         print_table(

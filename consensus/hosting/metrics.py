@@ -19,7 +19,7 @@ from prometheus_client.registry import Collector
 from consensus.group.durable import CHECKPOINT_FILE, MACHINES_DIRECTORY
 from consensus.hosting.runner import Runner
 from consensus.machines.slow_calls import SLOW_CALL_S
-from consensus.report import CommandCounts, GroupReport, Histogram, MemberDetails
+from consensus.report import CommandCounts, GroupReport, Histogram, MemberDetails, recent_failures
 from consensus.runtime.stats import Durations, EngineStats
 from consensus.types import Role
 
@@ -195,7 +195,7 @@ def _group(report: GroupReport, own: MemberDetails) -> Iterator[Metric]:
     intervals_s = [each.backup.interval_s for each in report.details.values() if each.backup]
     for name, text, value in (
         ("tolerated_failures", "Further voters that may fail.", report.tolerated_failures),
-        ("timers_failing", "Timers whose last run has failed.", len(report.failing_timers)),
+        ("timers_failing", "Timers whose last run has failed.", len(recent_failures(report))),
         ("leader_priority", "This member's priority.", own.leader_priority),
         (
             "backup_age_seconds",

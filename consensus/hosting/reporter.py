@@ -20,6 +20,7 @@ from consensus import __version__
 from consensus.errors import ConsensusError
 from consensus.group.service import LeaderRequest
 from consensus.group.switch.rules import latest_state
+from consensus.hosting.failing_timers import failing_timers
 from consensus.problems import Problem
 from consensus.report import (
     CommandCounts,
@@ -264,7 +265,7 @@ class Reporter:
                 CommandCounts(machine, method, *counts)
                 for (machine, method), counts in sorted(node.group.command_stats().items())
             ),
-            failing_timers=node.group.machine.schedule.failing_timers(node.clock_ms()),
+            failing_timers=failing_timers(node.group.machine.schedule),
             call_seconds=_histogram(runner.link.stats.commands),
             query_seconds=_histogram(runner.link.stats.queries),
             label=node.group.gate.label,
@@ -291,11 +292,12 @@ class Reporter:
 
 
 def without_timer_keys(report: GroupReport) -> GroupReport:
-    """Return a report without pending timers, and with numbers for the keys of failing timers."""
+    """Return a report without pending timers, and without the values of failing timers."""
     numbers: dict[str, str] = {}
 
     def numbered(timer: FailingTimer) -> FailingTimer:
-        return attrs.evolve(timer, key=numbers.setdefault(timer.key, f"#{len(numbers) + 1}"))
+        number = numbers.setdefault(timer.key, f"#{len(numbers) + 1}")
+        return attrs.evolve(timer, key=number, arguments="")
 
     members = []
     for member in report.members:

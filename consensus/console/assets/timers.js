@@ -24,7 +24,7 @@ export function pendingTimers(timers) {
 
 export function failingTimers(timers) {
   const row = (timer) => [
-    callOf(timer),
+    [callOf(timer), h("small.mono", timer.arguments)],
     keyOf(timer),
     [
       badge(timer.error, "bad"),

@@ -1,19 +1,19 @@
 """The timers whose last run has failed. No caller receives that error, so the report shows it.
 
-This is an observation of one member, and no replicated state: it is in no snapshot or hash.
+The operator needs the list after the deployment of a correction, so snapshots contain it. No
+command reads it, and it is in no hash: after a vote, members may have seen different errors.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
-from typing import Final, NamedTuple
+from collections.abc import Callable, Mapping
+from typing import Any, Final, NamedTuple
 
 from consensus.machines.timers import Timer, Timers
-from consensus.report import FailingTimer, shortened_key
 
 KEPT_MAX: Final = 100
-ENDED_KEPT_MS: Final = 24 * 3600 * 1000
-"""For how long a timer that does not run again is listed."""
+FAILURES: Final = "failures"
+"""Their key in the first line of the section ``$time``."""
 
 
 class TimerRun(NamedTuple):
@@ -30,36 +30,47 @@ class TimerRun(NamedTuple):
     next_number: int
 
 
-class _Failure(NamedTuple):
+class TimerFailure(NamedTuple):
+    """The last of ``repetitions`` consecutive runs that have raised an exception."""
+
     run: TimerRun
     error: str
     repetitions: int
 
 
 class FailingTimers:
-    """The last failure by machine, command and key, the oldest first."""
+    """The last failure of each timer, the oldest first."""
 
     def __init__(self) -> None:
-        self._failures: dict[tuple[str, str, str], _Failure] = {}
+        self._failures: dict[tuple[str, str, str], TimerFailure] = {}
 
     def note(self, run: TimerRun, error: str) -> None:
         """Note the end of a run; ``error`` names its exception, and is "" for a success."""
-        name = run.machine, run.timer.method, run.timer.key
+        name = _name_of(run)
         former = self._failures.pop(name, None)
         if error:
-            self._failures[name] = _Failure(run, error, former.repetitions + 1 if former else 1)
+            self._failures[name] = TimerFailure(run, error, former.repetitions + 1 if former else 1)
             if len(self._failures) > KEPT_MAX:
                 del self._failures[next(iter(self._failures))]
 
-    def current(
-        self, timers: Mapping[str, Timers], clock_ms: int, offset_ms: int
-    ) -> Iterator[FailingTimer]:
-        """Yield the failures, without those of periodic timers that were cancelled or replaced."""
-        for (machine, command, key), (run, error, count) in self._failures.items():
-            has_ended = not run.next_number
-            is_recent = clock_ms - run.clock_ms < ENDED_KEPT_MS
-            if (has_ended and is_recent) or run.next_number in timers[machine].pending:
-                failed_ms = run.clock_ms + offset_ms
-                yield FailingTimer(
-                    machine, command, shortened_key(key), error, count, failed_ms, has_ended
-                )
+    def current(self, timers: Mapping[str, Timers]) -> list[TimerFailure]:
+        """Return the failures, without those of periodic timers that were cancelled or replaced."""
+        return [
+            failure
+            for (machine, _, _), failure in self._failures.items()
+            if not failure.run.next_number or failure.run.next_number in timers[machine].pending
+        ]
+
+    def load(self, stored: list[Any], current_name: Callable[[str], str]) -> None:
+        """Add the failures of ``current`` from their JSON, except those of skipped machines."""
+        for (index, machine, timer, clock_ms, next_number), error, repetitions in stored:
+            run = TimerRun(index, current_name(machine), Timer(*timer), clock_ms, next_number)
+            if run.machine:
+                self._failures[_name_of(run)] = TimerFailure(run, error, repetitions)
+
+
+def _name_of(run: TimerRun) -> tuple[str, str, str]:
+    """Return what a timer that is set again has in common with the failed timer."""
+    timer = run.timer
+    has_key = timer.key and not timer.key.startswith("#")
+    return run.machine, timer.method, timer.key if has_key else timer.call

@@ -21,14 +21,13 @@ from typing import Any, Final
 from consensus.group import names
 from consensus.group.snapshots import LINE_ITEMS, LinesSnapshot, read_lines
 from consensus.group.time.comparison import FrozenTimers
-from consensus.group.time.failing import FailingTimers, TimerRun
+from consensus.group.time.failing import FAILURES, FailingTimers, TimerFailure, TimerRun
 from consensus.machines.calls import decode_call, encode_call, prefix_of
 from consensus.machines.results import error_name
 from consensus.machines.router import Router
 from consensus.machines.timers import Timer, Timers
-from consensus.report import FailingTimer
 from consensus.runtime.logs import get_logger
-from consensus.runtime.releases import RELEASE_0_4
+from consensus.runtime.releases import RELEASE_0_4, RELEASE_0_6
 from consensus.statemachine import GroupTime, StateSnapshot, Steps
 from consensus.types import Entry
 
@@ -125,9 +124,9 @@ class Schedule:
             self._failing.note(self._run, error_name(results[0]))
             self._run = None
 
-    def failing_timers(self, clock_ms: int) -> tuple[FailingTimer, ...]:
-        """Return the timers whose last run on this member has failed."""
-        return tuple(self._failing.current(self.timers, clock_ms, self.time.offset_ms))
+    def failing_timers(self) -> list[TimerFailure]:
+        """Return the timers whose last run has failed."""
+        return self._failing.current(self.timers)
 
     def effect(self, machine: str) -> int | None:
         """Return what the timers of a machine add to the effect of a failed command."""
@@ -191,6 +190,8 @@ class Schedule:
     def snapshot(self) -> StateSnapshot:
         """Return a frozen copy for ``load_steps``."""
         head = {"offset_ms": self.time.offset_ms, "group_id": self.time.group_id}
+        if self.time.release >= RELEASE_0_6 and (failures := self.failing_timers()):
+            head[FAILURES] = failures
         copies = [(name, each.changes, each.pending.copy()) for name, each in self.timers.items()]
 
         def lines() -> Iterator[Any]:
@@ -210,6 +211,7 @@ class Schedule:
     def _load(self, machine: str, head: Any, *rows: list[Any]) -> None:
         if not machine:
             self.time.offset_ms, self.time.group_id = head["offset_ms"], head["group_id"]
+            self._failing.load(head.get(FAILURES, []), self.current_name)
         elif name := self.current_name(machine):
             timers = self._timers_of(name, head)
             for number, *fields in rows:
@@ -218,5 +220,5 @@ class Schedule:
     def replace(self, loaded: Schedule) -> None:
         """Take the state of another schedule. The machines keep their reference to ``time``."""
         self.timers, self._run, self._frozen = loaded.timers, None, None
-        self._failing = FailingTimers()  # the snapshot may include successful runs
+        self._failing = loaded._failing
         self.time.offset_ms, self.time.group_id = loaded.time.offset_ms, loaded.time.group_id

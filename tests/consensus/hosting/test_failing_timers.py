@@ -7,7 +7,9 @@ import contextlib
 import pytest
 
 from consensus import CommandFailed, MethodMachine, Refused, Table, command, context
+from consensus.backup.scrub import scrub_backup
 from consensus.group.time import failing
+from consensus.hosting.reporter import without_timer_keys
 from consensus.problems import Code
 from consensus.testing import ReplicaGroup
 from statemachines.sqlite import SqliteMachine
@@ -74,7 +76,7 @@ def test_a_periodic_timer_is_a_warning_until_it_succeeds_or_is_cancelled(group, 
     wait_until_sync(lambda: not replica.report().problems, 30)
 
 
-def test_the_last_single_timers_are_listed_for_a_day_and_refusals_are_not(group, monkeypatch):
+def test_the_last_single_timers_are_a_warning_for_a_day_and_refusals_are_not(group, monkeypatch):
     monkeypatch.setattr(failing, "KEPT_MAX", 2)
     for name in ("ann", "bob", "c" * 5000, ""):
         group.proxy(Reminders).plan(name)
@@ -83,7 +85,32 @@ def test_the_last_single_timers_are_listed_for_a_day_and_refusals_are_not(group,
     assert "bob" in bob.key and bob.has_ended
     assert len(long.key) < 300
     group.advance(24 * 3600)
-    assert not listed(group)
+    assert listed(group) == (bob, long)
+    assert not group.replicas["a"].report().problems
+    assert "raftyard_timers_failing 0.0" in group.replicas["a"].metrics()
+
+
+@pytest.mark.parametrize("machine", [Reminders, StoredReminders])
+@pytest.mark.parametrize("crash", [False, True])
+@pytest.mark.slow_variants
+def test_a_failed_timer_stays_listed_after_a_restart(machine, crash):
+    with ReplicaGroup(machine, size=1) as group:
+        group.proxy(machine).plan("ann")
+        group.advance(0)
+        (before,) = listed(group)
+        group.restart(crash=crash)
+        assert listed(group) == (before,)
+
+
+def test_only_an_operator_and_an_unscrubbed_backup_have_its_arguments(group, tmp_path):
+    group.proxy(Reminders).plan("confidential")
+    group.advance(0)
+    report = group.replicas["a"].report()
+    assert report.failing_timers[0].arguments == '{"name": "confidential"}'
+    assert "confidential" not in str(without_timer_keys(report))
+    group.replicas["a"].backup(tmp_path / "full")
+    assert "failed timers: 1" in scrub_backup(tmp_path / "full", tmp_path / "copy").removed
+    assert b"confidential" not in (tmp_path / "copy").read_bytes()
 
 
 @pytest.mark.parametrize("machine", [Reminders, StoredReminders])

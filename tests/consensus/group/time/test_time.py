@@ -223,7 +223,7 @@ def test_a_periodic_timer_ends_on_all_members_when_its_command_fails_by_a_vote(s
     wait_until_sync(lambda: pending(group) == [[0]] * 3, 60)
 
     async def have_ended(node):
-        failing = node.group.machine.schedule.failing_timers(node.clock_ms())
+        failing = node.group.machine.schedule.failing_timers()
         return [each.has_ended for each in failing]
 
     assert [on_node(each, have_ended) for each in group.values()] == [[True]] * 3

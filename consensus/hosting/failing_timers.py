@@ -1,0 +1,39 @@
+"""Describes the failed timers for a member's report."""
+
+from __future__ import annotations
+
+import functools
+import json
+from typing import Final
+
+from consensus.group.time.failing import KEPT_MAX
+from consensus.group.time.schedule import Schedule
+from consensus.report import FailingTimer, shortened_key
+
+ARGUMENTS_CHARACTERS_MAX: Final = 2000
+
+
+def failing_timers(schedule: Schedule) -> tuple[FailingTimer, ...]:
+    """Return the timers whose last run has failed, the oldest first."""
+    return tuple(
+        FailingTimer(
+            machine=run.machine,
+            command=run.timer.method,
+            key=shortened_key(run.timer.key),
+            error=error,
+            failures=repetitions,
+            failed_ms=run.clock_ms + schedule.time.offset_ms,
+            has_ended=not run.next_number,
+            arguments=_arguments_of(run.timer.call),
+            every_s=run.timer.every_ms / 1000,
+        )
+        for run, error, repetitions in schedule.failing_timers()
+    )
+
+
+@functools.lru_cache(KEPT_MAX)  # a member reports once a second
+def _arguments_of(call: str) -> str:
+    from consensus.backup.entries import describe_call  # most members never need this module
+
+    arguments = describe_call(call.encode()).get("arguments", {})
+    return shortened_key(json.dumps(arguments, ensure_ascii=False), ARGUMENTS_CHARACTERS_MAX)
