@@ -24,6 +24,7 @@ from consensus.machines.machine_record import FILE_NAME
 from consensus.statemachine import SNAPSHOT_CHUNK_BYTES_MAX
 from consensus.storage.directory import stored_group
 from consensus.storage.durable import sync_directory, sync_file
+from consensus.storage.program_record import all_programs
 from consensus.types import Position
 
 FORMAT_NAME: Final = b"raftyard backup "
@@ -50,6 +51,7 @@ class BackupInfo:
         cluster: the name of the group; empty if its engine has none.
         members: the addresses of the group's members at that time.
         machine: the content of ``machine.json``, which names the classes; None if there was none.
+        programs: the hashes of all programs that the group has run, if the member knew them.
     """
 
     index: int
@@ -59,6 +61,7 @@ class BackupInfo:
     cluster: str
     members: dict[str, str]
     machine: dict[str, Any] | None = attrs.field(repr=False)
+    programs: list[dict[str, str]] = attrs.field(factory=list, repr=False)
 
 
 def describe_backup(
@@ -78,6 +81,7 @@ def describe_backup(
         cluster=stored.cluster if stored else "",
         members=members,
         machine=machine,
+        programs=all_programs(directory),
     )
 
 
@@ -94,7 +98,7 @@ def encode_backup(info: BackupInfo, snapshot: Iterable[bytes]) -> Iterator[bytes
 
 def decode_info(line: bytes) -> BackupInfo:
     """Read the second line of a backup file. Fields of later releases are ignored."""
-    fields = json.loads(line)
+    fields = {"programs": [], **json.loads(line)}
     return BackupInfo(**{key: fields[key] for key in attrs.fields_dict(BackupInfo)})
 
 

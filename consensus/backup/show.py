@@ -41,6 +41,7 @@ def write_backup_json(path: Path | str, output: TextIO) -> None:
     """
     with open_backup(path) as backup:
         fields = attrs.asdict(backup.info)
+        del fields["programs"]
         only_name = (fields.pop("machine") or {}).get("machine", "")
         fields["not_shown"] = _not_shown(backup.chunks(), only_name)
         states = (

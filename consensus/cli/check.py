@@ -72,6 +72,8 @@ def check(
     warnings = findings.all_warnings()
     for warning in warnings:
         click.echo(f"warning: {warning}", err=True)
+    for note in findings.notes:
+        click.echo(f"note: {note}", err=True)
     click.echo(f"members would start with the data in {against}")
     click.echo(f"verdict: {_verdict(findings)}")
     if warnings and strict:

@@ -19,7 +19,7 @@ from __future__ import annotations
 import contextlib
 import json
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
-from functools import partial
+from functools import cached_property, partial
 from typing import Any
 
 import attrs
@@ -44,6 +44,7 @@ from consensus.group.checks.stored_keys import ChangedKeys
 from consensus.group.checks.stored_values import Inspector, changed_items, changed_type, reused_name
 from consensus.group.events.consumers import CONSUMERS
 from consensus.group.events.history import EventHistory
+from consensus.group.recorder import digests_of
 from consensus.group.snapshots import CALLS, EVENTS, VERSIONS, read_lines
 from consensus.group.switch.entries import SWITCH, LabelledCommand, read_entry, read_section
 from consensus.group.time.pending_calls import PENDING_TIMERS, unresolved_call
@@ -60,6 +61,7 @@ from consensus.machines.stored_rows import as_texts, classes_to_decode, replace_
 from consensus.machines.versions import PREFIX, missing_version
 from consensus.runtime.releases import RELEASE_0_3
 from consensus.statemachine import GroupTime, run_steps
+from consensus.storage.program_record import Digests, is_same_program
 from consensus.types import Entry
 
 
@@ -77,6 +79,7 @@ class StoredData:
         has_peers: the snapshot stands for a group of several members, which all run its program.
         is_paused: the member stops before some command, so it runs no timer.
         index: the index of the snapshot.
+        all_programs: every program that the group has run; empty if some may be unknown.
     """
 
     snapshot: Iterable[bytes] | None = None
@@ -88,6 +91,7 @@ class StoredData:
     has_peers: bool = False
     is_paused: bool = False
     index: int = 0
+    all_programs: Sequence[Digests] = ()
 
 
 class CompatibilityCheck:
@@ -118,6 +122,12 @@ class CompatibilityCheck:
         last_label = self._stored.last_label
         return self._label != (self._snapshot_label if last_label is None else last_label)
 
+    @cached_property
+    def _may_be_rollback(self) -> bool:
+        present = digests_of(self._program, None)  # a rollback can have a new label
+        earlier = self._stored.all_programs
+        return not earlier or any(is_same_program(present, program) for program in earlier)
+
     def run(self) -> Findings:
         """Return the findings; raise ``IncompatibleProgram`` for an unknown version."""
         if self._stored.snapshot is not None:
@@ -134,6 +144,11 @@ class CompatibilityCheck:
             if not adapter.has_json_state and name in self._last:
                 for _, change in changed_classes({name: self._last[name]}, self._program):
                     self.findings.add(change, "")
+        if lost := {field for _, values in self._inspectors for field in values.lost_fields}:
+            self.findings.notes.append(
+                f"this program drops {', '.join(sorted(lost))}. Once it has taken commands, only "
+                "a backup returns these values, and a switch back does not"
+            )
         return self.findings
 
     def obstacles(self) -> list[Change]:
@@ -157,6 +172,8 @@ class CompatibilityCheck:
     def _add(
         self, place: str, is_described: bool, change: Change, impact: Impact = Impact.HARMFUL
     ) -> None:
+        if impact is Impact.UNLESS_ROLLBACK and not self._may_be_rollback:
+            impact = Impact.HARMFUL
         is_harmful = impact is Impact.HARMFUL and is_described and self._is_new
         self.findings.add(change, place, refuses=is_harmful or impact is Impact.FATAL)
 
@@ -217,7 +234,10 @@ class CompatibilityCheck:
         if former and not (adapter.own.dump_state or adapter.own.load_state):
             self._check_attributes(name, former, state, place)
             if isinstance(state, dict) and not self.findings.refusals():
-                for change in changed_items(name, state, former, present, adapter.table.codec):
+                kind = type(adapter.machine)
+                for change in changed_items(
+                    name, kind, state, former, present, adapter.table.codec
+                ):
                     place.add(change, Impact.WARNING)
 
     def _check_attributes(
@@ -236,7 +256,7 @@ class CompatibilityCheck:
         for attribute in present["attributes"]:
             was_dropped = attribute in former.get("dropped", ()) and attribute not in before
             if was_dropped and attribute in (state or ()):
-                place.add(reused_name(f"{kind.__name__}.{attribute}"), Impact.WARNING)
+                place.add(reused_name(f"{kind.__name__}.{attribute}"), Impact.UNLESS_ROLLBACK)
         if removed and added:
             # A new version may delete the attributes that an earlier migration has converted.
             is_same_version = former.get("version") == present["version"]

@@ -32,6 +32,7 @@ from consensus.machines.router import Router, SingleRouter
 from consensus.remote.client import SyncClient
 from consensus.statemachine import StateMachine
 from consensus.storage.directory import stored_identity
+from consensus.storage.program_record import all_programs
 
 REFUSALS_MAX: Final = 5
 """An error names so many changes."""
@@ -137,7 +138,12 @@ def check_backup(
     with open_backup(path) as backup:
         record = MachineRecord(None, backup.info.machine)
         has_peers = len(backup.info.members) > 1 and not is_restore
-        stored = StoredData(snapshot=backup.chunks(), index=backup.info.index, has_peers=has_peers)
+        stored = StoredData(
+            snapshot=backup.chunks(),
+            index=backup.info.index,
+            has_peers=has_peers,
+            all_programs=backup.info.programs,
+        )
         return _check(machine, source or path, record, stored, skip_calls, is_start=is_restore)
 
 
@@ -196,6 +202,7 @@ def _stored_data(machine: StateMachine, history: StoredHistory, pause_at: int) -
         index=first - 1,
         entries=entries,
         is_paused=pause_at >= first,
+        all_programs=all_programs(directory),
     )
 
 

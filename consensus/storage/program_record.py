@@ -88,3 +88,9 @@ class ProgramRecord:
 def program_changes(directory: Path) -> list[int]:
     """Return the indexes of the states with which the recorded programs have begun."""
     return [period.after_index for period in ProgramRecord.read(directory).periods]
+
+
+def all_programs(directory: Path | None) -> list[Digests]:
+    """Return every program that has applied the group's log; none if some may be missing."""
+    record = ProgramRecord.read(directory)
+    return [] if record.complete_after else [period.program for period in record.periods]

@@ -14,6 +14,8 @@ class Impact(enum.Enum):
 
     WARNING = enum.auto()
     """It may be harmless."""
+    UNLESS_ROLLBACK = enum.auto()
+    """It is harmful, unless the group returns to an earlier program."""
     HARMFUL = enum.auto()
     """It would halt the member later, or give values another meaning."""
     FATAL = enum.auto()
@@ -45,6 +47,8 @@ class Findings:
         self.obstacles: list[Change] = []
         """The obstacles to a rolling restart. A member that starts does not look for them."""
         self.changes_label = False
+        self.notes: list[str] = []
+        """Intended effects that the operator should know before the deployment."""
         self.states: dict[MethodAdapter, Any] = {}
         """The states that the check has decoded. They are complete unless a change is refused."""
 

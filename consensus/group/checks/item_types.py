@@ -25,9 +25,64 @@ ItemTypes = dict[str, dict[str, list[str]]]
 
 _SEQUENCES: Final = (list, set, frozenset, deque)
 _KEY: Final = "a key"
+_SHOWN_PARTS_MAX: Final = 8
 
 
 def item_types_of(machine: type) -> ItemTypes:
+    """Return the names of the ``item_hints_of`` a machine."""
+    return {
+        attribute: {role: _full_names(hint) for role, hint in roles.items()}
+        for attribute, roles in item_hints_of(machine).items()
+    }
+
+
+def _alternatives(hint: Any) -> tuple[Any, ...]:
+    is_union = typing.get_origin(hint) in (typing.Union, types.UnionType)
+    return typing.get_args(hint) if is_union else (hint,)
+
+
+def _parts(hint: Any) -> tuple[Any, ...]:
+    """Return the annotations in a tuple of a fixed length; none for any other annotation."""
+    parts = typing.get_args(hint) if typing.get_origin(hint) is tuple else ()
+    return () if Ellipsis in parts else parts
+
+
+def _full_names(hint: Any) -> list[str]:
+    """Return ``type_names``, in which a tuple also names its parts."""
+    names = []
+    for alternative in _alternatives(hint) if type_names(hint) else ():
+        parts = [" | ".join(_full_names(part)) or "Any" for part in _parts(alternative)]
+        names += [f"tuple[{', '.join(parts)}]"] if parts else type_names(alternative)
+    return sorted(names)
+
+
+def has_type(value: Any, hint: Any) -> bool:
+    """Return False if a value certainly lacks the annotated type."""
+    alternatives = _alternatives(hint)
+    if len(alternatives) > 1:
+        return any(has_type(value, alternative) for alternative in alternatives)
+    if (parts := _parts(hint)) and isinstance(value, tuple):
+        return len(value) == len(parts) and all(map(has_type, value, parts))
+    names = type_names(hint)
+    return not names or is_one_of(value, names)
+
+
+def is_one_of(value: Any, class_names: list[str]) -> bool:
+    """Return whether an annotation with these classes accepts a value."""
+    names = {kind.__name__ for kind in type(value).__mro__}
+    if isinstance(value, int):
+        names.add("float")
+    return not names.isdisjoint(class_names)
+
+
+def type_text(value: Any) -> str:
+    """Return the type of a value as an annotation."""
+    if type(value) is tuple and 0 < len(value) <= _SHOWN_PARTS_MAX:
+        return f"tuple[{', '.join(map(type_text, value))}]"
+    return type(value).__name__
+
+
+def item_hints_of(machine: type) -> dict[str, dict[str, Any]]:
     """Return what the annotations in a machine's class and in its ``__init__`` declare."""
     hints: dict[str, Any] = {}
     with contextlib.suppress(Exception):  # such as names that are imported for type checkers only
@@ -39,7 +94,7 @@ def item_types_of(machine: type) -> ItemTypes:
     found = {}
     for name, hint in hints.items():
         parts = zip(_roles(typing.get_origin(hint)), typing.get_args(hint), strict=False)
-        if declared := {role: type_names(part) for role, part in parts}:
+        if declared := dict(parts):
             found[name] = declared
     return with_stored_names(machine, found)
 

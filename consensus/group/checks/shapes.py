@@ -221,11 +221,13 @@ def replacement(
     else:  # a guess could give a field the values of another one
         renames = dict.fromkeys(removed, "new_name")
     names = removed if is_machine else [f"{name}.{field}" for field in removed]
+    keeps_values = bool(kind and kind.__dictoffset__ and not issubclass(kind, tuple))
+    migration = ". A @migration can still convert dropped values" if keeps_values else ""
     return Change(
         f"{name} had {', '.join(removed)}, and now has {', '.join(present)}, which would not get "
         "the stored values",
         f"Declare a rename with __renamed_fields__ = {json.dumps(renames, ensure_ascii=False)} "
-        f"in {name}, {or_drop(*names)}",
+        f"in {name}, {or_drop(*names)}{migration}",
     )
 
 

@@ -14,7 +14,13 @@ from consensus.codec.records import UNSET
 from consensus.codec.references import ReadObjects
 from consensus.codec.table.rows import RowGroup
 from consensus.group.checks.findings import Change, Impact, or_drop
-from consensus.group.checks.item_types import stored_items
+from consensus.group.checks.item_types import (
+    has_type,
+    is_one_of,
+    item_hints_of,
+    stored_items,
+    type_text,
+)
 from consensus.group.checks.programs import MachineDescription
 from consensus.group.checks.shapes import (
     Shape,
@@ -33,20 +39,22 @@ def changed_type(
     subject: str, value: Any, former: list[str] | None, present: list[str] | None
 ) -> Change | None:
     """Return the change of an annotation that a stored value no longer matches."""
-    names = {kind.__name__ for kind in type(value).__mro__}
-    if isinstance(value, int):
-        names.add("float")
-    if not former or not present or former == present or not names.isdisjoint(present):
+    if not former or not present or former == present or is_one_of(value, present):
         return None
+    return _retyped(subject, value, present)
+
+
+def _retyped(subject: str, value: Any, present: list[str]) -> Change:
     return Change(
         f"{subject} is declared as {' | '.join(present)} now, but a stored value stays a "
-        f"{type(value).__name__}",
+        f"{type_text(value)}",
         "Accept both types, or declare a version and convert the values in its @migration",
     )
 
 
 def changed_items(
     machine: str,
+    kind: type,
     state: Mapping[str, Any],
     former: MachineDescription,
     present: MachineDescription,
@@ -58,17 +66,17 @@ def changed_items(
         for before, (role, after) in zip(former_types, roles.items(), strict=False):
             if before and after and not set(before) <= set(after):
                 subject = f"{role} of {machine}.{attribute}"
+                hint = item_hints_of(kind)[attribute][role]
                 for item in stored_items(state.get(attribute), role, codec):
-                    if change := changed_type(subject, item, before, after):
-                        yield change
+                    if not has_type(item, hint):
+                        yield _retyped(subject, item, after)
 
 
 def reused_name(name: str) -> Change:
     """Return the change of a program that declares a field or attribute that it had dropped."""
     return Change(
         f"{name} was dropped, and now gets its old values back",
-        "Unless this is a rollback, choose another name, or first erase the values with "
-        "`raftyard backup scrub`",
+        "Choose another name. To get the values back, deploy the unchanged program that had them",
     )
 
 
@@ -104,6 +112,8 @@ class Inspector(ValueCodec):
         Each has the result of ``_lost_field``."""
         self.changed_classes: set[str] = set()
         """The changed classes of which values were read."""
+        self.lost_fields: set[str] = set()
+        """The fields that values had, and that their classes have lost."""
         self.failures = 0
 
     @functools.cached_property
@@ -199,6 +209,8 @@ class Inspector(ValueCodec):
         if replaced := self._replacement(name, content):
             self._found(replaced, Impact.HARMFUL)
         self._removed_field = self._lost_field(name, content) or self._removed_field
+        lost = {*fields_in(former)}.intersection(content).difference(fields_in(present))
+        self.lost_fields.update(f"{name}.{field}" for field in lost)
         before = former.get("types", {})
         after = present.get("types", {})
         retyped = [field for field in after if before.get(field, after[field]) != after[field]]
@@ -218,7 +230,7 @@ class Inspector(ValueCodec):
         added = {*fields_in(present)}.intersection(content).difference(fields_in(former))
         reused = {f"{name}.{field}" for field in added}.intersection(self._formerly_dropped)
         for field in sorted(reused):
-            self._found(reused_name(field), Impact.WARNING)
+            self._found(reused_name(field), Impact.UNLESS_ROLLBACK)
         return not (replaced or reused or retyped or computed or UNSET in content)
 
     def _lost_field(self, name: str, content: dict[str, Any]) -> str:

@@ -6,7 +6,7 @@ from click.testing import CliRunner
 from consensus.cli.app import main
 from consensus.errors import IncompatibleProgram
 from consensus.testing import check_release
-from tests.consensus.hosting.shop import RENAMED_FIELD, declare
+from tests.consensus.hosting.shop import RENAMED_FIELD, assert_refused, declare
 from tests.consensus.hosting.shop import member as member
 from tests.consensus.hosting.shop import release as release
 
@@ -78,3 +78,67 @@ def test_a_new_private_attribute_without_a_constant_default_is_a_warning(member,
     private = "_id = pydantic.PrivateAttr(default_factory=uuid.uuid4)\n    mail: str"
     member(release(model, ("mail: str", private)))
     assert "lacks the new private attribute _id" in member.replica.status().problems[0]
+
+
+@pytest.mark.parametrize("name", ["Person.mail", "Shop.notes"])
+def test_only_a_rollback_may_use_a_dropped_name_again(member, release, tmp_path, name):
+    notes = "visits = 0", "visits = 0; self.notes = 'old'"
+    first = release(notes)
+    member(first).keep(first.Person("ann@"))
+    member(release(RENAMED_FIELD, declare('__dropped__ = ["Person.mail", "notes"]'))).keep(1)
+    member.replica.backup(tmp_path / "backup")
+    member.stop()
+    for data in member.directory, tmp_path / "backup":
+        with pytest.raises(IncompatibleProgram, match=f"{name} was dropped"):
+            check_release(release(notes, OTHER_EFFECT).Shop(), data)
+        assert f"{name} was dropped" in str(check_release(release(notes, LABEL).Shop(), data))
+
+
+def test_the_check_says_which_fields_a_switch_back_does_not_return(member, release):
+    first = release()
+    member(first).keep(first.Person("ann@"))
+    member.stop()
+    second = release(RENAMED_FIELD, declare('__dropped__ = ["Person.mail"]'), LABEL)
+    arguments = ["check", f"{second.__name__}:Shop", "--strict", f"--against={member.directory}"]
+    result = CliRunner().invoke(main, arguments)
+    assert result.exit_code == 0
+    assert "note: this program drops Person.mail" in result.output
+
+
+def test_the_parts_of_a_tuple_are_compared(member, release):
+    def typed(key):
+        return release(("self.rows =", f"self.rows: Table[{key}, str] ="))
+
+    member(typed("tuple[str, int]")).put(("ann", 1), "x")
+    member.stop()
+    for key in "tuple", "tuple[object, ...]", "tuple[str, int | None]", "tuple[str, int] | int":
+        assert check_release(typed(key).Shop(), member.directory) == []
+    for key in "tuple[str, int, int]", "tuple[int, str]", "tuple[str, tuple[int, int]]":
+        (warning,) = check_release(typed(key).Shop(), member.directory)
+        assert f"as {key} now, but a stored value stays a tuple[str, int]" in warning
+
+
+MIGRATION = """__dropped__ = ["Person.mail"]
+    @migration(2)
+    def split(self):
+        for person in *self.items, self.rows[1]:
+            person.user, person.host = person.mail.split("@")
+"""
+MODEL = "@dataclass\nclass Person:", "from pydantic import BaseModel\nclass Person(BaseModel):"
+
+
+@pytest.mark.drill("refusal: a field was split")
+@pytest.mark.parametrize("kind", [(), (MODEL,)], ids=["dataclass", "pydantic"])
+def test_a_migration_converts_a_dropped_field_as_the_refusal_says(member, release, kind):
+    first = release(*kind)
+    shop = member(first)
+    shop.keep(first.Person(mail="ann@a"))
+    shop.put(1, first.Person(mail="bob@b"))
+    split = *kind, ('mail: str = ""', 'user: str = ""\n    host: str = ""')
+    assert_refused(member, release(*split), "A @migration can still convert dropped values")
+    version = "(MethodMachine)", "(MethodMachine, version=2)"
+    shop = member(release(*split, declare(MIGRATION), version, ("Table, ", "Table, migration, ")))
+    shop.keep(None)
+    _, (ann, _), (bob,) = shop.read()
+    assert (ann.user, ann.host, bob.user, bob.host) == ("ann", "a", "bob", "b")
+    assert member.replica.health(30).problems == ()

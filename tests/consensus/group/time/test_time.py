@@ -224,7 +224,7 @@ def test_a_periodic_timer_ends_on_all_members_when_its_command_fails_by_a_vote(s
 
     async def have_ended(node):
         failing = node.group.machine.schedule.failing_timers()
-        return [each.has_ended for each in failing]
+        return [not each.run.next_number for each in failing]
 
     assert [on_node(each, have_ended) for each in group.values()] == [[True]] * 3
     assert group.states() == [[0]] * 3
