@@ -244,9 +244,9 @@ class MemberView:
         available: whether it is reachable, has its state, and has not stopped applying commands.
         last_contact_s: the time since the member's last message. It is None if there was none.
         lag: the committed commands that it has not applied; None if that is not known. For a member
-            of release 0.3.0, the entries that its log lacks.
+            without details, the entries that its log lacks.
         details: the status that the member has reported. It is None if the member has reported
-            nothing, which is always so for release 0.3.0.
+            nothing.
     """
 
     name: str
@@ -270,7 +270,7 @@ class GroupReport:
             reporter knows no leader.
         members: all members, in the order of their names.
         from_leader: whether ``members`` is the leader's view. If not, there is no leader, or the
-            leader runs release 0.3.0, and the reporter tells what it knows itself.
+            leader has not answered, and the reporter tells what it knows itself.
         time_ms: the group's time, in milliseconds since the epoch.
         active_release: the release of Raftyard that the group has activated; "" if it is not known.
         consumers: the named consumers of all machines.

@@ -2,8 +2,7 @@
 
 Once a second, each member sends its details to the leader, which answers with its view of all
 members. So every member has a recent report, also for metrics and after the leader is lost. Nothing
-of this is logged or stored. A leader of release 0.3.0 refuses the request; a member then reports
-what its own connections show.
+of this is logged or stored. Without an answer, a member reports what its own connections show.
 """
 
 from __future__ import annotations

@@ -69,7 +69,7 @@ def _completed(seen: MemberView, own: MemberView) -> MemberView:
 
 
 def _report_of_status(status: Mapping[str, Any]) -> GroupReport:
-    """Return the little that ``GET /status`` tells, for a member of release 0.3.0 or earlier."""
+    """Return the little that ``GET /status`` tells, for a member that starts or is busy."""
     problems = [problem.to_json() for problem in problems_in(status)]
     details = from_json(MemberDetails, {**status, "problems": problems})
     members = []

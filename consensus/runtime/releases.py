@@ -15,7 +15,7 @@ RELEASE_0_4: Final[Release] = (0, 4)
 RELEASE_0_5: Final[Release] = (0, 5)
 RELEASE_0_6: Final[Release] = (0, 6)
 NEWEST_RELEASE: Final = RELEASE_0_6
-OLDEST_RELEASE: Final = "0.3"
+OLDEST_RELEASE: Final = "0.5"
 """Members of earlier releases are refused in every group."""
 
 

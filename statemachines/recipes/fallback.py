@@ -1,4 +1,4 @@
-"""Calls with arguments that members of release 0.2.0, or the overrides of a subclass, may lack."""
+"""Calls with arguments that the overrides of a subclass may lack."""
 
 from __future__ import annotations
 

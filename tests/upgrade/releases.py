@@ -29,13 +29,13 @@ COMMITS: Final = (FIRST_COMMIT, SECOND_COMMIT)
 """The releases that report the version 0.1.0. Their data and clients work; their members do not."""
 THIRD_COMMIT: Final = "864be27"
 """Release 0.2.0. Its data and clients work; its members do not."""
-OLDEST_PEER_COMMIT: Final = "40be719"
-"""Release 0.3.0, the oldest whose members can form a group with those of the present one."""
+FOURTH_COMMIT: Final = "40be719"
+"""Release 0.3.0."""
 FIFTH_COMMIT: Final = "33497a1"
 """Release 0.4.0."""
 PREVIOUS_COMMIT: Final = "763847f"
-"""Release 0.5.0."""
-ALL_COMMITS: Final = (*COMMITS, THIRD_COMMIT, OLDEST_PEER_COMMIT, FIFTH_COMMIT, PREVIOUS_COMMIT)
+"""Release 0.5.0, the oldest whose members can form a group with those of the present one."""
+ALL_COMMITS: Final = (*COMMITS, THIRD_COMMIT, FOURTH_COMMIT, FIFTH_COMMIT, PREVIOUS_COMMIT)
 """Every release, in order."""
 
 
@@ -102,11 +102,6 @@ def released(commit: str) -> Release:
 def first_release() -> Release:
     """See ``released``."""
     return released(FIRST_COMMIT)
-
-
-def oldest_peer_release() -> Release:
-    """See ``released``."""
-    return released(OLDEST_PEER_COMMIT)
 
 
 def previous_release() -> Release:

@@ -1,4 +1,4 @@
-"""A member with a table, timers, a consumer and SQLite, in any release since 0.3.0.
+"""A member with a table, timers, a consumer and SQLite, in this release or the previous one.
 
 It makes calls all the time. For each line of input it prints its acknowledged calls, the names
 in each part of the state, and its problems. The line "pause" ends the calls.
@@ -33,7 +33,7 @@ class Line:
     day: date
 
 
-class Journal(MethodMachine):
+class Journal(MethodMachine, label=os.environ["LABEL"]):
     def __init__(self):
         self.lines = []
         self.rows = Table()

@@ -12,7 +12,7 @@ from consensus.cli.app import main
 from consensus.errors import FeatureUnavailable
 from consensus.launcher.ports import free_addresses
 from statemachines import move_subscription, subscribe
-from tests.upgrade.releases import oldest_peer_release
+from tests.upgrade.releases import FOURTH_COMMIT, released
 
 MEMBER = """
 import sys
@@ -44,7 +44,7 @@ def test_it_gets_its_events_and_is_told_what_needs_an_upgrade(tmp_path):
     address, client_address = free_addresses(2)
     command = [sys.executable, "-c", MEMBER, tmp_path / "a", address, client_address]
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
-    with subprocess.Popen(command, cwd=oldest_peer_release().tree, **pipes) as member:
+    with subprocess.Popen(command, cwd=released(FOURTH_COMMIT).tree, **pipes) as member:
         try:
             assert "ready\n" in member.stdout
             with SyncClient(client_address) as client:

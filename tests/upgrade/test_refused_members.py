@@ -13,15 +13,15 @@ from consensus.engines.pysyncobj import PySyncObjEngine
 from consensus.transport.handshake import too_old
 from statemachines import Counter
 from tests.interop import free_ports
-from tests.upgrade.releases import COMMITS, THIRD_COMMIT, released
+from tests.upgrade.releases import COMMITS, FIFTH_COMMIT, released
 from tests.waiting import wait_until
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("commit", [*COMMITS, THIRD_COMMIT])
+@pytest.mark.parametrize("commit", [*COMMITS, FIFTH_COMMIT])
 async def test_it_joins_no_group_and_both_ways_forward_are_named(commit, tmp_path):
     old = released(commit)
-    directions = 1 if commit == THIRD_COMMIT else 2  # the welcome of 0.2.0 is that of 0.3.0
+    directions = 1 if commit == FIFTH_COMMIT else 2  # a welcome names no release
     a, b, client = (f"127.0.0.1:{port}" for port in free_ports(3))
 
     def node(name):
@@ -40,7 +40,7 @@ async def test_it_joins_no_group_and_both_ways_forward_are_named(commit, tmp_pat
 
                 def reasons():
                     return {
-                        e["event"]: e["reason"] for e in logs if "before 0.3" in e.get("reason", "")
+                        e["event"]: e["reason"] for e in logs if "before 0.5" in e.get("reason", "")
                     }
 
                 await wait_until(lambda: len(reasons()) == directions, 90, "it is refused")
@@ -48,7 +48,7 @@ async def test_it_joins_no_group_and_both_ways_forward_are_named(commit, tmp_pat
             other.kill()
             await other.wait()
         for reason in reasons().values():
-            assert "to 0.3 first" in reason and "stop all members" in reason
+            assert "to 0.5 first" in reason and "stop all members" in reason
         assert (present.status().engine.term, present.engine.peer_releases()) == (0, {})
         async with node("b"):
             assert (await present.propose(Counter.encode("add", amount=2), 60)).result == 2
@@ -95,11 +95,11 @@ def pair(request, tmp_path):
 
 
 def refusals(logs):
-    return [each["reason"] for each in logs if "before 0.3" in each.get("reason", "")]
+    return [each["reason"] for each in logs if "before 0.5" in each.get("reason", "")]
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("commit", [COMMITS[0], THIRD_COMMIT])
+@pytest.mark.parametrize("commit", [COMMITS[0], FIFTH_COMMIT])
 async def test_the_pysyncobj_engine_refuses_it_too(commit, pair):
     old = released(commit)
     with capture_logs() as logs:

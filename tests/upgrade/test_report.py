@@ -1,4 +1,4 @@
-"""The report of a group in which a member runs release 0.3.0, as follower and as leader."""
+"""The report of a group in which a member runs the previous release, as follower and as leader."""
 
 import contextlib
 import subprocess
@@ -7,13 +7,13 @@ import sys
 import pytest
 from click.testing import CliRunner
 
-from consensus import Replica, SyncClient, Unsupported
+from consensus import Replica, SyncClient
 from consensus.cli import main
 from consensus.launcher.ports import free_addresses
 from consensus.problems import Code
 from statemachines import Counter
 from tests.consensus.hosting.reports import wait_for
-from tests.upgrade.releases import oldest_peer_release
+from tests.upgrade.releases import previous_release
 
 MEMBER = """
 import sys
@@ -38,7 +38,7 @@ def test_a_mixed_group_is_reported_from_each_address(tmp_path):
     members = dict(zip("abc", addresses, strict=True))
     command = [sys.executable, "-c", MEMBER, tmp_path / "a", old_client, *addresses]
     with contextlib.ExitStack() as running:
-        old = subprocess.Popen(command, cwd=oldest_peer_release().tree, stdin=subprocess.PIPE)
+        old = subprocess.Popen(command, cwd=previous_release().tree, stdin=subprocess.PIPE)
         running.enter_context(old)
         running.callback(old.kill)
         new = Replica("b", members, tmp_path / "b", client_address=new_client)
@@ -50,21 +50,16 @@ def test_a_mixed_group_is_reported_from_each_address(tmp_path):
 
         new.transfer_leadership("b")
         report = wait_for(third.report, lambda it: has_all_members(it) and it.leader == "b")
-        assert (report.members[0].release, report.members[0].details) == ("0.3.0", None)
+        assert report.members[0].release == "0.5.0"
         wait_for(third.report, lambda it: it.from_leader and it.members[0].lag == 0)
         wait_for(both.report, lambda it: "a" in it.details)
         assert both.list_timers() == ()
 
         new.transfer_leadership("a")
-        report = wait_for(new.report, lambda it: has_all_members(it) and it.leader == "a")
-        assert not report.from_leader and report.active_release == "0.3"
+        wait_for(new.report, lambda it: has_all_members(it) and it.leader == "a")
+        wait_for(new.report, lambda it: it.from_leader and it.active_release == "0.5")
         third.stop()
         wait_for(new.report, lambda it: Code.REDUNDANCY_LOST in [p.code for p in it.problems])
 
         done = CliRunner().invoke(main, ["status", "--endpoints", old_client, "--timeout", "30"])
-        assert done.exit_code == 0 and "only what a knows" in done.stdout
-        assert [line.split()[-1] for line in done.stdout.splitlines()[3:6]] == [
-            *("ok", "unknown", "unknown")
-        ]
-        with SyncClient(old_client) as client, pytest.raises(Unsupported, match="older release"):
-            client.list_timers()
+        assert done.exit_code == 0 and "redundancy-lost" in done.stdout

@@ -13,7 +13,7 @@ from random import Random
 
 import pytest
 
-from tests.upgrade.releases import Release, oldest_peer_release
+from tests.upgrade.releases import Release
 from tests.upgrade.rolling import (
     MIXED,
     ROLLED_BACK,
@@ -41,10 +41,6 @@ async def test_kvstore_on_pysyncobj_and_a_custom_machine(tmp_path: Path, previou
         machine = both.create_task(served_machine(tmp_path / "machine", previous, MIXED))
     assert kvstore.result() > 0
     assert machine.result() > 0
-
-
-async def test_kvstore_beside_the_oldest_release_that_is_accepted(tmp_path: Path) -> None:
-    assert await kvstore_native(tmp_path, oldest_peer_release(), MIXED) > 0
 
 
 def test_longer_upgrades_end_with_every_member_upgraded() -> None:

@@ -10,25 +10,22 @@ from pathlib import Path
 import pytest
 
 from consensus.launcher.ports import free_addresses
-from tests.upgrade.releases import PRESENT, oldest_peer_release, previous_release
+from tests.upgrade.releases import PRESENT, previous_release
 from tests.waiting import wait_until_sync
 
 PROGRAM = Path(__file__).with_name("replica_program.py")
-UPGRADES = {
-    # One member goes back, and an old member catches up from an upgraded leader.
-    "0.4": [(0, "present"), (0, "0.4"), (1, "present"), (2, "present"), (0, "0.4"), (0, "present")],
-    # Three releases serve together. Then the mixed group activates 0.4, and later the present one.
-    "0.3": [(0, "present"), (0, "0.3"), (1, "present"), (2, "0.4"), (0, "present"), (2, "present")],
-}
-"""For the release of the founders: each restart, as the member's number and its next release."""
+RESTARTS = [(0, True), (0, False), (1, True), (2, True), (0, False), (0, True)]
+"""Each member's number, and whether it starts with the present release. One member goes back, and
+an old member catches up from an upgraded leader."""
 
 
 @pytest.mark.slow
 @pytest.mark.timeout(300)
-@pytest.mark.parametrize("first", UPGRADES)
-def test_no_call_is_lost(tmp_path, first):
-    releases = {"0.3": oldest_peer_release(), "0.4": previous_release(), "present": PRESENT}
-    old = releases[first]
+@pytest.mark.drill("UPGRADING.md#steps", "release-waits")
+@pytest.mark.parametrize("label", ["", "v1"])
+def test_no_call_is_lost(tmp_path, monkeypatch, label):
+    monkeypatch.setenv("LABEL", label)
+    old = previous_release()
     addresses = free_addresses(3)
     members = {}
     acknowledged = set()
@@ -72,9 +69,9 @@ def test_no_call_is_lost(tmp_path, first):
     with contextlib.ExitStack() as stack:
         for number in range(3):
             start(number, old)
-        for number, name in UPGRADES[first]:
+        for number, is_upgraded in RESTARTS:
             all_serve()
-            start(number, releases[name])
+            start(number, PRESENT if is_upgraded else old)
         all_serve()
         wait_until_sync(has_finished, 90)
     refused = subprocess.run(

@@ -46,13 +46,14 @@ NEW_MODULES = {
         "statemachines.sqlite.sqlalchemy",
     ],
     "33497a1": ["consensus.problems", "consensus.report"],
+    "763847f": ["kvstore.embed"],
 }
 """The modules that have become public with each release."""
 
 
-@pytest.mark.slow
+@pytest.mark.slow_variants
 @pytest.mark.timeout(300)
-@pytest.mark.parametrize("commit", ALL_COMMITS)
+@pytest.mark.parametrize("commit", ALL_COMMITS[::-1])
 def test_everything_that_a_release_offered_is_still_there(commit: str) -> None:
     earlier = ALL_COMMITS[: ALL_COMMITS.index(commit) + 1]
     modules = [module for release in earlier for module in NEW_MODULES[release]]
@@ -90,7 +91,7 @@ def test_missing_names_are_reported(
 @pytest.mark.slow
 def test_the_type_hints_of_every_public_callable_resolve() -> None:
     callables = {}
-    for module in itertools.chain(*NEW_MODULES.values(), ["kvstore.embed"]):
+    for module in itertools.chain(*NEW_MODULES.values()):
         for path, member in surface.public_names(importlib.import_module(module)):
             value = getattr(member, "__func__", member)
             if inspect.isclass(value):

@@ -4,7 +4,7 @@ Priorities take no part in elections, so they cannot keep a group from electing 
 let the elected leader begin an ordinary transfer:
 
 - A member *offers* its priority in its responses to heartbeats while its machine keeps up with the
-  log. Otherwise it offers 0, as do members without a priority and those of release 0.3.0.
+  log. Otherwise it offers 0, as do members without a priority.
 - The leader transfers its leadership to a voter that has offered a priority above the leader's own,
   and has kept up with the log, during a whole *wait*. Priorities only rise along these transfers,
   so the transfers form no cycle.

@@ -1,7 +1,7 @@
 """Compares the pending timers of the members, at the indexes at which they hash their states.
 
 A difference is a warning. It can be harmless, it ends with the timers, and a rolling upgrade that
-causes it must be able to continue. Members of release 0.3.0 report no timers.
+causes it must be able to continue.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A database in a group of which one member still runs release 0.3.0."""
+"""A database in a group of which one member still runs the previous release."""
 
 import inspect
 import os
@@ -11,7 +11,7 @@ from consensus import command
 from statemachines import SqliteMachine
 from statemachines.sqlite import Database, dbapi
 from tests.statemachines.sqlite.members import TIMEOUT_S
-from tests.upgrade.releases import oldest_peer_release
+from tests.upgrade.releases import previous_release
 from tests.waiting import wait_until_sync
 
 pytestmark = pytest.mark.slow
@@ -31,13 +31,13 @@ class Places(SqliteMachine):
 
 OLD_MEMBER = f"""
 import os, sys
-import consensus.checks.hashing
+import consensus.group.checks.hashing
 from consensus import Replica, command
 from statemachines import Database, SqliteMachine
 
 {inspect.getsource(Places)}
 
-consensus.checks.hashing.INTERVAL_MS_MAX = 1024
+consensus.group.checks.hashing.INTERVAL_MS_MAX = 1024
 replica = Replica("c", eval(sys.argv[1]), "c")
 replica.replicate(Database()), replica.replicate(Places())
 with replica:
@@ -53,7 +53,7 @@ def test_transactions_work_in_a_mixed_group_and_hashes_raise_no_false_alarm(
     monkeypatch.setattr("consensus.group.versions.admission.START_S", 0)
     (tmp_path / "old.py").write_text(OLD_MEMBER)
     program = [sys.executable, "old.py", repr(members.addresses)]
-    environment = {**os.environ, "PYTHONPATH": str(oldest_peer_release().tree)}
+    environment = {**os.environ, "PYTHONPATH": str(previous_release().tree)}
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
     counters = "SELECT last_insert_rowid(), changes()"
 
@@ -67,8 +67,6 @@ def test_transactions_work_in_a_mixed_group_and_hashes_raise_no_false_alarm(
             with connection:
                 rowid = connection.execute("INSERT INTO t VALUES (1)").lastrowid
                 return connection.execute(counters).fetchall() == [(rowid, 1)]
-        except dbapi.NotSupportedError:  # the activation came between the two statements
-            return False
         except dbapi.OperationalError as error:
             assert not isinstance(error, dbapi.CommitUnknown)
             return False
@@ -80,9 +78,6 @@ def test_transactions_work_in_a_mixed_group_and_hashes_raise_no_false_alarm(
             database.execute("CREATE TABLE t (a)")
             connection = dbapi.connect(database, timeout=TIMEOUT_S)
             wait_until_sync(is_committed, TIMEOUT_S)
-            for name in "last_insert_rowid", "changes", "total_changes":
-                with pytest.raises(dbapi.NotSupportedError, match="activation of release"):
-                    connection.execute(f"INSERT INTO t VALUES ({name}())")
             wait_until_sync(
                 lambda: all("Places.control" in each for each in all_problems()), TIMEOUT_S
             )
