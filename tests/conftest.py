@@ -8,9 +8,10 @@ from __future__ import annotations
 import ast
 import fcntl
 import gc
+import inspect
 import re
 import signal
-from collections.abc import Generator, Iterator
+from collections.abc import AsyncIterator, Generator, Iterator
 from functools import partialmethod
 from pathlib import Path
 
@@ -20,6 +21,7 @@ from click.testing import CliRunner, Result
 
 from chaos import guardian
 from consensus.machines.fingerprints import repeating
+from tests.leftovers import nothing_left
 
 # Many classes inherit these from `consensus.testing`, which cannot use this project's markers.
 SLOW_CONTRACT_TESTS = {
@@ -99,6 +101,19 @@ def group_by_module(items: list[pytest.Item]) -> None:
     for item in items:
         if not item.get_closest_marker("xdist_group"):
             item.add_marker(pytest.mark.xdist_group(item.nodeid.partition("::")[0]))
+
+
+@pytest.fixture
+async def checked_loop() -> AsyncIterator[None]:
+    async with nothing_left():
+        yield
+
+
+@pytest.fixture(autouse=True)
+def check_leftovers(request: pytest.FixtureRequest) -> None:
+    """Fail a test that leaves a task or an unhandled error, after its other fixtures have ended."""
+    if inspect.iscoroutinefunction(inspect.unwrap(request.function)):
+        request.getfixturevalue("checked_loop")
 
 
 @pytest.fixture(autouse=True)
