@@ -205,6 +205,9 @@ class MemberDetails:
             received.
         label: the label of the member's program.
         log_sync_seconds: the durations of the syncs of the member's log.
+        trial: the member's trial of the migrations of an open switch: "running", "passed",
+            "failed" or "omitted". It is "" if the member takes no part.
+        kept_backup: the path of the member's backup from before an open switch, or "".
     """
 
     role: str
@@ -230,6 +233,8 @@ class MemberDetails:
     query_seconds: Histogram = Histogram()
     log_sync_seconds: Histogram = Histogram()
     label: str = ""
+    trial: str = ""
+    kept_backup: str = ""
 
 
 @attrs.frozen
@@ -279,6 +284,8 @@ class GroupReport:
         label: the label of the group's program.
         next_label: the label to which an open switch leads; None if no switch is open.
         switch_index: the index at which ``label`` or ``next_label`` was last set.
+        is_migrating: whether the open switch has passed Migrate, so that no abort undoes it.
+        switch_open_s: for how long commands have waited for the open switch, or 0.
     """
 
     reporter: str
@@ -294,6 +301,8 @@ class GroupReport:
     label: str = ""
     next_label: str | None = None
     switch_index: int = 0
+    is_migrating: bool = False
+    switch_open_s: float = 0.0
 
     @property
     def details(self) -> dict[str, MemberDetails]:

@@ -3,24 +3,31 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import tempfile
-from collections.abc import Collection
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Collection, Iterator
+from functools import partial
 from pathlib import Path
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
-from consensus.backup.file import open_backup, storage_errors
+from consensus.backup.file import BackupReader, open_backup, storage_errors
 from consensus.backup.history import StoredState
 from consensus.backup.replay_node import ReplayNode
-from consensus.machines.adapter import adapter_of
+from consensus.errors import Halted, Stopped
+from consensus.machines.adapter import Adapter, adapter_of
+from consensus.machines.copies import copy_machine
 from consensus.machines.durable import DurableAdapter, durable_adapters
 from consensus.machines.machine_record import FILE_NAME
 from consensus.machines.machine_set import MachineSet
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.router import Router
-from consensus.statemachine import StateMachine
+from consensus.runtime.threads import Flag, start_thread
+from consensus.statemachine import StateMachine, read_chunks, run_steps
 from consensus.types import Entry, Position
+
+THREAD_NAME: Final = "raftyard-trial"
+_ABANDONED: Final = "the trial was abandoned"
 
 
 class MigrationTrial(NamedTuple):
@@ -31,31 +38,129 @@ class MigrationTrial(NamedTuple):
 
 
 def try_migrations(
-    machine: StateMachine, path: Path, skip_calls: Collection[str]
+    machine: StateMachine, path: Path, skip_calls: Collection[str], timeout_s: float | None = None
 ) -> MigrationTrial:
     """Migrate the backup at ``path`` as a switch does, in other instances than ``machine``.
 
     Raises:
-        ConsensusError: the trial has no result, for example because the disk is full.
+        ConsensusError: the trial cannot begin, for example because the disk is full.
+        TimeoutError: it has not ended within ``timeout_s``.
     """
-    parts = machine.machines if isinstance(machine, MachineSet) else {"": machine}
-    copies = {name: copy for name, part in parts.items() if (copy := _copy_of(part)) is not None}
-    if not any(map(_has_migrations, copies.values())):
-        return MigrationTrial([], is_complete=True)
-    program = copies[""] if "" in copies else MachineSet(**copies)
-    skipped = [*skip_calls, *(parts.keys() - copies.keys())]
-    if asyncio._get_running_loop() is None:  # Ctrl-C and a debugger reach the caller's thread
-        return _run_trial(program, path, skipped)
-    with ThreadPoolExecutor(1, "raftyard-check") as thread:
-        return thread.submit(_run_trial, program, path, skipped).result()
+    trial = TrialRun(machine, path, skip_calls)
+    if timeout_s is None and asyncio._get_running_loop() is None:
+        return trial.run()  # Ctrl-C and a debugger reach the caller's thread
+    trial.start()
+    try:
+        if not trial.ended.wait(timeout_s):
+            raise TimeoutError(f"the migrations have not ended within {timeout_s:g} s")
+    finally:
+        trial.abandon()
+    return trial.result()
 
 
-def _copy_of(machine: StateMachine) -> StateMachine | None:
-    """Return a new instance, unless that could use the files of a member."""
-    adapter = adapter_of(machine)
-    if not isinstance(adapter, MethodAdapter):
-        return None
-    return None if adapter.is_durable and not adapter.own.open_storage else adapter.create()
+class TrialRun:
+    """One trial, on copies of the machines.
+
+    Args:
+        path: the backup; None for the initial state.
+        directory: where the copy of the data is, if not in the system's temporary directory.
+
+    Attributes:
+        uncopied: the machines that take no part, because they have no copy.
+    """
+
+    def __init__(
+        self,
+        machine: StateMachine,
+        path: Path | None,
+        skip_calls: Collection[str],
+        directory: Path | None = None,
+    ) -> None:
+        self._path = path
+        self._directory = directory
+        self._skip_calls = list(skip_calls)
+        self._copies: dict[str, StateMachine] = {}
+        self.uncopied: list[Adapter] = []
+        parts = machine.machines if isinstance(machine, MachineSet) else {"": machine}
+        for name, part in parts.items():
+            copy = copy_machine(adapter_of(part))
+            if copy is None:
+                self.uncopied.append(adapter_of(part))
+                self._skip_calls.append(name)
+            else:
+                self._copies[name] = copy
+        self.ended = Flag()
+        self._abandoned = Flag()
+        self._outcome: MigrationTrial | BaseException = Stopped(_ABANDONED)
+
+    def start(self) -> None:
+        """Run the trial in a daemon thread, which sets ``ended``."""
+        start_thread(self._run_in_thread, THREAD_NAME)
+
+    def abandon(self) -> None:
+        """End the trial soon. That interrupts SQL, but a Python function runs until it returns."""
+        self._abandoned.set()
+
+    def result(self) -> MigrationTrial:
+        """Return or raise what ``run`` has given in the thread."""
+        if isinstance(self._outcome, BaseException):
+            raise self._outcome
+        return self._outcome
+
+    def _run_in_thread(self) -> None:
+        try:
+            self._outcome = self.run()
+        except BaseException as error:
+            self._outcome = error
+        finally:
+            self._copies.clear()
+            self.ended.set()
+
+    def run(self) -> MigrationTrial:
+        """Run the trial in this thread; raise ``ConsensusError`` if it cannot begin."""
+        copies = self._copies
+        if not any(map(_has_migrations, copies.values())):
+            return MigrationTrial([], is_complete=True)
+        machine = copies[""] if "" in copies else MachineSet(**copies)
+        with (
+            open_backup(self._path) if self._path else contextlib.nullcontext() as backup,
+            storage_errors("cannot copy the data to the temporary directory"),
+            tempfile.TemporaryDirectory(prefix="raftyard-", dir=self._directory) as directory,
+            asyncio.Runner(loop_factory=asyncio.new_event_loop) as runner,
+        ):
+            state = self._prepare(backup, Path(directory)) if backup else None
+            node = ReplayNode(machine, Path(directory), state, self._skip_calls)
+            try:
+                runner.run(node.start())
+                _reload_states(node)
+                return runner.run(self._migrate_unless_abandoned(node))
+            finally:
+                runner.run(node.stop())
+
+    def _prepare(self, backup: BackupReader, directory: Path) -> StoredState:
+        info = backup.info
+        if info.machine is not None:
+            (directory / FILE_NAME).write_text(json.dumps(info.machine))
+        position = Position(info.index, info.term, info.clock_ms)
+        return StoredState(position, partial(self._chunks, backup))
+
+    def _chunks(self, backup: BackupReader) -> Iterator[bytes]:
+        for chunk in backup.chunks():
+            if self._abandoned:
+                # A node would log any ``Exception`` as a damaged snapshot.
+                raise asyncio.CancelledError
+            yield chunk
+
+    async def _migrate_unless_abandoned(self, node: ReplayNode) -> MigrationTrial:
+        if self._abandoned:
+            raise Stopped(_ABANDONED)
+        async with asyncio.TaskGroup() as tasks:
+            migrating = tasks.create_task(_migrate(node))
+            abandoning = tasks.create_task(self._abandoned.wait_async())
+            await asyncio.wait([migrating, abandoning], return_when=asyncio.FIRST_COMPLETED)
+            migrating.cancel()
+            abandoning.cancel()
+        return migrating.result()
 
 
 def _has_migrations(machine: StateMachine) -> bool:
@@ -65,23 +170,15 @@ def _has_migrations(machine: StateMachine) -> bool:
     return isinstance(adapter, MethodAdapter) and adapter.versions.declared > 1
 
 
-def _run_trial(machine: StateMachine, path: Path, skip_calls: list[str]) -> MigrationTrial:
-    with (
-        open_backup(path) as backup,
-        storage_errors("cannot copy the data to the temporary directory"),
-        tempfile.TemporaryDirectory(prefix="raftyard-") as directory,
-        asyncio.Runner(loop_factory=asyncio.new_event_loop) as runner,
-    ):
-        info = backup.info
-        if info.machine is not None:
-            Path(directory, FILE_NAME).write_text(json.dumps(info.machine))
-        state = StoredState(Position(info.index, info.term, info.clock_ms), backup.chunks)
-        node = ReplayNode(machine, Path(directory), state, skip_calls)
-        try:
-            runner.run(node.start())
-            return runner.run(_migrate(node))
-        finally:
-            runner.run(node.stop())
+def _reload_states(node: ReplayNode) -> None:
+    """Encode and decode each state, because the defaults of new fields can be shared objects."""
+    router = node.group.router
+    for name in router.in_memory.keys() & router.versions.keys():
+        if router.versions[name].active < router.versions[name].declared:
+            adapter = router.adapters[name]
+            chunks = read_chunks(adapter.trial_snapshot())
+            replace_state = run_steps(adapter.prepare_restore(chunks, node.applied))
+            replace_state()
 
 
 async def _migrate(node: ReplayNode) -> MigrationTrial:
@@ -93,7 +190,11 @@ async def _migrate(node: ReplayNode) -> MigrationTrial:
         applied = node.applied
         clock_ms = applied.clock_ms or node.clock_ms()
         entry = Entry(max(1, applied.term), applied.index + 1, clock_ms, command)
-        await node.apply_entries([entry])
+        try:
+            await node.apply_entries([entry])
+        except Halted as error:  # members would halt, or vote about the error
+            problems = _problems(node.group.router) or [node.logged_halt_reason or str(error)]
+            return MigrationTrial(problems, is_complete=False)
         previous = command
     return MigrationTrial(_problems(node.group.router), not admission.needs_migration())
 

@@ -28,6 +28,7 @@ from consensus.runtime import descriptors
 from consensus.runtime.credentials import context_of_client_port
 from consensus.runtime.logoutput import open_standard_streams
 from consensus.runtime.logs import LEVELS, log_to_stdout
+from consensus.runtime.timeouts import TRIAL_TIMEOUT_S
 from consensus.settings import EngineName, data_directory
 
 DEFAULT_PEER_URL: Final = "http://localhost:2380"
@@ -160,6 +161,14 @@ DEFAULT_PEER_URL: Final = "http://localhost:2380"
     help="Apply no command from this index on, to read or back up the state before it.",
 )
 @click.option(
+    "--trial-timeout",
+    metavar="SECONDS",
+    type=click.FloatRange(min=0),
+    default=TRIAL_TIMEOUT_S,
+    show_default=True,
+    help="Limit for the trial of the migrations during a switch; 0 omits the trial.",
+)
+@click.option(
     "--log-level",
     type=click.Choice(list(LEVELS), case_sensitive=False),
     default="info",
@@ -203,6 +212,7 @@ def serve(machine: str, data_dir: Path | None, **options: Any) -> None:
             pause_at=flags["pause-at"],
             checking=flags["checking"],
             backups=backups,
+            trial_timeout_s=flags["trial-timeout"],
         )
         tls = certificates.clients
         if tls is None and settings.secret is not None:

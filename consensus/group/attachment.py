@@ -4,6 +4,7 @@
 |---|---|---|---|
 | ``Attachment`` | a method machine or a set, in memory | ``GroupMachine`` | all |
 | ``DurableAttachment`` | the same, with a state on disk | ``DurableGroupMachine`` | all |
+| ``FormerCheckpointAttachment`` | in memory, formerly on disk | ``FormerCheckpointMachine`` | all |
 | ``PlainAttachment`` | any other ``StateMachine`` | ``PlainGroupMachine`` | those without a state |
 """
 
@@ -26,8 +27,9 @@ from consensus.errors import (
 )
 from consensus.group.calls import headers
 from consensus.group.checks.observer import UNSTORABLE
-from consensus.group.durable import MACHINES_DIRECTORY, DurableGroupMachine
+from consensus.group.durable import CHECKPOINT_FILE, DurableGroupMachine
 from consensus.group.events.history import position_after
+from consensus.group.former_checkpoint import FormerCheckpointMachine, former_checkpoint
 from consensus.group.machine import GroupMachine, PlainGroupMachine
 from consensus.group.plain import plain_files, storage_directory
 from consensus.group.service import Service
@@ -63,7 +65,12 @@ def attach_to(group: GroupMember, record: MachineRecord) -> Attachment:
     # A plain machine that has been in a set has to read the log of that set.
     if not (takes_calls(adapter) or record.names_of(adapter.identity())):
         return PlainAttachment(group, record)
-    return (DurableAttachment if adapter.is_durable else Attachment)(group, record)
+    if adapter.is_durable:
+        return DurableAttachment(group, record)
+    directory = group.parts.engine.data_directory
+    if record.machine and directory is not None and (directory / CHECKPOINT_FILE).exists():
+        return FormerCheckpointAttachment(group, record)
+    return Attachment(group, record)
 
 
 class Attachment:
@@ -94,6 +101,7 @@ class Attachment:
             group.timekeeper,
             group.monitor,
             group.recorder,
+            group.kept_backup,
             group.activation,
             group.call_service,
             group.event_service,
@@ -107,21 +115,10 @@ class Attachment:
         """Match the machines with the data directory, or raise ``StorageError``."""
         group, adapters = self._group, self._router.adapters.values()
         self._router.open(self._record, group.context.skipped_calls)
-        self._check_removed_storage()
         group.prepare = group.prepare_command
         group.failures.gate = group.gate
         group.large_checks.is_allowed = not any(each.own.prepare_command for each in adapters)
         group.time.has_timers = group.failures.expects_votes = True
-
-    def _check_removed_storage(self) -> None:
-        directory = self._engine.data_directory
-        removed = self._record.commands.keys() & self._router.skipped
-        if directory and any((directory / MACHINES_DIRECTORY / name).is_dir() for name in removed):
-            log.warning(
-                "this program has no machine on disk any more, so it does not read the checkpoint. "
-                "The member applies its log again, or takes the state of another member. If no "
-                "member has a state, start the former program and restart one member at a time"
-            )
 
     def attach(self) -> None:
         """Give each machine its context; raise ``ConfigError`` if it has a running member."""
@@ -223,9 +220,6 @@ class DurableAttachment(Attachment):
     def _machine(self) -> DurableGroupMachine:
         return cast(DurableGroupMachine, self._group.machine)
 
-    def _check_removed_storage(self) -> None:
-        """The checkpoint is read as long as one machine is on disk."""
-
     def open_storage(self, resources: contextlib.ExitStack) -> None:
         with storage_directory(self._engine, resources) as directory:
             self._machine.open_storage(directory)
@@ -253,6 +247,36 @@ class DurableAttachment(Attachment):
             with contextlib.suppress(SnapshotFailed, TypeError):  # the monitor reports the cause
                 await self.save_state()
             cost_s = time.monotonic() - began_s
+
+
+class FormerCheckpointAttachment(Attachment):
+    """The machines are in memory, but an earlier program has left a checkpoint."""
+
+    machine_class = FormerCheckpointMachine
+
+    @property
+    def _machine(self) -> FormerCheckpointMachine:
+        return cast(FormerCheckpointMachine, self._group.machine)
+
+    def open_storage(self, resources: contextlib.ExitStack) -> None:
+        gate = self._group.gate
+        with storage_directory(self._engine, resources) as directory:
+            checkpoint = former_checkpoint(directory, gate.label) if gate.is_enforced else None
+            if checkpoint is not None:
+                self._machine.open_storage(directory, checkpoint)
+                return
+        log.warning(
+            "this program has no machine on disk any more, so it does not read the checkpoint. "
+            "The member applies its log again, or takes the state of another member. If no "
+            "member has a state, start the former program and restart one member at a time"
+        )
+
+    def start(self) -> None:
+        self._machine.is_starting = False
+
+    async def save_state(self) -> None:
+        await super().save_state()
+        self._machine.remove_if_replaced()
 
 
 class PlainAttachment(Attachment):

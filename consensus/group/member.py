@@ -26,6 +26,8 @@ from consensus.group.recorder import ProgramRecorder
 from consensus.group.service import answer_request
 from consensus.group.switch.coordinator import Coordinator
 from consensus.group.switch.gate import ProgramGate
+from consensus.group.switch.kept_backup import KeptBackup
+from consensus.group.switch.layouts import layout_digest
 from consensus.group.switch.requests import SwitchRequests
 from consensus.group.time.service import ScheduleService
 from consensus.group.time.timekeeper import Timekeeper
@@ -137,7 +139,9 @@ class GroupMember(Layer):
             self.time,
             program_label=lambda: label_of(router.adapters.values()),
             needs_migration=lambda: self.admission.needs_migration(),
+            stored_layout=lambda: layout_digest(router.restored_program),
         )
+        self.kept_backup = KeptBackup(parts.engine.data_directory, self.gate, self.files)
         self.monitor = Monitor(
             parts,
             router,
@@ -167,9 +171,10 @@ class GroupMember(Layer):
             self.admission,
             tasks,
             save_state=lambda index: self.attachment.save_up_to(index),
+            is_skipped=self.failures.resolver.is_skipped,
         )
         self.switch_requests = SwitchRequests(
-            parts, self.gate, self.coordinator, self.activation, self.reported.texts
+            parts, self.gate, self.coordinator, self.reported.texts
         )
         self.timers = TimerRunner(
             parts,
@@ -397,6 +402,9 @@ class GroupMember(Layer):
     def problems(self) -> list[str]:
         if self._running is not None:
             self.monitor.ask_machines()
+        if any(versions.has_migrated for versions in self.router.versions.values()):
+            self.reported.warn("class", {})  # the start has found them in the former data
         of_services = [each for service in self.services for each in service.problems()]
         stuck = filter(None, [self.queries.problem()])
-        return [*super().problems(), *self.reported.texts(), *of_services, *stuck]
+        problems = [*super().problems(), *self.reported.texts(), *of_services, *stuck]
+        return self.coordinator.with_remedies(problems)

@@ -12,9 +12,10 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from consensus.backup.file import describe_backup, encode_backup, storage_errors
+from consensus.backup.file import encode_backup, storage_errors
 from consensus.backup.saving import STALL_S, on_disk, save_backup, stalled, unless_stalled
 from consensus.backup.series import BackupSeries, inside_data_directory
+from consensus.backup.stored_state import BackupSource, backup_source
 from consensus.errors import ConfigError, ReadFailed, StorageError
 from consensus.group.node import Node
 from consensus.problems import Code, Problem
@@ -42,18 +43,28 @@ _NOT_A_PATH: Final = re.compile(r"[^/]+:[/~]|[^/]+@[^/]+:|[~$]")
 
 async def backup_blocks(node: Node) -> AsyncGenerator[bytes, None]:
     """Yield a backup of the node's present state. The node applies commands meanwhile."""
-    position, snapshot = await node.take_snapshot()
-    with releasing(snapshot):
-        block = bytearray()
-        members = {member.id: member.address for member in node.engine.status().members}
-        info = describe_backup(position, node.engine.data_directory, members)
-        for chunk in encode_backup(info, snapshot.chunks()):
-            block += chunk
-            if len(block) >= BLOCK_BYTES:
-                yield bytes(block)
-                block.clear()
-            await asyncio.sleep(0)
-        yield bytes(block)
+    source = await backup_source(node)
+    with releasing(source.snapshot):
+        if source.missing:
+            raise ReadFailed(
+                f"this member's program lacks the stored machine {source.missing[0]!r}. Save the "
+                "backup from a member with the group's program"
+            )
+        async with contextlib.aclosing(encode_blocks(source)) as blocks:
+            async for block in blocks:
+                yield block
+
+
+async def encode_blocks(source: BackupSource) -> AsyncGenerator[bytes, None]:
+    """Yield the content of a backup file, and let the event loop run meanwhile."""
+    block = bytearray()
+    for chunk in encode_backup(source.info, source.snapshot.chunks()):
+        block += chunk
+        if len(block) >= BLOCK_BYTES:
+            yield bytes(block)
+            block.clear()
+        await asyncio.sleep(0)
+    yield bytes(block)
 
 
 class _Saved(NamedTuple):

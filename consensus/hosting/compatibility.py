@@ -23,8 +23,10 @@ from consensus.group.compatibility import CompatibilityCheck, StoredData
 from consensus.group.durable import read_checkpoint
 from consensus.group.failures.notes import Notes
 from consensus.group.failures.votes import Outcome
+from consensus.group.former_checkpoint import former_checkpoint
 from consensus.group.plain import plain_files
 from consensus.machines.adapter import adapter_of
+from consensus.machines.labels import label_of
 from consensus.machines.machine_record import MachineRecord
 from consensus.machines.machine_set import MachineSet
 from consensus.machines.method_adapter import MethodAdapter
@@ -187,7 +189,11 @@ def _check_directory(
 def _stored_data(machine: StateMachine, history: StoredHistory, pause_at: int) -> StoredData:
     """Return the newest state in a directory, and the commands that a member would apply to it."""
     directory, states = history.directory, list(history.snapshots)
-    if adapter_of(machine).is_durable and (checkpoint := read_checkpoint(directory)):
+    if adapter_of(machine).is_durable:
+        checkpoint = read_checkpoint(directory)
+    else:
+        checkpoint = former_checkpoint(directory, label_of(_router_of(machine).adapters.values()))
+    if checkpoint is not None:
         states.append(StoredState(checkpoint.position, checkpoint.chunks.__iter__))
     state = max(states, key=lambda each: each.position.index, default=None)
     first = state.position.index + 1 if state else 1

@@ -23,6 +23,7 @@ from consensus.errors import (
     SnapshotFailed,
 )
 from consensus.group.failures import messages, notes
+from consensus.group.switch.rules import Trial
 from consensus.hosting import leader
 from consensus.hosting.backups import backup_blocks
 from consensus.hosting.log_reader import LogReader
@@ -66,7 +67,9 @@ class LocalOperations(MemberOperations):
                 timeout_s += runner.node.engine.scaled_timeout_s(READ_S) - READ_S
         ends_s = time.monotonic() + timeout_s
         try:
+            self._check_trial()
             await runner.wait_ready(timeout_s)
+            self._check_trial()  # the member may have applied Begin meanwhile
         except ConsensusError as error:
             problems = dict.fromkeys((self._why_not_ready(error), *runner.status().problems))
             return Health(runner.is_live, False, tuple(problems))
@@ -74,6 +77,14 @@ class LocalOperations(MemberOperations):
             report = await self.report(max(CONFIRM_S, ends_s - time.monotonic()))
             warnings = [*report.group_warnings()]
         return Health(True, True, (*runner.status().problems, *warnings))
+
+    def _check_trial(self) -> None:
+        """Let a rolling update stop at the first member whose trial does not succeed."""
+        gate = self._runner.node.group.gate
+        if gate.trial is Trial.RUNNING:
+            raise ReadFailed("this member tries its migrations on a copy of the data")
+        if gate.trial is Trial.FAILED:
+            raise ReadFailed(gate.trial_failure())
 
     def _why_not_ready(self, error: ConsensusError) -> Problem:
         if error.args and isinstance(error.args[0], Problem):
@@ -136,7 +147,7 @@ class LocalOperations(MemberOperations):
     ) -> AsyncGenerator[bytes, None]:
         """Yield the content of a backup file. The member applies commands meanwhile."""
         if consistency is Consistency.LINEARIZABLE:
-            await self._runner.wait_ready(timeout_s)
+            await self._runner.wait_for_state(timeout_s)
         elif stopped_at := self._runner.node.stopped_at:
             await self._runner.reopen(pause_at=stopped_at[0])
         elif self._runner.is_catching_up or not self._runner.node.engine.has_state:

@@ -22,6 +22,7 @@ from consensus.operations import TIMEOUT_S as TIMEOUT_S
 from consensus.runtime.exports import declare_types
 from consensus.runtime.extras import needs_extra
 from consensus.runtime.starvation import check_switch_interval
+from consensus.runtime.timeouts import TRIAL_TIMEOUT_S
 from consensus.settings import (
     EngineFactory,
     EngineName,
@@ -86,6 +87,8 @@ class Replica(ThreadedMember):
         backup_directory: where this member saves backups by itself; by default it saves none.
         backup_interval_s: the seconds between these backups; by default an hour.
         backup_keep: how many of these backups stay; by default 24.
+        trial_timeout_s: how long the trial of the migrations may take during a switch. 0 omits the
+            trial. New in 0.6.
         engine: "native", "pysyncobj", "local" for one member in memory, or a function that
             creates an ``Engine`` from ``MemberSettings``.
         checking: report commands and queries that break the rules of replication. For tests.
@@ -115,6 +118,7 @@ class Replica(ThreadedMember):
         backup_directory: Path | str | None = None,
         backup_interval_s: float | None = None,
         backup_keep: int | None = None,
+        trial_timeout_s: float = TRIAL_TIMEOUT_S,
         engine: EngineName | EngineFactory = "native",
         checking: bool = False,
         clock: Clock | None = None,
@@ -172,6 +176,7 @@ class Replica(ThreadedMember):
                 clock=clock,
                 pause_at=pause_at,
                 backups=backups,
+                trial_timeout_s=trial_timeout_s,
             )
             if client_address or metrics_address or fault_test:
                 from consensus.hosting.port import ClientPort, MetricsPort

@@ -139,6 +139,8 @@ class Reporter:
             label=switch.label,
             next_label=switch.target,
             switch_index=switch.step_index,
+            is_migrating=switch.is_migrating,
+            switch_open_s=node.group.gate.open_s(),
         )
 
     def timers(self, offset: int, limit: int) -> tuple[PendingTimer, ...]:
@@ -268,6 +270,8 @@ class Reporter:
             call_seconds=_histogram(runner.link.stats.commands),
             query_seconds=_histogram(runner.link.stats.queries),
             label=node.group.gate.label,
+            trial=node.group.gate.trial.value,
+            kept_backup=node.group.gate.progress.backup_path,
             log_sync_seconds=_histogram(node.engine.stats().log_syncs),
         )
 

@@ -28,6 +28,7 @@ from consensus.hosting.compatibility import check_backup, check_start
 from consensus.hosting.leader import POLL_S, LeaderService
 from consensus.hosting.reporter import Reporter
 from consensus.hosting.stuck_leader import leave_leadership_when_stuck
+from consensus.hosting.trial import Trials, check_trial_timeout
 from consensus.machines.adapter import adapter_of
 from consensus.machines.machine_set import MachineSet
 from consensus.problems import Code, Problem
@@ -35,6 +36,7 @@ from consensus.runtime.clock import Clock
 from consensus.runtime.logs import get_logger
 from consensus.runtime.steps import wait_step
 from consensus.runtime.supervisor import TaskSupervisor, Work
+from consensus.runtime.timeouts import TRIAL_TIMEOUT_S
 from consensus.statemachine import StateMachine
 from consensus.storage.directory import stored_identity
 from consensus.types import NodeStatus, Role
@@ -105,6 +107,7 @@ class Runner:
         provider: provides the engine.
         node: the first node, if the host has created it.
         backups: saves backups while a node runs.
+        trial_timeout_s: see ``Replica``.
 
     Attributes:
         link: leads callers to the current node.
@@ -122,7 +125,10 @@ class Runner:
         pause_at: int = 0,
         node: Node | None = None,
         backups: BackupSchedule | None = None,
+        trial_timeout_s: float = TRIAL_TIMEOUT_S,
     ) -> None:
+        check_trial_timeout(trial_timeout_s)
+        self._trial_timeout_s = trial_timeout_s
         self._machine = machine
         self._provider = provider
         self._skip_calls = skip_calls
@@ -221,6 +227,15 @@ class Runner:
                 return
         await self.node.read_index(max(POLL_S, round(ends_s - time.monotonic(), 2)))
 
+    async def wait_for_state(self, timeout_s: float) -> None:
+        """Wait until a backup has all acknowledged commands. It needs no end of a switch."""
+        group = self.node.group
+        if group.gate.is_settled or group.gate.is_founding or self.is_catching_up:
+            await self.wait_ready(timeout_s)
+        else:
+            group.failures.check_state()
+            await group.parts.reads.wait(timeout_s)
+
     @property
     def is_catching_up(self) -> bool:
         """Whether the member joins or is rebuilt, so that its state may be empty."""
@@ -313,14 +328,18 @@ class Runner:
         node = self.node if engine is self.node.engine else self._new_node(engine, **options)
         if self._supervising is None:  # otherwise callers see the halted node until this one runs
             self.link.node = node
+        trials = Trials(node, self._trial_timeout_s)
         try:
             await node.start()
             if not node.is_halted():
                 await self._provider.started(node, self._node_tasks)
                 self._node_tasks.start("timers", partial(propose_due_commands, node))
+                self._node_tasks.start("trials", trials.run)
                 self._node_tasks.start("report", self.reporter.run)
                 if (backups := self.backups) is not None:
-                    self._node_tasks.start("backups", partial(backups.run, node, self.wait_ready))
+                    self._node_tasks.start(
+                        "backups", partial(backups.run, node, self.wait_for_state)
+                    )
                 group = node.group
                 watch = PendingCallWatch(
                     group.router, group.machine.schedule, group.machine, group.monitor

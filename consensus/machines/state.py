@@ -155,7 +155,7 @@ def set_state(machine: Any, state: Mapping[str, Any], fresh_machine: Any) -> Non
     for name, value in defaults.items():
         if name not in unset and name not in caches_of(kind):
             attributes.setdefault(name, value)
-    _replace_attributes(machine, attributes)
+    set_attributes(machine, attributes)
     _copy_class_attributes(machine)
 
 
@@ -185,6 +185,13 @@ def changed_class_attributes(machine: Any) -> list[str]:
     kind = type(machine)
     first_values = _places_of(kind).in_class
     return [name for name, first in first_values.items() if not is_same(getattr(kind, name), first)]
+
+
+def shared_class_attributes(machine: Any) -> list[str]:
+    """Return the stored attributes that another instance could change through the class."""
+    kind = type(machine)
+    used = _places_of(kind).in_class.keys() & usage_of(kind).through_class
+    return sorted(used.union(changed_class_attributes(machine)))
 
 
 def attributes_in_class(kind: type) -> set[str]:
@@ -235,7 +242,7 @@ def copy_state(machine: Any, receiver: Any = None) -> StateCopy:
 def put_back(machine: Any, saved: StateCopy) -> None:
     """Return a machine to the state of ``copy_state``. A copy can be put back once."""
     kind = type(machine)
-    _replace_attributes(machine, saved.attributes)
+    set_attributes(machine, saved.attributes)
     saved.attributes.clear()
     for name in changed_class_attributes(machine):
         _set_in_class(kind, name, _copy_supported(_places_of(kind).in_class[name]))
@@ -245,7 +252,7 @@ def put_back(machine: Any, saved: StateCopy) -> None:
 
 def take_attributes(machine: Any, source: Any) -> None:
     """Give a machine the attributes and slots of another instance of its class."""
-    _replace_attributes(machine, stored_attributes(source))
+    set_attributes(machine, stored_attributes(source))
 
 
 def _own_attributes(machine: Any) -> dict[str, Any]:
@@ -264,7 +271,7 @@ def _own_attributes(machine: Any) -> dict[str, Any]:
     return found
 
 
-def _replace_attributes(machine: Any, attributes: dict[str, Any]) -> None:
+def set_attributes(machine: Any, attributes: dict[str, Any]) -> None:
     """Set attributes without ``__setattr__``, whose converters have run for the original."""
     slots, own = _places_of(type(machine)).slots, vars(machine)
     for name in [name for name in own if not name.startswith("_raftyard")]:

@@ -163,6 +163,8 @@ class Versions:
         self.is_automatic: bool = options.auto_activate
         self.active: int = self.declared
         self._migrations = migrations_of(kind) if self.declared > 1 else {}
+        self.has_migrated = False
+        """Whether a migration has changed the state with which the member has started."""
         self._first_index = 0
         self._failure = 0, ""
         """The version whose migration has failed since this start, and where."""
@@ -234,6 +236,7 @@ class Versions:
             if name := self._migrations.get(version):
                 with logged_migration(self._kind.__name__, version):
                     _run_atomically(machine, name)
+                self.has_migrated = True
         except BaseException as error:
             self.active = version - 1
             self._failure = version, _describe(error)

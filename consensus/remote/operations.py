@@ -163,6 +163,7 @@ class RemoteOperations(Operations):
             lambda endpoint, left_s: backup.save_backup(path, download(endpoint, left_s)),
             timeout_s,
             ready=consistency is Consistency.LINEARIZABLE,
+            despite=(Code.SWITCH_OPEN, Code.LABEL_DIFFERS),
         )
 
     async def read_log(
@@ -275,9 +276,17 @@ class RemoteOperations(Operations):
         )
 
     async def _on_any_member(
-        self, call: Callable[[str, float], Awaitable[T]], timeout_s: float | None, *, ready: bool
+        self,
+        call: Callable[[str, float], Awaitable[T]],
+        timeout_s: float | None,
+        *,
+        ready: bool,
+        despite: Collection[Code] = (),
     ) -> T:
-        """Call the ready members, or all that answer, until one succeeds; healthy ones first."""
+        """Call the ready members, or all that answer, until one succeeds; healthy ones first.
+
+        A member with one of the problems ``despite`` need not be ready.
+        """
         began_s, timeout_s = time.monotonic(), timeout_s or self._timeout_s
         ends_s = began_s + timeout_s
         is_repeated = False
@@ -292,7 +301,9 @@ class RemoteOperations(Operations):
             is_repeated = True
             found = {endpoint: _health_of(answer) for endpoint, answer in answers.items()}
             for endpoint in sorted(found, key=lambda at: (not found[at], not found[at].ready)):
-                if "error" in answers[endpoint] or (ready and not found[endpoint].ready):
+                codes = {Problem.of(text).code for text in found[endpoint].problems}
+                is_usable = found[endpoint].ready or not codes.isdisjoint(despite)
+                if "error" in answers[endpoint] or (ready and not is_usable):
                     reasons += found[endpoint].problems[:1]
                     continue
                 try:

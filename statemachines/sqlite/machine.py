@@ -69,6 +69,7 @@ class SqliteMachine(DurableMethodMachine):
     sqlite_version_min: ClassVar[tuple[int, ...]] = SQLITE_VERSION_MIN
     """A member with an older library does not start."""
 
+    _raftyard_hides_store = True  # no ordinary attribute leads to the database
     _raftyard_setup_prefix = "migrate_to_"
     ordinary_errors = (sqlite3.Error,)  # those of one member are raised as StorageError
 

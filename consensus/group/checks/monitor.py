@@ -159,6 +159,14 @@ class Monitor(Service):
         self._table.own["hashes"] = []
         self._table.own["version"] += 1
         self.reported.replace("change", {})
+        # The new state is not the result of this member's replay.
+        self.reported.replace("replay", {})
+        self.replay.forget_difference()
+        if self.replayed_changes:
+            self._table.original = None
+            self.changed_commands.update(
+                changed_commands(self.previous, self._table.own["program"])
+            )
 
     def needs_log(self, applied_index: int) -> bool:
         """Return whether a snapshot would lose data, or would keep a state that may be wrong."""
@@ -202,7 +210,7 @@ class Monitor(Service):
                         "changed, this member's state is wrong: start it with the former code and "
                         "stop it cleanly",
                     )
-                    self._report(machine, f"replay of {method}", problem)
+                    self._report(machine, f"replay: {method}", problem)
 
     def _trace(self, index: int, call: str, before: int, after: int) -> None:
         self._traced.append((index, call, before, after))

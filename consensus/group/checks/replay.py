@@ -60,6 +60,11 @@ class ReplayCheck:
         """Omit the comparison, because the state was replaced."""
         self.index = math.inf
 
+    def forget_difference(self) -> None:
+        """End the problem that ``compare`` has found, because the state was replaced."""
+        self._has_differed = False
+        self._problems.report("replay", None)
+
     def compare(self, clock_ms: int, hashes: StateHashes) -> None:
         """Compare the state after the command at ``index``, whose timestamp is ``clock_ms``."""
         names = [

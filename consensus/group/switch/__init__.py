@@ -2,7 +2,7 @@
 
 A program has a *label*, and the label of the group is replicated state::
 
-    commands of v1 | Begin | members restart | Migrate | migrations | Finish | commands of v2
+    commands of v1 | Begin | restarts, trials | Migrate | migrations | Finish | commands of v2
 
 | module | role |
 |---|---|
@@ -11,5 +11,9 @@ A program has a *label*, and the label of the group is replicated state::
 | ``gate`` | applies the rules to the entries, calls and snapshots of one member |
 | ``coordinator`` | saves the state, proposes the steps, and moves the leadership |
 | ``requests`` | an operator's Begin and Abort |
+| ``kept_backup`` | keeps the state of Begin until the group takes commands again |
+| ``layouts`` | hashes the names that a program stores |
 | ``messages`` | the texts of problems and refusals |
+
+A trial needs a second node, so it is in ``hosting.trial``.
 """

@@ -5,7 +5,7 @@
 | is current, and has applied Begin | saves its state |
 | is blocked, and has the group's label | requests the leader's state |
 | leads, and another voter is more suitable | transfers the leadership |
-| leads with the next label, like a majority | proposes Migrate |
+| leads with the next label, like a majority, after its trial | proposes Migrate |
 | leads after Migrate | proposes the scripts and migrations, and then Finish |
 
 All of it follows from the applied state and the members' reports, so it continues after a crash or
@@ -17,21 +17,21 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
 from typing import Final
 
 from consensus.errors import ConsensusError, ReadFailed, StateUnavailable
 from consensus.group.checks.exchange import Exchange
 from consensus.group.service import Service
-from consensus.group.switch import rules
+from consensus.group.switch import messages, rules
 from consensus.group.switch.entries import encode_migration, encode_step
 from consensus.group.switch.gate import ProgramGate
-from consensus.group.switch.rules import Action, SwitchState, SwitchStep
+from consensus.group.switch.rules import Action, SwitchState, SwitchStep, Trial
 from consensus.group.versions.admission import Admission
 from consensus.node.parts import NodeParts
+from consensus.problems import Code, Problem
 from consensus.runtime.logs import get_logger
-from consensus.runtime.releases import RELEASE_0_5, is_at_least, release_name
 from consensus.runtime.supervisor import TaskSupervisor
 from consensus.runtime.timeouts import PROPOSE_TIMEOUT_S
 
@@ -40,6 +40,9 @@ log = get_logger(__name__)
 POLL_S: Final = 0.05
 EXCHANGE_S: Final = 0.25
 TRANSFER_TIMEOUT_S: Final = 2.0
+CATCH_UP_TIMEOUT_S: Final = 2.0
+STALL_S: Final = 3.0
+"""A voter that lags for so long probably needs a snapshot."""
 
 _TAKE_STATE: Final = "take the state of the next program"
 
@@ -50,6 +53,7 @@ class Coordinator(Service):
     Args:
         admission: knows the pending scripts and migrations.
         save_state: returns when a restart runs no command up to the given index.
+        is_skipped: returns whether an operator has skipped the entry at an index.
     """
 
     def __init__(
@@ -60,6 +64,7 @@ class Coordinator(Service):
         admission: Admission,
         tasks: TaskSupervisor,
         save_state: Callable[[int], Awaitable[None]],
+        is_skipped: Callable[[int], bool],
     ) -> None:
         self._parts = parts
         self._engine = parts.engine
@@ -68,6 +73,8 @@ class Coordinator(Service):
         self._admission = admission
         self._tasks = tasks
         self._save_state = save_state
+        self._is_skipped = is_skipped
+        self._could_commit_s = time.monotonic()
 
     def start(self) -> None:
         self._gate.listeners.append(self._exchange.request)
@@ -76,27 +83,48 @@ class Coordinator(Service):
 
     def founding_entries(self) -> list[bytes]:
         """Return the entries with which the leader of a new or restored group begins its log."""
-        releases = (self._engine.peer_releases() or {}).values()
-        can_activate = all(is_at_least(release, release_name(RELEASE_0_5)) for release in releases)
-        if self._gate.is_settled or not can_activate:
+        if self._gate.is_settled:
             return []
         step = SwitchStep(Action.ADOPT, self._gate.label, self._parts.applier.applied.index)
         return [encode_step(step)]
 
     async def propose_step(self, action: Action, label: str) -> None:
         """Propose the step after the applied one, and return when this member has applied it."""
-        step = SwitchStep(action, label, self._gate.state.value.step_index)
+        layout = self._gate.stored_layout() if action is Action.MIGRATE else ""
+        step = SwitchStep(action, label, self._gate.state.value.step_index, layout)
         await self._propose(encode_step(step))
 
-    def voters(self) -> list[str]:
-        """Return the names of the voters."""
-        return [member.id for member in self._engine.status().members if not member.learner]
+    def with_remedies(self, problems: Iterable[str]) -> list[str]:
+        """Return a member's problems. After Migrate, a failed migration has other remedies."""
+        state = self._gate.state.value
+        if not state.is_migrating or self._gate.trial is not Trial.NONE:
+            return list(problems)
+        others = []
+        causes = []
+        for problem in problems:
+            if Problem.of(problem).code is Code.MIGRATION_FAILED:
+                causes.append(messages.first_sentence(problem))
+            else:
+                others.append(problem)
+        if state.next_label is not None:  # the operator has followed the remedy
+            return others
+        if not causes and self._has_skipped_migration():
+            causes.append("an operator has skipped a migration")
+        members = self._gate.members()
+        return [*(messages.migration_failed(cause, members) for cause in causes), *others]
+
+    def _has_skipped_migration(self) -> bool:
+        """After Migrate, the only entries that an operator has a reason to skip are migrations."""
+        indexes = range(self._gate.state.value.step_index, self._parts.applier.applied.index + 1)
+        is_pending = self._gate.is_current and self._admission.needs_migration()
+        return is_pending and any(map(self._is_skipped, indexes))
 
     async def awaits_other_members(self, timeout_s: float) -> bool:
         """Wait until the member can answer queries (False), or only others must restart (True).
 
         The member counts as ready in both cases, because a supervisor may wait for that before it
-        restarts the next member.
+        restarts the next member. A trial that fails or outlasts ``timeout_s`` also gives True: a
+        program that ended with an error here could not take the Abort.
 
         Raises:
             ReadFailed: neither has happened in time.
@@ -110,11 +138,15 @@ class Coordinator(Service):
                     await self._exchange.known.wait()
                     members = gate.members()
                     is_next = rules.latest_state(members).next_label == gate.label
-                    if is_next and rules.leading_label(members, self.voters()) != gate.label:
+                    if is_next and rules.leading_label(members, gate.voters()) != gate.label:
+                        return True
+                    if gate.trial is Trial.FAILED:
                         return True
                     if not gate.can_read:
                         await gate.wait_changed(POLL_S)
         except TimeoutError:
+            if gate.progress.awaits_trial and self._engine.status().leader is not None:
+                return True
             raise ReadFailed(gate.problem().text) from None
         return False
 
@@ -122,8 +154,10 @@ class Coordinator(Service):
         gate = self._gate
         exchanged_s = 0.0
         while True:
+            gate.note_time()
             progress = gate.progress
             self._follow()
+            can_commit = self._check_voters()
             if gate.is_settled:
                 await gate.wait_changed()
                 continue
@@ -132,7 +166,7 @@ class Coordinator(Service):
                 self._exchange.request()
             if self._engine.status().leader == self._engine.node_id:
                 with contextlib.suppress(ConsensusError):  # the next round tries again
-                    await self._lead()
+                    await self._lead(can_commit=can_commit)
             if gate.progress == progress:
                 await gate.wait_changed(POLL_S)
 
@@ -145,6 +179,22 @@ class Coordinator(Service):
             self._tasks.cancel(_TAKE_STATE)
         if progress.must_save:
             self._tasks.run_once("save the state of Begin", partial(self._save, progress.state))
+
+    def _check_voters(self) -> bool:
+        """Return False for a leader that needs lagging voters, and may not send them its state."""
+        gate = self._gate
+        name = self._engine.node_id
+        may_stall = not (gate.is_current or gate.progress.is_blocked)
+        matches = (self._engine.match_indexes() if may_stall else None) or {}
+        voters = gate.voters() if matches else []
+        lagging = rules.lagging_voters(name, matches, voters)
+        if not lagging:
+            self._could_commit_s = time.monotonic()
+            gate.stall = None
+        elif time.monotonic() > self._could_commit_s + self._engine.scaled_timeout_s(STALL_S):
+            absent = sorted(set(voters) - matches.keys())
+            gate.stall = messages.stalled(name, gate.state.value.label, lagging, absent)
+        return not lagging
 
     async def _take_state(self) -> None:
         with contextlib.suppress(ConsensusError):
@@ -161,16 +211,16 @@ class Coordinator(Service):
         else:
             self._gate.note_saved(begun)
 
-    async def _lead(self) -> None:
+    async def _lead(self, *, can_commit: bool) -> None:
         name = self._engine.node_id
         members = self._gate.members()
-        voters = self.voters()
+        voters = self._gate.voters()
         reachable = self._engine.match_indexes() or {}
         better = rules.better_leaders(name, members, voters)
         state = self._gate.state.value
         if target := next(filter(reachable.__contains__, better), None):
             await self._transfer_leadership(target)
-        elif rules.may_migrate(name, members, voters):
+        elif can_commit and rules.may_migrate(name, members, voters):
             await self.propose_step(Action.MIGRATE, self._gate.label)
         elif self._gate.is_current and state.is_migrating and state.next_label is None:
             await self._migrate(state)
@@ -185,11 +235,13 @@ class Coordinator(Service):
 
     async def _migrate(self, state: SwitchState) -> None:
         """Propose the migrations until one has failed or has no effect; after the last, Finish."""
+        # The log may have a migration of an earlier leader, and the decision to skip it.
+        await self._parts.reads.wait(self._engine.scaled_timeout_s(CATCH_UP_TIMEOUT_S))
         proposed = None
         while True:
             # A migration that is running looks like a migration that has succeeded.
             await self._parts.applier.between_batches()
-            if self._gate.state.value != state:
+            if self._gate.state.value != state or self._has_skipped_migration():
                 return
             command = self._admission.next_migration()
             if command is None and not self._admission.needs_migration():

@@ -1,6 +1,7 @@
 """The formats of a switch, which a group uses after it has activated release 0.5.
 
 - A step is ``STEP_PREFIX`` and its fields as JSON. The header that activates 0.5 precedes it.
+  Release 0.5.0 ignores the field ``layout``.
 - A member with a label puts ``COMMAND_KIND`` and the label's digest in front of its commands,
   behind the header of an activation. A command without that header has the empty label.
 - A migration during a switch has ``MIGRATION_KIND`` and the digest, also for the empty label.
@@ -65,7 +66,10 @@ def encode_migration(label: str, command: bytes) -> bytes:
 
 def encode_step(step: SwitchStep) -> bytes:
     """Return a step as it is logged."""
-    return LOGGED_STEP + json.dumps(step._asdict()).encode()
+    fields = step._asdict()
+    if not step.layout:
+        del fields["layout"]
+    return LOGGED_STEP + json.dumps(fields).encode()
 
 
 def read_entry(logged: bytes) -> SwitchStep | LabelledCommand:
@@ -73,7 +77,8 @@ def read_entry(logged: bytes) -> SwitchStep | LabelledCommand:
     _, command = activation.split_header(logged)
     if command.startswith(STEP_PREFIX):
         fields = json.loads(command.removeprefix(STEP_PREFIX))
-        return SwitchStep(Action(fields["action"]), fields["label"], fields["after"])
+        action = Action(fields["action"])
+        return SwitchStep(action, fields["label"], fields["after"], fields.get("layout", ""))
     kind = Kind.MIGRATION if command.startswith(MIGRATION_KIND) else Kind.COMMAND
     digest = digest_of("")
     if command.startswith((COMMAND_KIND, MIGRATION_KIND)):

@@ -20,7 +20,7 @@ from consensus.group.service import Service
 from consensus.group.snapshots import LinesSnapshot
 from consensus.group.switch import entries as formats
 from consensus.group.switch import messages, rules
-from consensus.group.switch.rules import Members, SwitchProgress, SwitchState, SwitchStep
+from consensus.group.switch.rules import Members, SwitchProgress, SwitchState, SwitchStep, Trial
 from consensus.group.versions.activation import HEADER_KIND
 from consensus.machines.results import refusal_result
 from consensus.node.parts import NodeParts
@@ -76,6 +76,18 @@ class ProgramGate(Service):
         group_time: has the active release.
         program_label: returns the label that the machines declare.
         needs_migration: returns whether a script or a migration of the program is pending.
+        stored_layout: returns the hash of the layout of the state that the member has loaded.
+
+    | the member | ``is_current`` | ``is_settled`` | ``can_read`` | ``is_blocked`` |
+    |---|---|---|---|---|
+    | has the group's label, and no switch is open | yes | yes | yes | no |
+    | has the former label after Begin | yes | no | yes | no |
+    | has the next label after Begin | no | no | without migrations | no |
+    | has passed Migrate | yes | no | after the migrations | no |
+    | has a label that the group does not name | no | no | no | no |
+    | has met an entry or a snapshot of another program | either | no | no | yes |
+
+    From Begin on, ``is_saved`` says that the member can restart with another program.
     """
 
     section = formats.SWITCH
@@ -88,13 +100,25 @@ class ProgramGate(Service):
         group_time: GroupTime,
         program_label: Callable[[], str],
         needs_migration: Callable[[], bool],
+        stored_layout: Callable[[], str],
     ) -> None:
         self._parts = parts
         self._reports = reports
         self._time = group_time
         self._program_label = program_label
         self._needs_migration = needs_migration
+        self.stored_layout = stored_layout
         self.state = self.new_state()
+        self.loaded = SwitchState()
+        """The state in the snapshot that was loaded last."""
+        self.has_trials = False
+        """Whether the member's host tries migrations, and calls ``note_trial``."""
+        self.stall: Problem | None = None
+        """Why this member, as the leader, cannot commit."""
+        self._tried = SwitchState(), Trial.NONE
+        self._trial_cause = ""
+        self._opened_ms = 0
+        self._backup = "", "", False
         self.label = ""
         self._header = b""
         self.is_enforced = False
@@ -135,11 +159,14 @@ class ProgramGate(Service):
         if self.is_enforced:
             self.is_current = self._has_machines and rules.may_save(self.label, state)
             self.is_settled = self.is_current and not (state.is_open or self._is_blocked)
-        self._reports.own["switch"] = self.progress
-        self._reports.own["version"] += 1
+        self._publish()
         for listener in self.listeners.copy():
             listener()
         self._wake()
+
+    def _publish(self) -> None:
+        self._reports.own["switch"] = self.progress
+        self._reports.own["version"] += 1
 
     def _wake(self) -> None:
         self._changed.set()
@@ -163,12 +190,37 @@ class ProgramGate(Service):
         """What this member tells the others."""
         state = self.state.value
         needed_label = self._needed_label if self._is_blocked else ""
-        progress = SwitchProgress(self.label, state, self._is_blocked, needed_label=needed_label)
+        backup_path, backup_label, needs_restore = self._backup
+        progress = SwitchProgress(
+            self.label,
+            state,
+            self._is_blocked,
+            needed_label=needed_label,
+            opened_ms=self._opened_ms,
+            backup_path=backup_path,
+            backup_label=backup_label,
+            needs_restore=needs_restore,
+        )
         if state.next_label is None:
             return progress
         # A member that is not current has run no command since it has loaded its state.
         is_saved = self._saved_begin == state.step_index or not self.is_current
-        return progress._replace(is_saved=is_saved, error=self._save_error)
+        return progress._replace(
+            is_saved=is_saved,
+            error=self._save_error,
+            trial=self.trial,
+            has_loaded_begin=self.label == state.next_label and self.loaded.next_label is not None,
+        )
+
+    @property
+    def trial(self) -> Trial:
+        """This member's trial for the open Begin. It counts as running until it has an outcome."""
+        state = self.state.value
+        is_next = self.label == state.next_label and not self._is_blocked
+        if not (self.has_trials and self.is_enforced and is_next and self._needs_migration()):
+            return Trial.NONE
+        begun, outcome = self._tried
+        return outcome if begun == state else Trial.RUNNING
 
     def members(self) -> Members:
         """Return the progress of this member, and of those that have told it since its start."""
@@ -177,8 +229,6 @@ class ProgramGate(Service):
             if "switch" in report:
                 label, state, *details = report["switch"][: len(SwitchProgress._fields)]
                 members[name] = SwitchProgress(label, SwitchState(*state), *details)
-            elif "label" not in report:  # a member of release 0.4.0
-                members[name] = SwitchProgress()
         return members
 
     def note_saved(self, begun: SwitchState, error: str = "") -> None:
@@ -188,12 +238,46 @@ class ProgramGate(Service):
             self._save_error = error
             self._update()
 
+    def note_trial(self, begun: SwitchState, outcome: Trial, cause: str) -> None:
+        """Take the outcome of the trial for a Begin."""
+        self._tried = begun, outcome
+        self._trial_cause = cause
+        self._update()
+
+    def note_backup(self, path: str, label: str, *, needs_restore: bool) -> None:
+        """Tell the others about the kept backup; ``path`` is empty if there is none."""
+        self._backup = path, label, needs_restore
+        self._publish()  # a listener calls this
+
+    def note_time(self) -> None:
+        """Date a switch that was open in a snapshot, once the member has that snapshot's time."""
+        applier = self._parts.applier
+        if self.state.value.is_open and not (self._opened_ms or applier.is_restoring):
+            self._opened_ms = applier.applied.clock_ms
+            self._update()
+
+    def open_s(self) -> float:
+        """Return for how long the group's commands have waited; 0 without a switch."""
+        members = self.members()
+        state = rules.latest_state(members)
+        now_ms = self._parts.clock.now_ms()
+        times_ms = [each.opened_ms or now_ms for each in members.values() if each.state == state]
+        return max(0, now_ms - min(times_ms)) / 1000
+
+    def voters(self) -> list[str]:
+        """Return the names of the voters."""
+        return [member.id for member in self._parts.engine.status().members if not member.learner]
+
     def problem(self) -> Problem:
         """Return why a member that is not settled takes no commands."""
         name = self._reports.node_id
-        is_blocked = self._is_blocked and self._parts.state.is_running
-        leads = is_blocked and self._parts.engine.status().leader == name
-        problem = None if self.is_founding else messages.problem(name, self.members(), leads=leads)
+        is_running = self._parts.state.is_running and not self.is_founding
+        leads = is_running and self._parts.engine.status().leader == name
+        voters = self.voters() if is_running else []
+        problem = self.stall
+        if problem is None and not self.is_founding:
+            open_s = self.open_s()
+            problem = messages.problem(name, self.members(), voters, leads=leads, open_s=open_s)
         return problem or Problem(Code.SWITCH_OPEN, "this member waits for the label of its group")
 
     @property
@@ -203,9 +287,19 @@ class ProgramGate(Service):
         is_new = not applied.index or applied.term < self._parts.engine.forced_term
         return is_new and not self._is_blocked
 
+    def trial_failure(self) -> Problem:
+        """Return the problem of a member whose trial has failed."""
+        return messages.trial_failed(self._trial_cause, self.members())
+
     def problems(self) -> Iterable[Problem]:
         is_paused = self._is_blocked and self._parts.applier.paused.is_set()  # that has the problem
-        return [] if self.is_settled or self.is_founding or is_paused else [self.problem()]
+        if self.is_settled or self.is_founding or is_paused:
+            return
+        if self.trial is Trial.FAILED:
+            yield self.trial_failure()
+        elif self.trial is Trial.OMITTED and self._trial_cause:
+            yield messages.trial_omitted(self._trial_cause)
+        yield self.problem()
 
     # -- calls ---------------------------------------------------------------------------------
 
@@ -276,6 +370,10 @@ class ProgramGate(Service):
                 before = state
                 state = before.after(content, entry.index)
                 may_pass = rules.may_pass_step(self.label, before, state)
+                is_migrate = may_pass and state.label != before.label
+                if is_migrate and not rules.has_leaders_layout(self.stored_layout(), content):
+                    self._needed_label = before.label  # that program saves the state of Begin
+                    return count
             else:
                 has_label = content.has_label(state.label)
                 may_pass = rules.may_apply(self.label, state, content.kind, has_label=has_label)
@@ -326,6 +424,7 @@ class ProgramGate(Service):
         if state != self.state.value:
             log.info("switch", step=step.action.value, label=step.label, index=entry.index)
             self.state.value = state
+            self._opened_ms = (self._opened_ms or entry.clock_ms) if state.is_open else 0
             self._save_error = ""
             self._update()
         return None
@@ -352,6 +451,8 @@ class ProgramGate(Service):
 
     def _continue_with(self, state: SwitchState, *, has_machines: bool) -> None:
         self.state.value = state
+        self.loaded = state
+        self._opened_ms = 0
         self._has_machines = has_machines
         self._is_blocked = not has_machines
         self._needed_label = state.label

@@ -4,9 +4,23 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Collection
+from typing import Final
 
-from consensus.group.switch.rules import Members, SwitchState, latest_state
+from consensus.group.switch.rules import (
+    Members,
+    SwitchState,
+    Trial,
+    backup_holders,
+    latest_state,
+    leading_label,
+)
 from consensus.problems import Code, Problem
+
+OVERDUE_S: Final = 60.0
+"""A switch that has waited so long for restarts also names the way back."""
+
+_CORRECT: Final = "Switch to a corrected program with another label"
+_OPTION: Final = "--trial-timeout 0 (trial_timeout_s=0) omits the trial"
 
 
 def program(label: str) -> str:
@@ -14,7 +28,14 @@ def program(label: str) -> str:
     return f"the program {label!r}" if label else "the program without a label"
 
 
-def problem(name: str, members: Members, *, leads: bool) -> Problem | None:
+def first_sentence(text: str) -> str:
+    """Return the cause in a machine's problem, without the advice for a group without a switch."""
+    return text.partition(". ")[0]
+
+
+def problem(
+    name: str, members: Members, voters: Collection[str], *, leads: bool, open_s: float
+) -> Problem | None:
     """Return why a member takes no commands, and how to continue."""
     own = members[name]
     state = latest_state(members)
@@ -28,13 +49,10 @@ def problem(name: str, members: Members, *, leads: bool) -> Problem | None:
     if own.label not in (state.label, state.next_label):
         return _label_differs(own.label, state)
     if state.next_label is not None:
-        return _begun(state.next_label, members)
+        return _begun(state, members, voters, open_s)
     if state.is_migrating:
-        return Problem(
-            Code.SWITCH_OPEN,
-            f"commands wait for the migrations of {program(state.label)}. If a migration has "
-            "failed, no other remedy applies: switch to a corrected program with another label",
-        )
+        text = f"commands wait for the migrations of {program(state.label)}"
+        return Problem(Code.SWITCH_OPEN, text)
     if not own.has_reached(state):
         text = f"this member waits for the state of {program(state.label)} from the leader"
         return Problem(Code.SWITCH_OPEN, text)
@@ -67,14 +85,84 @@ def _needs_program(name: str, label: str) -> Problem:
     )
 
 
-def _begun(next_label: str, members: Members) -> Problem:
-    waiting = sorted(name for name, progress in members.items() if progress.label != next_label)
+def _begun(state: SwitchState, members: Members, voters: Collection[str], open_s: float) -> Problem:
+    target = program(state.next_label or "")
+    trials = {name: each.trial for name, each in members.items() if each.state == state}
+    failed = sorted(name for name in trials if trials[name] == Trial.FAILED)
+    if failed and Trial.PASSED not in trials.values():
+        text = f"commands wait, because the trial of {target} has failed on {', '.join(failed)}"
+        return Problem(Code.SWITCH_OPEN, text, failed)
+    has_majority = leading_label(members, voters) == state.next_label
+    if has_majority and Trial.RUNNING in trials.values():
+        return Problem(Code.SWITCH_OPEN, f"commands wait for the trial of {target}")
+    restarted = {name for name, each in members.items() if each.label == state.next_label}
+    waiting = sorted(members.keys() - restarted)
+    text = (
+        f"commands wait for the switch to {target}. Restart "
+        f"{', '.join(waiting) or 'a majority of the voters'} with that program"
+    )
+    if open_s >= OVERDUE_S and not state.is_migrating:
+        text += f", or {_abort(state)}"
+    if voters and (learners := sorted(restarted.difference(voters))):
+        text += f". Learners ({', '.join(learners)}) do not count, and are promoted only afterwards"
+    return Problem(Code.SWITCH_OPEN, text, waiting)
+
+
+def _abort(state: SwitchState) -> str:
+    return f"run `raftyard switch --abort` and start them with {program(state.label)}"
+
+
+def stalled(leader: str, label: str, lagging: Collection[str], absent: Collection[str]) -> Problem:
+    """Return the problem of a leader that needs voters to which it cannot send its state."""
+    start_absent = f"{', '.join(absent)}, or start " if absent else ""
     return Problem(
         Code.SWITCH_OPEN,
-        f"commands wait for the switch to {program(next_label)}. Restart "
-        f"{', '.join(waiting) or 'a majority of the voters'} with that program, or run "
-        "`raftyard switch --abort`",
-        waiting,
+        f"commands wait, because only {program(label)} can send the state to "
+        f"{', '.join(lagging)}. Start {start_absent}{leader} with {program(label)} and follow its "
+        "status",
+        lagging,
+    )
+
+
+def trial_failed(cause: str, members: Members) -> Problem:
+    """Return the problem of a member whose trial has failed."""
+    state = latest_state(members)
+    if state.is_migrating:
+        advice = f"{_CORRECT}{_way_back(members)}"
+    else:
+        advice = f"Start the members with a corrected program, or {_abort(state)}"
+    text = f"the trial has failed, and has changed no data: {cause}. {advice}. {_OPTION}"
+    return Problem(Code.MIGRATION_FAILED, text)
+
+
+def trial_omitted(cause: str) -> Problem:
+    """Return the warning of a member whose trial cannot begin."""
+    return Problem(Code.SWITCH_OPEN, f"the migrations are not tried, because {cause}")
+
+
+def migration_failed(cause: str, members: Members) -> Problem:
+    """Return the problem of a migration that has failed after Migrate."""
+    return Problem(Code.MIGRATION_FAILED, f"{cause}. {_CORRECT}{_way_back(members)}")
+
+
+def has_migrated(members: Members) -> str:
+    """Return why the group cannot simply return to its former program."""
+    label = latest_state(members).label
+    return (
+        f"the group has taken {program(label)}, which may have changed or dropped stored values. "
+        f"{_CORRECT}{_way_back(members)}"
+    )
+
+
+def _way_back(members: Members) -> str:
+    """Return a further sentence if a member has kept a backup."""
+    holders = backup_holders(members)
+    if not holders:
+        return ""
+    holder = members[holders[0]]
+    return (
+        f". To return to {program(holder.backup_label)} without loss, copy {holder.backup_path} "
+        f"from {holders[0]}, and restore all members from that copy"
     )
 
 
@@ -91,6 +179,6 @@ def has_label(state: SwitchState) -> str:
 def not_saved(voters: Collection[str], timeout_s: float) -> str:
     """Return why Begin has not succeeded in time."""
     return (
-        f"{', '.join(voters)} did not save the state within {timeout_s:g} s. Start a member that "
-        "is down, or allow more time for a large state"
+        f"{', '.join(voters)} did not save the state within {round(timeout_s, 1):g} s. Start a "
+        "member that is down, or allow more time for a large state with --timeout"
     )

@@ -20,11 +20,9 @@ from consensus.group.switch import messages, rules
 from consensus.group.switch.coordinator import Coordinator
 from consensus.group.switch.gate import ProgramGate
 from consensus.group.switch.rules import Action
-from consensus.group.versions.activation import Activation
 from consensus.machines.labels import check_label
 from consensus.node.parts import NodeParts
 from consensus.problems import Code, Problem
-from consensus.runtime.releases import RELEASE_0_5, is_at_least, release_name
 
 REQUEST: Final = LeaderRequest(b"\xffRYs")
 ASK_TIMEOUT_S: Final = 2.0
@@ -45,14 +43,12 @@ class SwitchRequests(Service):
         parts: NodeParts,
         gate: ProgramGate,
         coordinator: Coordinator,
-        activation: Activation,
         known_problems: Callable[[], Iterable[Problem]],
     ) -> None:
         self._parts = parts
         self._engine = parts.engine
         self._gate = gate
         self._coordinator = coordinator
-        self._activation = activation
         self._known_problems = known_problems
 
     async def begin(self, label: str, timeout_s: float) -> int:
@@ -62,6 +58,9 @@ class SwitchRequests(Service):
         await self._ask("check", label, ends_s)
         try:
             index: int = await self._ask("begin", label, ends_s)
+        except ReadFailed as error:
+            await self._withdraw(label, error)
+        try:
             while voters := await self._ask("unsaved", label, ends_s):
                 if time.monotonic() >= ends_s:
                     raise SwitchRefused(messages.not_saved(voters, timeout_s))
@@ -92,7 +91,6 @@ class SwitchRequests(Service):
         while True:
             if not self._parts.state.is_running:
                 raise self._parts.state.error()
-            self._check_leaders_release()
             try:
                 answer = await REQUEST.ask(self._engine, [action, label], timeout_s)
             except (ProposalDropped, ReadFailed) as error:
@@ -104,12 +102,6 @@ class SwitchRequests(Service):
             if time.monotonic() >= ends_s:
                 raise ReadFailed(answer["later"])
             await asyncio.sleep(POLL_S)
-
-    def _check_leaders_release(self) -> None:
-        leader = self._engine.status().leader or ""
-        release = (self._engine.peer_releases() or {}).get(leader)
-        if release and not is_at_least(release, release_name(RELEASE_0_5)):
-            raise SwitchRefused(_needs_release([leader]))
 
     # -- as the leader -------------------------------------------------------------------------
 
@@ -130,7 +122,10 @@ class SwitchRequests(Service):
         match action:
             case "check":
                 self._check_begin(label)
+            case "begin" if self._is_rollback(label):
+                await self._abort()
             case "begin" if label not in (state.label, state.next_label):
+                self._check_way_back(label)  # Migrate may have followed the check
                 await self._coordinator.propose_step(Action.BEGIN, label)
             case "unsaved":
                 return self._unsaved_voters(label)
@@ -140,11 +135,23 @@ class SwitchRequests(Service):
                 return await self._abort()
         return self._gate.state.value.step_index
 
+    def _is_rollback(self, label: str) -> bool:
+        """Before Migrate, a switch to the former label is an Abort."""
+        state = self._gate.state.value
+        return label == state.label and state.is_open and not state.is_migrating
+
+    def _check_way_back(self, label: str) -> None:
+        members = self._gate.members()
+        for name in rules.backup_holders(members) if self._gate.state.value.is_migrating else ():
+            if members[name].backup_label == label and members[name].needs_restore:
+                raise SwitchRefused(messages.has_migrated(members))
+
     def _check_begin(self, label: str) -> None:
+        if self._is_rollback(label):
+            return
         if label == self._gate.state.value.label:
             raise SwitchRefused(messages.has_label(self._gate.state.value))
-        if awaited := self._activation.obstacles():
-            raise SwitchRefused(_needs_release(awaited))
+        self._check_way_back(label)
         if any(problem.code is Code.STATE_DIFFERS for problem in self._known_problems()):
             raise SwitchRefused(
                 "the states of the members differ, and a switch would keep that difference. "
@@ -153,12 +160,12 @@ class SwitchRequests(Service):
 
     def _unsaved_voters(self, label: str) -> list[str]:
         state = self._gate.state.value
-        if state.label == label:  # a majority had that program before Begin
+        if state.label == label:  # it was a rollback, or a majority had that program before Begin
             return []
         if state.next_label != label:
             raise SwitchRefused("another request has ended or replaced it")
         members = self._gate.members()
-        voters = self._coordinator.voters()
+        voters = self._gate.voters()
         for name, progress in members.items():
             if name in voters and progress.state == state and progress.error:
                 raise SwitchRefused(f"{name} cannot save its state: {progress.error}")
@@ -172,15 +179,5 @@ class SwitchRequests(Service):
         if state.next_label is not None:
             raise ProposalDropped("another switch has begun meanwhile")
         if state.label != before.label or (before.next_label is None and before.is_migrating):
-            raise SwitchRefused(
-                f"the group has taken {messages.program(state.label)}, which may have migrated "
-                "the data. Switch to a corrected program with another label"
-            )
+            raise SwitchRefused(messages.has_migrated(self._gate.members()))
         return state.label
-
-
-def _needs_release(members: Iterable[str]) -> str:
-    return (
-        f"a switch needs Raftyard {release_name(RELEASE_0_5)} on all members. First start "
-        f"{', '.join(members)} with this release and the unchanged program"
-    )

@@ -8,7 +8,8 @@ A member is *current* if its program has the label of the state that it has appl
 3. Only a current member saves or sends its state, because loading a state with another program can
    lose fields. So the former program finds all its data after an Abort.
 4. Only a member with the next label passes Migrate. So the state of each member has been loaded by
-   the same programs, even if one of these programs has run no command.
+   the same programs, even if one of these programs has run no command. The member's stored state
+   must also have the leader's layout, because the new program gives initial values to the rest.
 5. A step names the step before it, and has no effect after any other. So of Abort and Migrate the
    first in the log wins, and a step that was delayed or repeated is harmless.
 
@@ -40,11 +41,14 @@ class SwitchStep(NamedTuple):
     Args:
         label: the label to which the switch leads.
         after: the index of the step before. For ``ADOPT``, it is the index of the entry before.
+        layout: for ``MIGRATE``, the hash of the layout of the leader's stored state. A leader of
+            release 0.5.0 logs none.
     """
 
     action: Action
     label: str
     after: int
+    layout: str = ""
 
 
 class Kind(enum.Enum):
@@ -126,8 +130,24 @@ def may_pass_step(own_label: str, before: SwitchState, after: SwitchState) -> bo
     return after.label in (before.label, own_label)
 
 
+def has_leaders_layout(own_layout: str, step: SwitchStep) -> bool:
+    """Return whether a member has loaded the same values as a step's proposer (invariant 4)."""
+    return step.layout in ("", own_layout)
+
+
+class Trial(enum.StrEnum):
+    """How far a member has tried the migrations of the next program."""
+
+    NONE = ""
+    """The member has another label or no migrations, is blocked, or runs release 0.5.0."""
+    RUNNING = "running"
+    PASSED = "passed"
+    FAILED = "failed"
+    OMITTED = "omitted"
+
+
 class SwitchProgress(NamedTuple):
-    """What a member tells the others.
+    """What a member tells the others. New fields come last, where earlier releases ignore them.
 
     Args:
         label: the label of its program.
@@ -136,6 +156,10 @@ class SwitchProgress(NamedTuple):
         is_saved: a restart runs no command before the Begin of ``state``.
         error: why the state of that Begin cannot be saved.
         needed_label: the label of the program with which a blocked member could continue.
+        trial: its ``Trial`` for the Begin of ``state``.
+        has_loaded_begin: it has the next label, and has loaded a state that was saved at a Begin.
+        opened_ms: the earliest time at which it has seen commands wait, or 0.
+        backup_path, backup_label, needs_restore: its kept backup; see ``BackupNote``.
     """
 
     label: str = ""
@@ -144,6 +168,17 @@ class SwitchProgress(NamedTuple):
     is_saved: bool = False
     error: str = ""
     needed_label: str = ""
+    trial: str = Trial.NONE
+    has_loaded_begin: bool = False
+    opened_ms: int = 0
+    backup_path: str = ""
+    backup_label: str = ""
+    needs_restore: bool = False
+
+    @property
+    def awaits_trial(self) -> bool:
+        """Whether its trial is running or has failed."""
+        return self.trial in (Trial.RUNNING, Trial.FAILED)
 
     @property
     def must_save(self) -> bool:
@@ -181,20 +216,45 @@ def may_migrate(leader: str, members: Members, voters: Collection[str]) -> bool:
     state = latest_state(members)
     own = members[leader]
     has_majority = leading_label(members, voters) == state.next_label
-    return has_majority and own.label == state.next_label and own.has_reached(state)
+    is_prepared = own.label == state.next_label and own.has_reached(state)
+    return has_majority and is_prepared and not own.awaits_trial
 
 
 def better_leaders(leader: str, members: Members, voters: Collection[str]) -> list[str]:
     """Return the voters to which a leader hands over, the best first."""
     state = latest_state(members)
     wanted_labels = {leading_label(members, voters), state.next_label}
+    is_due = wanted_labels == {state.next_label}
 
-    def rank(name: str) -> tuple[bool, bool]:
-        return not members[name].is_blocked, members[name].label in wanted_labels
+    def rank(name: str) -> tuple[bool, ...]:
+        progress = members[name]
+        return (
+            not progress.is_blocked,
+            progress.label in wanted_labels,
+            progress.trial != Trial.FAILED,
+            progress.has_loaded_begin and is_due,
+        )
 
     candidates = [name for name in voters if name in members and members[name].has_reached(state)]
+    if members[leader].trial == Trial.FAILED:  # a member without a trial would propose Migrate
+        candidates = [name for name in candidates if members[name].trial == Trial.PASSED]
     better = [name for name in candidates if rank(name) > rank(leader)]
     return sorted(better, key=rank, reverse=True)
+
+
+def backup_holders(members: Members) -> list[str]:
+    """Return the members whose kept backup has every command that the group has run."""
+    state = latest_state(members)
+    current = [name for name, progress in members.items() if progress.state == state]
+    return sorted(name for name in current if members[name].backup_path)
+
+
+def lagging_voters(leader: str, matches: Mapping[str, int], voters: Collection[str]) -> list[str]:
+    """Return the voters that must catch up before a leader can commit; see ``match_indexes``."""
+    available = [name for name in voters if name in matches]
+    lagging = [name for name in available if matches[name] < matches.get(leader, 0)]
+    has_majority = 2 * (len(available) - len(lagging)) > len(voters)
+    return [] if has_majority else sorted(lagging)
 
 
 def takes_state(own: SwitchProgress, members: Members) -> bool:

@@ -69,6 +69,7 @@ class VersionService(Service):
         self._tasks = tasks
         self._save_state = save_state
         self._migrated = asyncio.Event()
+        self._has_started = False
         self.state = self.new_state()
 
     def open(self) -> None:
@@ -84,6 +85,7 @@ class VersionService(Service):
             router.versions[name].attempted = self._migrated.set
 
     def start(self) -> None:
+        self._has_started = True
         self._tasks.run_once("save migrations", self._save_migrations)
         setup = partial(self._admission.propose_setup, self._propose, self._catch_up)
         if self._router.on_disk or any(
@@ -105,7 +107,9 @@ class VersionService(Service):
 
     def replace_state(self, state: ActiveVersions) -> None:
         for name, versions in self._router.versions.items():
-            versions.active = state.loaded.get(name, 1)
+            active = state.loaded.get(name, 1)
+            versions.has_migrated |= self._has_started and active > versions.active
+            versions.active = active
             if name in self._router.used:
                 versions.check(versions.active)
 

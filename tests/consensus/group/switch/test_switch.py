@@ -261,19 +261,20 @@ def test_after_an_abort_the_former_program_finds_all_its_data(replica_group, tmp
     group.replicas["a"].begin_switch("v2")
     group.stop("c")
     group.start("c", machines=(with_users("v2", "name"), Counter))
-    with pytest.raises(SnapshotFailed, match="saves no state"):
-        group.replicas["c"].backup(tmp_path / "backup")
+    group.replicas["c"].backup(tmp_path / "backup")
     assert group.replicas["c"].abort_switch() == "v1"
     with pytest.raises(SnapshotFailed, match="saves no state"):
         group.replicas["c"].save_snapshot()
     redeploy(group, former, "c")
     assert group.proxy(former, member="c").read() == [{"name": "name", "email": "email"}]
     assert Code.STATE_DIFFERS not in {problem.code for problem in group.problems()}
+    group.restore(tmp_path / "backup", machines=(former,))
+    assert group.proxy(former).read() == [{"name": "name", "email": "email"}]
 
 
 @pytest.mark.slow
 def test_a_failed_migration_waits_for_a_corrected_label(replica_group, program):
-    group = replica_group(program("v1", 1))
+    group = replica_group(program("v1", 1), trial_timeout_s=0)
     shop_of(group).sell()
     group.replicas["a"].begin_switch("v2")
     redeploy(group, program("v2", 2, convert="mistake"))

@@ -1,0 +1,131 @@
+"""The state for a member's backup, also while the member takes no commands.
+
+A member with another label than its group may have lost fields when it loaded its state. Unless it
+is blocked, no command has run since that state was stored. So its backup has the stored bytes.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+from collections.abc import Iterator
+from itertools import chain
+from pathlib import Path
+from typing import NamedTuple
+
+from consensus.backup.file import BackupInfo, describe_backup
+from consensus.backup.history import StoredState, stored_snapshots
+from consensus.errors import SnapshotFailed, StateUnavailable
+from consensus.group.durable import Checkpoint, read_checkpoint
+from consensus.group.node import Node
+from consensus.machines.frames import FramedSnapshot, read_sections, used_machines
+from consensus.machines.router import PROGRAM
+from consensus.runtime.threads import in_thread
+from consensus.statemachine import BytesSnapshot, StateSnapshot, Steps, freeze
+from consensus.types import Position
+
+
+class BackupSource(NamedTuple):
+    """A frozen snapshot, which the caller releases, and the machines on disk that it lacks."""
+
+    info: BackupInfo
+    snapshot: StateSnapshot
+    missing: tuple[str, ...] = ()
+
+
+async def backup_source(node: Node) -> BackupSource:
+    """Return the state of a member for a backup.
+
+    Raises:
+        ReadFailed: the member is paused, or has no state of its group.
+        SnapshotFailed: the state cannot be stored, or is being replaced.
+    """
+    group = node.group
+    if group.gate.is_settled or not node.engine.has_state:
+        position, snapshot = await node.take_snapshot()
+        return BackupSource(_describe(node, position), snapshot)
+    group.failures.check_state()
+    directory = node.engine.data_directory
+    index = group.machine.restored_index
+    if group.gate.is_current or directory is None or not index:
+        steps = _present_steps(node)
+    else:
+        stored = await in_thread(_read_stored, directory, index)
+        steps = _stored_steps(node, stored)
+    return await group.parts.applier.run_between_batches(steps)
+
+
+def _describe(node: Node, position: Position) -> BackupInfo:
+    members = {member.id: member.address for member in node.engine.status().members}
+    return describe_backup(position, node.engine.data_directory, members)
+
+
+def _present_steps(node: Node) -> Steps[BackupSource]:
+    """Unlike a query, a backup need not wait for the migrations."""
+    info = _describe(node, node.group.parts.applier.applied)
+    snapshot = yield from freeze(node.group.machine.snapshot())
+    return BackupSource(info, snapshot)
+
+
+class _SnapshotFile(StateSnapshot):
+    """An open and verified file of the engine. It can be read once."""
+
+    def __init__(self, stored: StoredState) -> None:
+        self.position = stored.position
+        chunks = stored.chunks()
+        # The first chunk opens the file, which the engine may delete afterwards.
+        self._chunks: Iterator[bytes] = chain([next(chunks, b"")], chunks)
+
+    def chunks(self) -> Iterator[bytes]:
+        return self._chunks
+
+    def release(self) -> None:
+        self._chunks = iter(())
+
+
+def _read_stored(directory: Path, index: int) -> Checkpoint | _SnapshotFile:
+    checkpoint = read_checkpoint(directory)
+    if checkpoint is not None and checkpoint.position.index == index:
+        return checkpoint
+    for stored in stored_snapshots(directory):
+        if stored.position.index == index:
+            return _SnapshotFile(stored)
+    raise SnapshotFailed(f"{directory} no longer has the state of index {index}")
+
+
+def _stored_steps(node: Node, stored: Checkpoint | _SnapshotFile) -> Steps[BackupSource]:
+    group = node.group
+    if group.gate.is_current:  # it has passed Migrate meanwhile
+        return (yield from _present_steps(node))
+    if group.gate.progress.is_blocked:
+        raise StateUnavailable(group.gate.problem().text)
+    info = _describe(node, stored.position)
+    if isinstance(stored, _SnapshotFile):
+        return BackupSource(info, stored)
+    snapshot, missing = _with_stores(node, stored)
+    snapshot = yield from freeze(snapshot)
+    return BackupSource(info, snapshot, missing)
+
+
+def _with_stores(node: Node, checkpoint: Checkpoint) -> tuple[StateSnapshot, tuple[str, ...]]:
+    """Return a checkpoint with the machines on disk that its program had, and those it lacks."""
+    router = node.group.router
+    contents = {part.name: b"".join(part.chunks) for part in read_sections(checkpoint.chunks)}
+    sections: dict[str, StateSnapshot] = {
+        name: BytesSnapshot(content) for name, content in contents.items()
+    }
+    used = used_machines(checkpoint.chunks)
+    machines = {*used, *json.loads(contents.get(PROGRAM, b"{}"))}
+    missing = []
+    with contextlib.ExitStack() as on_error:
+        for name in sorted(machines - sections.keys()):
+            adapter = router.on_disk.get(router.current_name(name))
+            if adapter is None:
+                missing.append(name)
+                continue
+            if adapter.position().index > checkpoint.position.index:
+                raise StateUnavailable("the member has not applied its log again yet")
+            sections[name] = adapter.snapshot()
+            on_error.callback(sections[name].release)
+        on_error.pop_all()
+    return FramedSnapshot(sections, used), tuple(missing)

@@ -1,0 +1,67 @@
+"""Lets a program without a machine on disk continue after a program with such a machine.
+
+That program has saved the state of Begin only as a checkpoint. The member starts from the
+checkpoint until it has a snapshot, and writes no checkpoints itself.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from consensus.group.durable import CHECKPOINT_FILE, Checkpoint, read_checkpoint
+from consensus.group.machine import GroupMachine
+from consensus.group.switch.entries import SWITCH, read_section
+from consensus.machines.frames import read_sections
+from consensus.statemachine import run_steps
+from consensus.storage.durable import sync_directory
+from consensus.storage.files import RealFileSystem
+from consensus.storage.snapshots import SnapshotStore
+from consensus.types import Position
+
+
+def former_checkpoint(directory: Path, own_label: str) -> Checkpoint | None:
+    """Return the checkpoint in a data directory, if a program with another label has written it."""
+    checkpoint = read_checkpoint(directory)
+    if checkpoint is None:
+        return None
+    first = next(read_sections(checkpoint.chunks))
+    label = read_section(first.chunks).label if first.name == SWITCH else ""
+    return None if label == own_label else checkpoint
+
+
+class FormerCheckpointMachine(GroupMachine):
+    """The machines in memory of a member whose data directory has a checkpoint."""
+
+    _directory = Path()
+    _position = Position()
+    """The position of the checkpoint from which the member has started, while that file exists."""
+    is_starting = True
+
+    def open_storage(self, directory: Path, checkpoint: Checkpoint) -> None:
+        """Load the checkpoint, unless a snapshot has replaced it."""
+        self._directory = directory
+        self._position = checkpoint.position
+        self.remove_if_replaced()
+        if self._position.index:
+            run_steps(self.restore_steps(checkpoint.chunks, checkpoint.position))
+
+    def position(self) -> Position:
+        # An engine writes no snapshots of a machine that has a position.
+        return self._position if self.is_starting else Position()
+
+    def remove_if_replaced(self) -> None:
+        """Remove an obsolete checkpoint, which a later program with a store would prefer."""
+        if self._position.index:
+            snapshots = SnapshotStore(RealFileSystem(self._directory / "snap")).readable()
+            if any(meta.command_index >= self._position.index for meta in snapshots):
+                self._remove()
+
+    def discard(self) -> None:
+        if self._position.index:
+            self._remove()
+        super().discard()
+
+    def _remove(self) -> None:
+        (self._directory / CHECKPOINT_FILE).unlink(missing_ok=True)
+        sync_directory(self._directory)
+        self._position = Position()

@@ -1,0 +1,260 @@
+"""Tries a member's migrations on a copy of its stored state, between Begin and Migrate.
+
+The member first writes a backup of that state, and the trial migrates a copy of the backup. The
+outcome goes to the gate, and from there to the leader. Only a trial that is running is noted on
+disk, so each start tries again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import gc
+import hashlib
+import json
+import math
+import shutil
+import time
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from consensus.backup.saving import on_disk, save_backup
+from consensus.backup.stored_state import BackupSource, backup_source
+from consensus.errors import ConfigError, ConsensusError, ReadFailed, StateUnavailable, StorageError
+from consensus.group.durable import CHECKPOINT_FILE, MACHINES_DIRECTORY
+from consensus.group.node import Node
+from consensus.group.switch import messages
+from consensus.group.switch.kept_backup import BackupNote
+from consensus.group.switch.layouts import layout_digest
+from consensus.group.switch.rules import SwitchState, Trial
+from consensus.hosting.backups import encode_blocks
+from consensus.machines.adapter import Adapter
+from consensus.machines.durable import DurableAdapter
+from consensus.machines.method_adapter import MethodAdapter
+from consensus.machines.state import shared_class_attributes
+from consensus.runtime.logs import get_logger
+from consensus.statemachine import releasing
+from consensus.storage.durable import sync_directory
+from consensus.storage.json_file import JsonFile
+
+if TYPE_CHECKING:
+    from consensus.backup.migrations import TrialRun
+
+log = get_logger(__name__)
+
+RETRY_S: Final = 60.0
+"""After a trial has ended the process, the member answers for so long before it tries again."""
+POLL_S: Final = 0.05
+ABANDON_S: Final = 1.0
+"""For so long the member waits for the thread of an abandoned trial."""
+DIRECTORY: Final = "trial"
+NOTE: Final = JsonFile("trial.json")
+
+Outcome = tuple[Trial, str]
+"""The end of a trial, and its cause."""
+
+
+def check_trial_timeout(timeout_s: float) -> None:
+    """Raise ``ConfigError`` unless a user's argument is a time limit for a trial."""
+    if not (isinstance(timeout_s, int | float) and 0 <= timeout_s < math.inf):
+        raise ConfigError(
+            f"trial_timeout_s (--trial-timeout) must be a number of seconds, or 0 to omit the "
+            f"trial, not {timeout_s!r}"
+        )
+
+
+class Trials:
+    """The trials of a node that has not started yet. A ``timeout_s`` of 0 omits them."""
+
+    def __init__(self, node: Node, timeout_s: float) -> None:
+        self._node = node
+        self._group = node.group
+        self._gate = node.group.gate
+        self._timeout_s = timeout_s
+        self._data = node.engine.data_directory or Path()
+        self._directory = self._data / DIRECTORY
+        self._gate.has_trials = node.engine.data_directory is not None
+
+    async def run(self) -> None:
+        """Run a trial for each Begin in which the member takes part, until cancelled."""
+        gate = self._gate
+        if not (gate.has_trials and gate.is_enforced):
+            return
+        interrupted = NOTE.read(self._data, dict)
+        await self._remove_copy()
+        try:
+            while True:
+                state = gate.state.value
+                if interrupted and state.step_index > interrupted.get("step_index", 0):
+                    interrupted = None
+                    await self._remove_note()
+                elif gate.trial is Trial.RUNNING:
+                    await self._try_while_open(state, is_retry=interrupted == self._note(state))
+                else:
+                    await gate.wait_changed()
+        finally:
+            if not self._node.is_halted():  # the stop is clean
+                await self._remove_note()
+
+    async def _try_while_open(self, begun: SwitchState, *, is_retry: bool) -> None:
+        """Return when the member no longer takes part in this Begin, and abandon its trial."""
+        gate = self._gate
+        async with asyncio.TaskGroup() as tasks:
+            trying = tasks.create_task(self._try_and_report(begun, is_retry=is_retry))
+            while gate.state.value == begun and gate.trial is not Trial.NONE:
+                await gate.wait_changed()
+            trying.cancel()
+        await self._remove_note()
+
+    async def _try_and_report(self, begun: SwitchState, *, is_retry: bool) -> None:
+        if is_retry and self._timeout_s:
+            cause = f"the process has ended during it, and the member tries again in {RETRY_S:g} s"
+            log.error("the last run has ended during the trial of the migrations")
+            self._gate.note_trial(begun, Trial.FAILED, cause)
+            await asyncio.sleep(RETRY_S)
+        began_s = time.monotonic()
+        try:
+            trial, cause = await self._try(begun)
+        except (ConsensusError, OSError) as error:
+            trial, cause = Trial.OMITTED, messages.first_sentence(str(error))
+        except Exception as error:  # of the program's constructor, whose message may quote data
+            trial, cause = Trial.OMITTED, f"copying the machines raised {type(error).__name__}"
+        finally:
+            await self._remove_copy()
+        await self._remove_note()
+        seconds = round(time.monotonic() - began_s, 3)
+        report = log.warning if cause else log.info
+        report("the trial has ended", outcome=trial.value, cause=cause, seconds=seconds)
+        self._gate.note_trial(begun, trial, cause)
+
+    async def _try(self, begun: SwitchState) -> Outcome:
+        from consensus.backup.migrations import TrialRun  # most members never need a replay
+
+        self._directory.mkdir(0o700, exist_ok=True)
+        backup = await self._provide_backup(begun)
+        if not self._timeout_s:
+            return Trial.OMITTED, ""
+        skip_calls = self._group.context.skipped_calls
+        run = TrialRun(self._node.machine, backup, skip_calls, self._directory)
+        if obstacle := self._obstacle(run):
+            return Trial.OMITTED, obstacle
+        # A migration can write each page of a database to its write-ahead log.
+        self._check_space(2 * self._store_bytes(), "the copy of the data")
+        await on_disk(NOTE.write, self._data, self._note(begun))
+        log.info("trying the migrations on a copy of the data", label=self._gate.label)
+        return await self._outcome_of(run)
+
+    async def _outcome_of(self, run: TrialRun) -> Outcome:
+        run.start()
+        try:
+            if not await run.ended.wait_async(self._timeout_s):
+                return Trial.FAILED, f"it has not ended within {self._timeout_s:g} s"
+        finally:
+            run.abandon()
+            await run.ended.wait_async(ABANDON_S)
+        result = run.result()
+        gc.collect()  # the copy has reference cycles, and the migrations need its memory
+        if result.is_complete:
+            return Trial.PASSED, ""
+        causes = "; ".join(map(messages.first_sentence, result.problems))
+        return Trial.FAILED, causes or "a migration has had no effect"
+
+    def _obstacle(self, run: TrialRun) -> str:
+        """Return why the trial would miss a migration, or could change the member's state."""
+        for adapter in filter(_pending_count, run.uncopied):
+            return f"a second {type(adapter.machine).__name__} could use the member's files"
+        for adapter in self._group.router.with_methods.values():
+            if not adapter.is_durable and (names := shared_class_attributes(adapter.machine)):
+                return f"a copy would share {type(adapter.machine).__name__}.{names[0]}"
+        return ""
+
+    # -- the backup ----------------------------------------------------------------------------
+
+    async def _provide_backup(self, begun: SwitchState) -> Path | None:
+        """Return a backup of the stored state; None if the member has stored nothing."""
+        kept = self._group.kept_backup
+        if not self._group.machine.restored_index:
+            return None
+        # After Migrate, the kept backup has an earlier state than the member.
+        if kept.note is None or begun.is_migrating:
+            path = self._directory / "state.backup"
+            is_complete = await self._write_backup(path)
+            if begun.is_migrating or not is_complete:
+                return path
+            await asyncio.wrap_future(self._group.files.submit(path.replace, kept.path))
+        # A replay can come to a Begin that precedes the note.
+        is_latest = kept.note is None or kept.note.step_index <= begun.step_index
+        if is_latest and self._gate.state.value == begun:
+            kept.keep(BackupNote(begun.label, begun.step_index, self._can_lose_values()))
+        return kept.path
+
+    async def _write_backup(self, path: Path) -> bool:
+        """Return whether the backup has all machines."""
+        states = [*sorted(self._data.glob("snap/*.snap"))[-1:], *self._data.glob(CHECKPOINT_FILE)]
+        state_bytes = max((state.stat().st_size for state in states), default=0)
+        # The backup must leave space for the write-ahead logs of the migrations themselves.
+        self._check_space(state_bytes + 2 * self._store_bytes(), "the backup")
+        source = await self._source()
+        with releasing(source.snapshot):
+            await save_backup(path, encode_blocks(source))
+        if source.missing:
+            log.warning("no backup is kept: the program lacks machines", machines=source.missing)
+        return not source.missing
+
+    async def _source(self) -> BackupSource:
+        while True:
+            with contextlib.suppress(StateUnavailable, ReadFailed):  # the member catches up
+                return await backup_source(self._node)
+            await asyncio.sleep(POLL_S)
+
+    def _can_lose_values(self) -> bool:
+        """Return False if a failure after Migrate leaves the stored values as they are."""
+        router = self._group.router
+        program = self._group.monitor.exchange.table.own["program"]
+        has_other_layout = layout_digest(program) != layout_digest(router.restored_program)
+        return has_other_layout or sum(map(_pending_count, router.adapters.values())) > 1
+
+    # -- files ---------------------------------------------------------------------------------
+
+    def _store_bytes(self) -> int:
+        stores = (self._data / MACHINES_DIRECTORY).glob("*")
+        files = [file for at in stores if at.suffix != ".discarded" for file in at.rglob("*")]
+        return sum(file.stat().st_size for file in files if file.is_file())
+
+    def _check_space(self, needed_bytes: int, purpose: str) -> None:
+        usage = shutil.disk_usage(self._data)
+        if usage.total and usage.free < needed_bytes:  # some file systems report no size
+            raise StorageError(
+                f"{purpose} needs {needed_bytes:,} free bytes in {self._data}, which has "
+                f"{usage.free:,}"
+            )
+
+    def _note(self, begun: SwitchState) -> dict[str, object]:
+        """Return the note of a trial. It differs for another Begin, and for changed code."""
+        program = self._group.monitor.exchange.table.own["program"]
+        code = hashlib.sha256(json.dumps(program, sort_keys=True).encode())
+        for adapter in self._group.router.adapters.values():
+            code.update(b"".join(_scripts(adapter)))
+        return {"step_index": begun.step_index, "code": code.hexdigest()}
+
+    async def _remove_note(self) -> None:
+        path = self._data / NOTE.name
+        with contextlib.suppress(OSError):  # a note that stays only delays the next trial
+            path.unlink()
+            await on_disk(sync_directory, self._data)
+
+    async def _remove_copy(self) -> None:
+        if self._directory.exists():
+            await on_disk(partial(shutil.rmtree, self._directory, ignore_errors=True))
+
+
+def _scripts(adapter: Adapter) -> list[bytes]:
+    return adapter.store.setup_commands() if isinstance(adapter, DurableAdapter) else []
+
+
+def _pending_count(adapter: Adapter) -> int:
+    """Return the number of scripts and versions that a machine's state lacks."""
+    if not isinstance(adapter, MethodAdapter):
+        return 0
+    return len(_scripts(adapter)) + adapter.versions.declared - adapter.versions.active
