@@ -57,7 +57,16 @@ def console(port: int, **options: Any) -> None:
     default=0,
     help="The members serve clients on this port and the next two.  [default: any free ports]",
 )
-def dev(machine: str, application: tuple[str, ...], port: int, client_port: int) -> None:
+@click.option(
+    "--engine",
+    metavar="[native|pysyncobj|local|MODULE:NAME]",
+    default="native",
+    show_default=True,
+    help="As for `serve`. Only the native engine keeps the data when the source changes.",
+)
+def dev(
+    machine: str, application: tuple[str, ...], port: int, client_port: int, engine: str
+) -> None:
     """Run three members and the console on this host, for development.
 
     The members restart together when the source of MODULE:MACHINE changes. COMMAND gets their
@@ -71,7 +80,8 @@ def dev(machine: str, application: tuple[str, ...], port: int, client_port: int)
             Client(group.endpoints, operation_timeout_s=PROPOSE_TIMEOUT_S) as client,
             serving(ConsoleOperations(client, PROPOSE_TIMEOUT_S, group).routes, port) as address,
         ):
-            click.echo(f"Starting three members of {machine} with temporary data.")
+            members = "three members" if len(group.endpoints) > 1 else "one member"
+            click.echo(f"Starting {members} of {machine} with temporary data.")
             await group.start()
             if application:
                 group.run_application(application)
@@ -83,6 +93,6 @@ def dev(machine: str, application: tuple[str, ...], port: int, client_port: int)
 
     with (
         contextlib.suppress(KeyboardInterrupt, asyncio.CancelledError),
-        DevelopmentGroup(machine, click.echo, client_port) as group,
+        DevelopmentGroup(machine, click.echo, client_port, engine) as group,
     ):
         asyncio.run(run(group))

@@ -16,10 +16,10 @@ from typing import Any, Final
 
 import attrs
 
-from consensus.console import handover
+from consensus.backup.restore import restore_backup
 from consensus.console.journal import JournalReader
 from consensus.console.processes import Children
-from consensus.console.release import RESULT_FILE
+from consensus.console.release import BACKUP_FILE, RESULT_FILE
 from consensus.console.sources import Stamp, stamp_of
 from consensus.errors import ConfigError, ConsensusError, UnknownMember
 from consensus.hosting.localgroup import NAMES
@@ -34,6 +34,7 @@ from consensus.runtime.threads import in_thread
 POLL_S: Final = 0.1
 WATCH_S: Final = 0.3
 REQUEST_TIMEOUT_S: Final = 3.0
+SAVE_TIMEOUT_S: Final = 10.0
 OUTPUT_BYTES: Final = 32_000
 ERROR_BYTES: Final = 1500
 
@@ -44,17 +45,34 @@ _REMEDY: Final = "Correct the source, or press Reset data in the console."
 class DevelopmentGroup:
     """A context manager for members on loopback, with data in a temporary directory.
 
-    A new source is first checked against the data, so a refused source stops no member. Then all
-    members stop, and continue from the state of the most advanced member. So two sources never
-    apply the same command, and the group needs no switch.
+    A new source is first checked against the data, so a refused source stops no member. It then
+    gets a label of its own, and is deployed as in production:
+
+    | the group | continues by |
+    |---|---|
+    | can begin a switch | that switch |
+    | has no majority, hangs, differs, or has a plain machine | a restore of one member's state |
+    | has another engine than the native one | beginning without data |
+
+    An operator would repair the second kind with the former program, but the edit has replaced it.
 
     Args:
         machine: "module:Machine", as for ``raftyard serve``.
         announce: shows the user a step of a restart, or a line that a command has printed.
         client_port: the first of three consecutive ports for clients; 0 for any free ports.
+        engine: as for ``raftyard serve``.
     """
 
-    def __init__(self, machine: str, announce: Callable[[str], None], client_port: int = 0) -> None:
+    def __init__(
+        self,
+        machine: str,
+        announce: Callable[[str], None],
+        client_port: int = 0,
+        engine: str = "native",
+    ) -> None:
+        self._engine = engine
+        self._edits = 0
+        self._label = ""
         self._machine = machine
         self._announce = announce
         self._client_port = client_port
@@ -72,10 +90,11 @@ class DevelopmentGroup:
             self._children = Children(resources.enter_context(guarded(directory)))
             resources.callback(self._children.close)
             self._journal = JournalReader(directory / "journal")
-            module = (sys.executable, "-m", "consensus.console.member", str(self._journal.path))
-            command = (*module, "serve", self._machine)
-            program = attrs.evolve(Program.serve(self._machine), command=command)
-            self._cluster = Cluster(program, directory, names=NAMES)
+            program = Program.serve(self._machine)
+            names = NAMES[:1] if self._engine == "local" else NAMES
+            self._cluster = Cluster(
+                program, directory, flags=["--engine", self._engine], names=names
+            )
             self._members = self._cluster.members
             for offset, member in enumerate(self._members if self._client_port else ()):
                 member.client = f"{HOST}:{self._client_port + offset}"
@@ -99,8 +118,9 @@ class DevelopmentGroup:
 
     async def start(self) -> None:
         """Start all members and wait until they are ready; raise ``ConfigError`` otherwise."""
-        if refusal := await self._check_source():
+        if refusal := await self._check_source(self._new_directory()):
             raise ConfigError(f"{self._machine} cannot be loaded:\n{refusal}")
+        self._set_label("")
         if failure := await self._start_members(self._members, "/readyz"):
             raise ConfigError(failure)
         await self._show_result("")
@@ -129,10 +149,7 @@ class DevelopmentGroup:
         for member in self._members:  # it ends a restart that waits for them
             self._cluster.kill(member)
         async with self._restarting:
-            for member in self._members:
-                self._cluster.kill(member)
-                shutil.rmtree(member.data, ignore_errors=True)
-            self._journal = JournalReader(self._journal.path)
+            self._delete_data()
             self._show("restarting", "The data were deleted.")
             await self._restart()
 
@@ -162,73 +179,124 @@ class DevelopmentGroup:
         return any(stamp_of(path) != stamp for path, stamp in self._sources.items())
 
     async def _restart(self) -> None:
-        if refusal := await self._check_source():
+        scratch = self._new_directory()
+        is_native = self._engine == "native"
+        keeps_data = is_native and any(member.data.exists() for member in self._members)
+        is_serving = keeps_data and await self._save_backup(scratch / BACKUP_FILE)
+        refusal = await self._check_source(scratch)
+        shutil.rmtree(scratch, ignore_errors=True)
+        if refusal:
             self._show("refused", "The new source was refused. No member was restarted.", refusal)
             return
         self._show("restarting", "Restarting the members with the new source.")
-        followers = await self._stop_members()
-        # No command runs before the member with the state starts. By then the others have told
-        # their new program, so that migrations precede the first command.
-        failure = await self._start_members(followers, "/livez")
-        failure = failure or await self._start_members(self._members, "/readyz")
+        self._edits += 1
+        self._set_label(f"edit-{self._edits}" if keeps_data else "")
+        if not keeps_data:
+            failure = await self._start_without_data()
+        elif is_serving:
+            failure = await self._switch()
+        else:
+            failure = await self._restore()
         if failure:
             self._show("refused", "The members do not run the new source.", failure)
         elif not self._has_changed() and any(member.running for member in self._members):
             await self._show_result("All members run the new source.")
 
-    async def _stop_members(self) -> list[MemberProcess]:
-        """Stop all members; return those that will take the state of the most advanced member."""
+    def _new_directory(self) -> Path:
+        return Path(tempfile.mkdtemp(dir=self._cluster.directory))
+
+    def _set_label(self, label: str) -> None:
+        """Let members start with this label, and with the source that they find from now on."""
+        self._label = label
+        module = (sys.executable, "-m", "consensus.console.member")
+        arguments = (str(self._journal.path), str(self._new_directory()), label)
+        command = (*module, *arguments, "serve", self._machine)
+        self._cluster.program = attrs.evolve(self._cluster.program, command=command)
+
+    async def _save_backup(self, path: Path) -> bool:
+        """Return whether the group has answered with a backup."""
+        endpoints = [member.client for member in self._members if member.running]
+        if 2 * len(endpoints) > len(self._members):
+            with contextlib.suppress(ConsensusError):
+                async with Client(endpoints) as client:
+                    await client.backup(path, timeout_s=SAVE_TIMEOUT_S)
+                return True
+        return False
+
+    async def _switch(self) -> str:
+        """Deploy the source by a switch if possible; return why the members do not run it."""
+        try:
+            async with Client(self.endpoints) as client:
+                await client.begin_switch(self._label, timeout_s=SAVE_TIMEOUT_S)
+        except ConsensusError:
+            return await self._restore()
+        have_all_saved = all(member.running for member in self._members)
+        await self._stop_members()
+        failure = await self._start_members(self._members, "/readyz")
+        if failure and not have_all_saved:  # the source may refuse the old data of a killed member
+            return await self._restore()
+        return failure
+
+    async def _restore(self) -> str:
+        """Deploy the source by a restore; return why the members do not run it."""
+        self._announce("The group cannot switch, so it is restored from the data of one member.")
+        await self._stop_members()
+        scratch = self._new_directory()
+        if refusal := await self._check_source(scratch, "extract"):
+            return refusal
+        self._delete_data()
+        peers = {member.name: member.peer for member in self._members}
+        for member in self._members:
+            await in_thread(restore_backup, scratch / BACKUP_FILE, member.name, peers, member.data)
+        shutil.rmtree(scratch, ignore_errors=True)
+        return await self._start_members(self._members, "/readyz")
+
+    async def _start_without_data(self) -> str:
+        if self._engine != "native":
+            self._announce("They begin without data, because only the native engine can switch.")
+        self._delete_data()
+        return await self._start_members(self._members, "/readyz")
+
+    async def _stop_members(self) -> None:
         processes = [member.process for member in self._members if member.process is not None]
         await in_thread(stop_all, processes, signal.SIGTERM, STOP_TIMEOUT_S)
-        advancements = {member.name: handover.advancement(member.data) for member in self._members}
-        *followers, source = sorted(self._members, key=lambda member: advancements[member.name])
-        saved_index, last_index = advancements[source.name]
-        for member in self._members:
-            if member.process is not None and member.process.returncode == 0:
-                continue
-            handover.allow_replay(member.data)
-            if member is source and saved_index < last_index:
-                self._announce(
-                    f"No member has saved the newest state, perhaps because a command did not end. "
-                    f"{source.name} runs the commands from index {saved_index + 1} on with the new "
-                    "source, and the others take its state."
-                )
-        if last_index <= 0:  # the group has no commands
-            return []
-        for member in followers:
-            handover.discard_state(member.data)
-        return followers
 
-    async def _check_source(self) -> str:
-        """Return why a member would not start with the present source, and note its files."""
+    def _delete_data(self) -> None:
+        for member in self._members:
+            self._cluster.kill(member)
+            shutil.rmtree(member.data, ignore_errors=True)
+        self._journal = JournalReader(self._journal.path)
+
+    async def _check_source(self, scratch: Path, action: str = "check") -> str:
+        """Return why the members cannot take the present source, and note its files.
+
+        ``consensus.console.release`` describes the arguments.
+        """
         self._runs_checked_source = False
         self._sources = {path: stamp_of(path) for path in self._sources}
-        member = max(
-            self._members, key=lambda other: (handover.has_state(other.data), other.running)
-        )
-        if member.running:  # the check finds values and timers in a snapshot, not in the log
-            with contextlib.suppress(ConsensusError, TimeoutError):
-                async with asyncio.timeout(REQUEST_TIMEOUT_S), Client([member.client]) as client:
-                    await client.save_snapshot()
-        scratch = Path(tempfile.mkdtemp(dir=self._cluster.directory))
+        command = [sys.executable, "-m", "consensus.console.release", action, self._machine]
+        directories = [str(member.data) for member in self._members if self._engine == "native"]
         with (scratch / "output").open("wb") as output:
-            command = [sys.executable, "-m", "consensus.console.release", self._machine]
-            process = self._children.spawn([*command, str(scratch), str(member.data)], output)
+            process = self._children.spawn([*command, str(scratch), *directories], output)
         with contextlib.suppress(subprocess.TimeoutExpired):
             await in_thread(process.wait, READY_TIMEOUT_S)
         process.kill()
         if not (scratch / RESULT_FILE).exists():
-            return f"Its import hangs, or ends the process.\n{log_tail(scratch / 'output')}"
+            suspects = "Its import or a migration" if action == "check" else "A command"
+            return f"{suspects} hangs, or ends the process.\n{log_tail(scratch / 'output')}"
         result = json.loads((scratch / RESULT_FILE).read_bytes())
         # After an error, the files that the import has not reached remain of interest.
         self._sources = (self._sources if result["refusal"] else {}) | result["sources"]
         self._runs_checked_source = not result["refusal"]
+        if result["note"]:
+            self._announce(result["note"])
         return str(result["refusal"])
 
     async def _start_members(self, members: Sequence[MemberProcess], path: str) -> str:
         """Start members, and wait until they answer ``path``; return why one of them does not.
 
-        The wait also ends if the source changes again. It omits a member that the user kills.
+        The wait also ends if the source changes again, or a migration fails. It omits a member that
+        the user kills.
         """
         for member in members:
             self._launch(member)
@@ -243,6 +311,8 @@ class DevelopmentGroup:
                             healthy, member.client, None, path
                         ):
                             waiting.remove(member)
+                    if waiting and await _migration_failures(self.endpoints):
+                        break
                     await asyncio.sleep(POLL_S if waiting else 0)
         except TimeoutError:
             return self._failure_of(waiting[0]) if waiting else ""
@@ -254,13 +324,8 @@ class DevelopmentGroup:
         return f"the member {member.name} did not start:\n{output}"
 
     async def _show_result(self, success: str) -> None:
-        """Activate the declared versions, as a switch does, and show the failures of migrations."""
-        async with Client(self.endpoints, operation_timeout_s=REQUEST_TIMEOUT_S) as client:
-            failures = await _migration_failures(self.endpoints)
-            if not failures:
-                with contextlib.suppress(ConsensusError):
-                    await client.activate_versions()
-                failures = await _migration_failures(self.endpoints)
+        """Show the failures of migrations, or else ``success``."""
+        failures = await _migration_failures(self.endpoints)
         self._read_journal()
         if failures:
             self._show("refused", "A migration was not applied.", failures)
@@ -274,8 +339,9 @@ class DevelopmentGroup:
             self._announce("\n".join(filter(None, lines)))
 
     def _member(self, name: str) -> MemberProcess:
-        if name not in NAMES:
-            raise UnknownMember(f"name one of the members {', '.join(NAMES)}")
+        names = [member.name for member in self._members]
+        if name not in names:
+            raise UnknownMember(f"name one of the members {', '.join(names)}")
         return self._cluster.named(name)
 
     def _launch(self, member: MemberProcess) -> None:
@@ -289,6 +355,8 @@ async def _migration_failures(endpoints: Sequence[str]) -> str:
     """Return the problems of scripts and migrations that any member has, one in each line."""
     problems: set[Problem] = set()
     for endpoint in endpoints:  # the other members learn a problem only within a second
+        if not await in_thread(healthy, endpoint, None, "/livez"):  # a client would wait for it
+            continue
         with contextlib.suppress(ConsensusError):
             async with Client([endpoint]) as client:
                 report = await client.report(REQUEST_TIMEOUT_S)

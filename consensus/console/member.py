@@ -1,6 +1,7 @@
 """A member of ``raftyard dev``: ``raftyard serve``, which also writes a journal for the terminal.
 
-``python -m consensus.console.member JOURNAL serve ...`` runs it.
+``python -m consensus.console.member JOURNAL STAMPS LABEL serve ...`` runs it. All members with one
+label share the directory STAMPS.
 """
 
 from __future__ import annotations
@@ -12,8 +13,8 @@ from pathlib import Path
 from typing import Any, TextIO
 
 from consensus.console.journal import JournalWriter
-from consensus.console.sources import record_sources
-from consensus.machines.labels import ignore_labels
+from consensus.console.sources import record_sources, require_same_sources
+from consensus.machines.labels import override_label
 from consensus.machines.running import RUNNING, RunningCommand
 from consensus.machines.tracebacks import FAILURE_LISTENERS, traceback_text
 
@@ -43,7 +44,8 @@ def _print_failure(error: BaseException) -> None:
 if __name__ == "__main__":
     _journal = JournalWriter(Path(sys.argv.pop(1)))
     record_sources(_journal.add_source)
-    ignore_labels()
+    require_same_sources(Path(sys.argv.pop(1)))
+    override_label(sys.argv.pop(1))
     FAILURE_LISTENERS.append(_print_failure)
     sys.stdout = _CopyingStream(sys.stdout, _journal)
     sys.stderr = _CopyingStream(sys.stderr, _journal)

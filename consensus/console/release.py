@@ -1,40 +1,91 @@
 """Checks the present source of a machine, in a process of its own, before a member runs it.
 
-``python -m consensus.console.release MODULE:MACHINE SCRATCH DATA_DIRECTORY`` writes
-``SCRATCH/result.json``: why a member would not start, and the source files that were imported.
+``python -m consensus.console.release ACTION MODULE:MACHINE SCRATCH DATA_DIRECTORY...`` writes
+``SCRATCH/result.json``: why the members cannot take the source, and the files that were imported.
+
+The action "check" uses ``SCRATCH/state.backup`` if it exists, and else the newest data directory.
+"extract" writes that backup from the newest directory, whose member must have stopped.
 """
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import sys
 import traceback
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
+from consensus.backup.history import StoredHistory, read_history
+from consensus.backup.replay import Replay
 from consensus.console.sources import Stamp, record_sources, stamp_of
-from consensus.errors import ConsensusError
-from consensus.hosting.compatibility import check_start
+from consensus.errors import ConsensusError, StorageError
+from consensus.group.durable import read_checkpoint
+from consensus.hosting.compatibility import check_against, check_start
 from consensus.hosting.loading import load_machine
-from consensus.machines.labels import ignore_labels
+from consensus.machines.labels import override_label
+from consensus.statemachine import StateMachine
 
 RESULT_FILE: Final = "result.json"
+BACKUP_FILE: Final = "state.backup"
 
 
-def _check(name: str, scratch: str, data: str) -> None:
+def _check(action: str, name: str, scratch: str, *directories: str) -> None:
     sources: dict[str, Stamp] = {}
     record_sources(sources.setdefault)
-    ignore_labels()
-    refusal = ""
+    override_label("next")  # no member has it, so the rules of a switch apply
+    backup = Path(scratch, BACKUP_FILE)
+    refusal = note = ""
     try:
         machine = load_machine(name, Path(scratch, "machine"))
-        check_start(machine, Path(data), (), 0)
+        if action == "extract":
+            note = _extract(machine, _newest(directories), backup)
+        elif backup.exists():
+            check_against(machine, backup, ())
+        elif history := _newest(directories):
+            check_start(machine, history.directory, (), 0)
     except BaseException as error:
         refusal = _describe(error, sources)
         # The remedy may be a module that does not exist yet.
         sources |= {each: stamp_of(each) for each in map(os.path.dirname, [*sources])}
-    Path(scratch, RESULT_FILE).write_text(json.dumps({"refusal": refusal, "sources": sources}))
+    result = {"refusal": refusal, "note": note, "sources": sources}
+    Path(scratch, RESULT_FILE).write_text(json.dumps(result))
+
+
+def _newest(directories: Sequence[str]) -> StoredHistory | None:
+    """Return the most up-to-date log, as Raft compares logs. It has all acknowledged commands."""
+    histories = []
+    for directory in directories:
+        with contextlib.suppress(ConsensusError):
+            histories.append(read_history(directory))
+    return max(histories, key=_progress, default=None)
+
+
+def _progress(history: StoredHistory) -> tuple[int, int, int]:
+    saved = [snapshot.position for snapshot in history.snapshots]
+    if checkpoint := read_checkpoint(history.directory):
+        saved.append(checkpoint.position)
+    terms = [position.term for position in saved] + [entry.term for entry in history.entries[-1:]]
+    saved_index = max((position.index for position in saved), default=0)
+    return max(terms, default=0), history.last_index, saved_index
+
+
+def _extract(machine: StateMachine, history: StoredHistory | None, backup: Path) -> str:
+    """Save the state at the end of a log. Return which commands had to run again for that."""
+    if history is None:
+        raise StorageError("the data of no member can be read")
+    # This allows the commands of former sources to run, but only those after the saved state.
+    rerun_from = history.last_index + 1
+    with Replay(machine, history.directory, uncommitted=True, rerun_from=rerun_from) as replay:
+        replay.save(backup)
+        if replay.first_index == replay.index:
+            return ""
+        return (
+            f"No member had saved the newest state, so the commands from index "
+            f"{replay.first_index + 1} on have run again with the new source."
+        )
 
 
 def _describe(error: BaseException, sources: dict[str, Stamp]) -> str:

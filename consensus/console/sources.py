@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import os
 import site
 import sys
@@ -28,25 +29,54 @@ def stamp_of(path: str) -> Stamp:
 
 
 def record_sources(note: Callable[[str, Stamp], object]) -> None:
-    """Call ``note`` once for each module and SQL script of the project that this process loads.
+    """Call ``note`` once for each module and SQL script of the project that this process loads."""
+
+    def record(path: str) -> None:
+        note(path, stamp_of(path))
+        if path.endswith(".sql"):  # the program may read all scripts of that directory
+            note(os.path.dirname(path), stamp_of(os.path.dirname(path)))
+
+    _at_first_use({"open": SUFFIXES, "exec": SUFFIXES}, record)
+
+
+def require_same_sources(directory: Path) -> None:
+    """End this process before it uses a file that was edited since another process has used it.
+
+    A command can import a module long after the start, and each member does that at another time.
+    The processes append the stamps that they see to files in ``directory``; the first one counts.
+    """
+
+    def compare(path: str) -> None:
+        stamp = str(stamp_of(path))
+        stamps = directory / hashlib.sha256(os.fsencode(path)).hexdigest()
+        with stamps.open("a") as file:
+            file.write(f"{stamp}\n")
+        if stamps.read_text().splitlines()[0] != stamp:
+            sys.stderr.write(
+                f"A member stops, because others have loaded {path} before its edit.\n"
+            )
+            os._exit(1)  # an exception would become the result of the command
+
+    _at_first_use({"open": (".sql",), "exec": (".py",)}, compare)
+
+
+def _at_first_use(suffixes: dict[str, tuple[str, ...]], use: Callable[[str], None]) -> None:
+    """Call ``use`` once for each file of the project; ``suffixes`` selects them by audit event.
 
     Unlike ``sys.modules``, Python's audit events also name the modules whose import fails.
     """
     own = [Path(__file__).parents[2] / package for package in ("consensus", "statemachines")]
     installed = [sysconfig.get_path("stdlib"), *site.getsitepackages(), site.getusersitepackages()]
     libraries = tuple(f"{directory}{os.sep}" for directory in (*own, *installed))
-    noted: set[str] = set()
+    used: set[str] = set()
 
     def audit(event: str, arguments: tuple[Any, ...]) -> None:
-        if event not in ("open", "exec"):
+        if event not in suffixes:
             return
         path = str(getattr(arguments[0], "co_filename", arguments[0]))
-        if not path.endswith(SUFFIXES) or path.startswith(libraries) or path in noted:
+        if not path.endswith(suffixes[event]) or path.startswith(libraries) or path in used:
             return
-        noted.add(path)
-        path = os.path.abspath(path)
-        note(path, stamp_of(path))
-        if path.endswith(".sql"):  # the program may read all scripts of that directory
-            note(os.path.dirname(path), stamp_of(os.path.dirname(path)))
+        used.add(path)
+        use(os.path.abspath(path))
 
     sys.addaudithook(audit)

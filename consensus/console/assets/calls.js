@@ -20,6 +20,7 @@ import { group, reportView } from "./group.js";
 import { slowCalls } from "./problems.js";
 import { latency } from "./units.js";
 
+const ROWS_MAX = 12;
 const UNKNOWN =
   "The command may have been applied. Look at the log or the state before you repeat it.";
 
@@ -78,6 +79,11 @@ function recordText([name, fields]) {
   return `${name} is {${texts.join(", ")}}`;
 }
 
+/** The JSON of a record gets a line for each field and each brace. */
+function rowsFor(records) {
+  return Math.min(ROWS_MAX, 2 + Object.values(records).flatMap(Object.keys).length);
+}
+
 function argumentField({ name, type, required, default: fallback, choices, records = {} }) {
   const optional = !required && `optional, ${fallback} by default`;
   const shapes = Object.entries(records).map(recordText);
@@ -85,7 +91,8 @@ function argumentField({ name, type, required, default: fallback, choices, recor
   const texts = choices?.map((each) => (typeof each === "string" ? each : JSON.stringify(each)));
   const options =
     texts && Object.fromEntries([...(required ? [] : [""]), ...texts].map((each) => [each, each]));
-  return field(name, { name, hint, options, required, className: "mono" });
+  const size = !options && shapes.length > 0 && { rows: rowsFor(records) };
+  return field(name, { name, hint, options, required, className: "mono", ...size });
 }
 
 function callForm({ method, kind, doc, parameters }) {

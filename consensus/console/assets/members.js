@@ -49,7 +49,7 @@ function memberRow(member) {
     [
       release || "–",
       Boolean(details?.label) && h("small", `label ${details.label}`),
-      versions.map(([machine, it]) => h("small", `${machine} v${it.declared}`)),
+      versions.map(([machine, it]) => h("small", `${machine} version ${it.declared}`)),
     ],
     group.development && processButtons(name, running),
   ];

@@ -56,7 +56,7 @@ function summary(report) {
   ];
   const voters = members.filter(({ role }) => role !== "learner").length;
   const versions = Object.entries(members.find(({ details }) => details)?.details.versions ?? {});
-  const active = versions.map(([machine, { active }]) => `${machine} v${active}`).join(", ");
+  const active = versions.map(([machine, { active }]) => `${machine}: ${active}`).join(", ");
   const [health, tone] = healthOf(report);
   const tiles = facts("tiles", {
     Status: tile(

@@ -70,13 +70,14 @@ export function switcher(label, options, current, select) {
 }
 
 export function field(label, { hint, options, ...properties }) {
+  const tag = properties.rows ? "textarea" : "input";
   const control = options
     ? h(
         "select",
         properties,
         Object.entries(options).map(([value, text]) => h("option", { value }, text)),
       )
-    : h("input", { autocomplete: "off", autocapitalize: "off", spellcheck: false, ...properties });
+    : h(tag, { autocomplete: "off", autocapitalize: "off", spellcheck: false, ...properties });
   return h("label.field", h("span", label), control, hint && h("small", hint));
 }
 

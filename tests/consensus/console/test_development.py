@@ -14,6 +14,7 @@ from pathlib import Path
 import httpx
 import pytest
 
+from consensus.hosting.localgroup import NAMES
 from consensus.launcher.ports import is_in_use
 from tests.consensus.console.programs import TIMEOUT_S, Console, raftyard
 from tests.waiting import wait_until_sync
@@ -143,14 +144,7 @@ def test_edits_leave_one_state_and_failures_are_shown_once(tmp_path):
     (tmp_path / "sql/1.sql").write_text("CREATE TABLE grain (amount)")
 
     def set_rate(rate):
-        restarts = console.output.count("All members run") + 1
-        (tmp_path / "edited").write_text(f"RATE = {rate}")
-        (tmp_path / "edited").replace(tmp_path / "rates.py")
-        console.wait_for("(?s)" + ".*?".join(["All members run"] * restarts))
-
-    def post(endpoint, path, **body):
-        url = f"http://{endpoint}{path}"
-        return httpx.post(url, json=body, timeout=TIMEOUT_S, trust_env=False, verify=False).json()
+        edit(console, tmp_path / "rates.py", f"RATE = {rate}")
 
     def states(count=3):
         running = endpoints[:count]
@@ -177,9 +171,106 @@ def test_edits_leave_one_state_and_failures_are_shown_once(tmp_path):
         assert states() == [[100, 50]] * 3
 
         (tmp_path / "sql/2.sql").write_text("DROP TABLE missing")
-        console.wait_for(r"A migration was not applied.\n.*no such table")
+        console.wait_for(r"(?s)No member was restarted.*no such table")
+        assert states() == [[100, 50]] * 3
         console.call("reset")
         assert states() == [[]] * 3
+
+
+GUESTS = """
+import sys
+from consensus import MethodMachine, command, migration, query
+
+class Guests(MethodMachine):
+    def __init__(self):
+        self.names = []
+
+    @command
+    def invite(self, name: str):
+        self.names.append(name)
+
+    @query
+    def read(self):
+        return " ".join(self.names)
+"""
+MIGRATION = """
+    @migration(2)
+    def convert(self):
+        self.names.reverse()
+        assert "serve" not in sys.argv
+"""
+
+
+def post(endpoint, path, **body):
+    url = f"http://{endpoint}{path}"
+    return httpx.post(url, json=body, timeout=TIMEOUT_S, trust_env=False, verify=False).json()
+
+
+def edit(console: Console, path: Path, source: str, outcome: str = "All members run") -> None:
+    count = console.output.count(outcome) + 1
+    path.with_name("edited").write_text(source)
+    path.with_name("edited").replace(path)
+    console.wait_for("(?s)" + ".*?".join([outcome] * count))
+
+
+@pytest.mark.drill("refusal: dev refuses a source")
+def test_killed_members_and_failed_migrations_leave_the_acknowledged_state(tmp_path):
+    def invite(name):
+        call = {"method": "invite", "args": {"name": name}, "idempotency_key": name}
+        propose = partial(post, endpoints[2], "/propose", **call)
+        wait_until_sync(lambda: propose()["outcome"] == "applied", TIMEOUT_S)
+
+    def states():
+        return {post(at, "/query", method="read", timeout_s=30)["result"] for at in endpoints}
+
+    path = tmp_path / "guests.py"
+    path.write_text(GUESTS)
+    with raftyard(tmp_path, "dev", "guests:Guests") as console:
+        endpoints = console.wait_for(r"ENDPOINTS=(\S+)")[1].split(",")
+        invite("ann")
+        console.call("kill", name=NAMES[0])
+        invite("bob")
+        edit(console, path, GUESTS.replace("append(name)", "append(name.title())"))
+        invite("cid")
+        assert states() == {"ann bob Cid"}
+        assert "cannot switch" not in console.output
+
+        for name in NAMES[:2]:
+            console.call("kill", name=name)
+        edit(console, path, GUESTS)
+        assert states() == {"ann bob Cid"}
+
+        source = GUESTS.replace("(MethodMachine)", "(MethodMachine, version=2)") + MIGRATION
+        edit(console, path, source, "A migration was not applied")
+        edit(console, path, source.replace("assert", "#"))
+        invite("dan")
+        assert states() == {"Cid bob ann dan"}
+        assert not console.call("report")["report"]["problems"]
+
+
+def test_another_engine_begins_without_data_after_an_edit(tmp_path):
+    path = tmp_path / "guests.py"
+    path.write_text(GUESTS)
+    with raftyard(tmp_path, "dev", "guests:Guests", "--engine", "local") as console:
+        console.call("command", method="invite", arguments={"name": "ann"})
+        assert read(console) == "ann"
+        edit(console, path, GUESTS.replace("[]", "['host']"))
+        assert read(console) == "host"
+        assert "without data" in console.output
+
+
+def test_a_member_does_not_import_a_module_that_others_had_before_an_edit(project):
+    def run():
+        program = (
+            "import pathlib, consensus.console.sources as sources\n"
+            "sources.require_same_sources(pathlib.Path())\n"
+            "import labels"
+        )
+        return subprocess.run([sys.executable, "-c", program], cwd=project, check=False).returncode
+
+    assert run() == run() == 0
+    (project / "labels.py").write_text("LABEL = 'second'")
+    assert run() == 1
 
 
 def test_the_application_reads_the_terminal(project):

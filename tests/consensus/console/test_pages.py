@@ -150,6 +150,16 @@ def test_the_state_is_paged_with_the_keyboard(tab, url):
     tab.see("has no item absent", "[role=alert]")
 
 
+def test_a_record_is_typed_on_several_lines(tab, url):
+    tab.open(url, "calls?method=shop.replace")
+    tab.type("number", "7")
+    tab.type("order", '{\n"note": "tea",\n"price": "2"\n}')
+    tab.wait("document.activeElement.value.split('\\n').length === document.activeElement.rows")
+    tab.click("Run command")
+    tab.confirm("Run")
+    tab.see("Index", "[role=status]")
+
+
 def test_a_command_is_converted_confirmed_and_found_in_the_log(tab, url):
     tab.open(url, "calls?method=shop.add")
     tab.type("number", str(2**64 + 1))
