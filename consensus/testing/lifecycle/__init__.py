@@ -69,7 +69,8 @@ def check_lifecycle(
         arguments: by the name of a method, Hypothesis strategies for some of its arguments, one
             strategy of dictionaries with all of them, or None to omit the method. Other arguments
             come from their annotations, and include extreme values and results of earlier commands.
-        earlier: an earlier release of the class, with which most histories begin.
+        earlier: an earlier release of the class, with which most histories begin. If it has
+            another label, the upgrade is a switch.
         rolling: whether both releases can run in one group. If not, all members stop for the
             upgrade, and there is no rollback.
         seeds: one history runs for each.

@@ -8,10 +8,13 @@ from functools import partial
 
 from consensus import errors
 from consensus.group.node import Node
+from consensus.problems import Code, Problem
+from consensus.testing.lifecycle.history import Violation
 from consensus.testing.lifecycle.invariants import check_invariants
 from consensus.testing.lifecycle.records import Backup
 from consensus.testing.lifecycle.registry import Choices, Work, operation
 from consensus.testing.lifecycle.run import TIMEOUT_S, MemberState, Run, Skip
+from consensus.testing.lifecycle.subject import label_in
 
 MEMBERS_MAX = 5
 
@@ -206,9 +209,38 @@ def _disagreeing(run: Run) -> str:
 
 @operation(2)
 def upgrade_group(run: Run) -> None:
-    """Stop the callers and all members, and start the members with the latest release."""
+    """Stop the callers and all members, and start the members with the latest release.
+
+    A release with another label gets a switch.
+    """
     has_earlier = any(each.earlier for each in run.members.values())
     if not (has_earlier and _has_releases(run, rolling=False)):
         raise Skip
     run.settle()
+    label = _label(run, earlier=False)
+    needs_switch = label != _label(run, earlier=True)
+    if needs_switch:
+        run.until(4, "switch does not begin", partial(_begin_switch, run, label))
     _change_release(run, list(run.members.values()), earlier=False)
+    if needs_switch:  # after some faults during a switch, an operator must start the former program
+        run.until(4, "switch does not end", partial(_open_switch, run))
+        run.settle()
+
+
+def _label(run: Run, *, earlier: bool) -> str:
+    """Return the label of a program. Some of its machines may declare none."""
+    return max(label_in(subject.release(earlier)) for subject in run.subjects.values())
+
+
+def _begin_switch(run: Run, label: str) -> None:
+    run.replica(run.member(0)).begin_switch(label, run.patience_s)
+
+
+def _open_switch(run: Run) -> str:
+    """Return why commands still wait. A failed migration ends the history at once."""
+    statuses = [replica.status() for replica in run.group.replicas.values()]
+    problems = [Problem.of(text) for status in statuses for text in status.problems]
+    for problem in problems:
+        if problem.code is Code.MIGRATION_FAILED:
+            raise Violation(6, "failed migration", problem.text)
+    return "; ".join(problem for problem in problems if problem.code is Code.SWITCH_OPEN)

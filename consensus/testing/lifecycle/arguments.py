@@ -167,10 +167,27 @@ def _strategy_of_kind(kind: Any) -> st.SearchStrategy[Any]:
         return st.dictionaries(keys, values, max_size=4)
     if isinstance(kind, type) and origin is kind and is_model(kind):
         return _valid_models(kind)
+    if isinstance(kind, type) and origin is kind and _is_record(kind):
+        return _records(kind)
     if origin not in _COMMON:
         return st.from_type(kind)
     common, rare = st.sampled_from(_COMMON[kind]), st.from_type(kind)
     return st.integers(0, 4).flatmap(lambda choice: rare if choice == 4 else common)
+
+
+def _is_record(kind: type) -> bool:
+    return any(inspect.get_annotations(base) for base in kind.__mro__)
+
+
+@st.composite
+def _records(draw: st.DrawFn, record: type) -> Any:
+    try:
+        return draw(st.from_type(record))  # the program may have registered a strategy
+    except hypothesis.errors.InvalidArgument:  # Hypothesis has no values for a field with ``Any``
+        hints = typing.get_type_hints(record)
+        names = hints if issubclass(record, dict) else inspect.signature(record).parameters
+        fields = {name: _strategy_of(hints[name]) for name in names if name in hints}
+        return record(**draw(st.fixed_dictionaries(fields)))
 
 
 @st.composite
@@ -179,7 +196,7 @@ def _valid_models(draw: st.DrawFn, model: type) -> Any:
         # The program may have registered a strategy. Otherwise Hypothesis ignores some constraints.
         with warnings.catch_warnings(action="ignore", category=hypothesis.errors.HypothesisWarning):
             return draw(st.from_type(model))
-    except ValueError:
+    except (ValueError, hypothesis.errors.InvalidArgument):
         return draw(_strategy_of_model(model))
 
 

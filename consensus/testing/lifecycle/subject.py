@@ -40,7 +40,7 @@ class Subject:
     Attributes:
         latest: the argument ``machine``: the class to test, or a ``functools.partial`` of it.
         earlier: the release before an upgrade; None if histories have no upgrade.
-        rolling: whether both releases can run in one group.
+        rolling: whether both releases can run in one group. With different labels they cannot.
         machine: the class of ``latest``.
         name: identifies the machine in a history: the name of the class, or the first of its
             ``former_names``.
@@ -59,7 +59,7 @@ class Subject:
     ) -> None:
         self.latest = machine
         self.earlier = earlier
-        self.rolling = rolling
+        self.rolling = rolling and label_in(machine) == label_in(earlier or machine)
         self.machine = kind = class_of(machine)
         self.name: str = next(iter(kind._raftyard_options.former_names), kind.__name__)
         self.is_plain = not issubclass(kind, MethodMachine)
@@ -116,6 +116,11 @@ def class_of(release: Release) -> Any:
     if not (isinstance(kind, type) and issubclass(kind, StateMachine)):
         raise TypeError(f"pass the class of a machine or a functools.partial of it, not {kind!r}")
     return kind
+
+
+def label_in(release: Release) -> str:
+    """Return the label that the class of a release declares."""
+    return str(class_of(release)._raftyard_options.label)
 
 
 def create(release: Release, subclass: Callable[[Any], Any]) -> Any:
