@@ -366,7 +366,7 @@ class Replay(Generic[M]):
         raise_error(self.result)
         return self.result
 
-    def _apply(self, entries: list[Entry]) -> None:
+    def _apply(self, entries: list[Entry]) -> list[Any]:
         results = self._run(self._node.apply_entries(entries))
         for index in self._node.group.machine.schedule.missed_runs if self._skip else ():
             if index > min(self._skip) and index not in self._skip:
@@ -382,6 +382,7 @@ class Replay(Generic[M]):
         if any(is_failure(each) and each["failed"]["error"] == "BdbQuit" for each in results):
             self._node.halt("the debugger has ended a command")
             raise bdb.BdbQuit
+        return results
 
     def save(self, path: Path | str) -> BackupInfo:
         """Write the current state as a backup; see ``Replica.backup``.

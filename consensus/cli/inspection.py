@@ -8,6 +8,7 @@ import tempfile
 from collections.abc import Callable
 from functools import cache, partial
 from pathlib import Path
+from time import monotonic
 from typing import Any, Final
 
 import attrs
@@ -19,18 +20,21 @@ from consensus.backup.history import StoredHistory, read_history
 from consensus.backup.replay import Replay, base_states, describe_range, index_at
 from consensus.backup.show import write_backup_json
 from consensus.backup.times import LogTimes
+from consensus.cli.changed_results import RecordingReplay, results_without_skip
 from consensus.cli.common import with_client
-from consensus.errors import ConfigError
-from consensus.hosting.loading import load_machine
-from consensus.machines.adapter import adapter_of
-from consensus.machines.machine_set import MachineSet
+from consensus.errors import ConfigError, Halted
+from consensus.hosting.loading import load_machines
 from consensus.remote.client import SyncClient
 from consensus.statemachine import StateMachine
 from consensus.types import Consistency, Position
 
 ARGUMENT_CHARACTERS_MAX: Final = 1000
 NAMED_CALLS_MAX: Final = 1000
+COMPARISON_TIMEOUT_S: Final = 60.0
+COMPARISON_SLOWDOWN: Final = 5
+"""The replay without a skip also gets this multiple of the time of the replay with the skip."""
 
+_load = load_machines
 _PATH: Final = click.Path(path_type=Path)
 _INDEX: Final = click.IntRange(min=0)
 _data_dir = click.option(
@@ -177,9 +181,12 @@ def _save(
         info = describe_backup(stored[-1].position, history.directory, history.members)
         return write_backup(file, info, stored[-1].chunks())
     with tempfile.TemporaryDirectory(prefix="raftyard-") as temporary:
-        machine = _load(machines, Path(temporary))
-        with Replay(machine, history.directory, index=index, **options) as replay:
-            _report_code(replay, is_chosen=bool(options["skip"] or options["rerun_from"]))
+        machine = load_machines(machines, Path(temporary))
+        options |= {"directory": history.directory, "index": index}
+        if options["skip"]:
+            return _save_repair(file, machine, machines, options)
+        with Replay(machine, **options) as replay:
+            _report_code(replay, is_chosen=bool(options["rerun_from"]))
             return replay.save(file)
 
 
@@ -195,15 +202,32 @@ def _report_code(replay: Replay[Any], *, is_chosen: bool) -> None:
         )
 
 
-def _load(names: tuple[str, ...], directory: Path) -> StateMachine:
-    if len(names) == 1 and "=" not in names[0]:
-        return load_machine(names[0], directory)
-    machines = MachineSet()
-    for number, each in enumerate(names):
-        name, _, path = each.rpartition("=")
-        machine = load_machine(path, directory / str(number))
-        machines.add(name or adapter_of(machine).default_name, machine)
-    return machines
+def _save_repair(
+    file: Path, machine: StateMachine, names: tuple[str, ...], options: dict[str, Any]
+) -> BackupInfo:
+    """Write the state without the skipped commands, and list the results that they change."""
+    began_s = monotonic()
+    with RecordingReplay(machine, **options) as replay:
+        _report_code(replay, is_chosen=True)
+        info = replay.save(file)
+    if min(options["skip"]) >= info.index:
+        return info
+    timeout_s = COMPARISON_TIMEOUT_S + COMPARISON_SLOWDOWN * (monotonic() - began_s)
+    try:
+        changes = replay.changes_from(results_without_skip(names, options, timeout_s))
+    except Halted as error:
+        _warn(f"the results of later calls were not compared. Without the skip, {error}")
+        return info
+    if not changes:
+        click.echo("no later call has another result than without the skip", err=True)
+        return info
+    calls = "call has" if len(changes) == 1 else "calls have"
+    _warn(f"{len(changes)} later {calls} another result than without the skip:")
+    for command, before, after in changes:
+        for line in str(command), f"  before: {before}", f"  now:    {after}":
+            ellipsis = "..." if len(line) > ARGUMENT_CHARACTERS_MAX else ""
+            click.echo(line[:ARGUMENT_CHARACTERS_MAX] + ellipsis, err=True)
+    return info
 
 
 def _warn(text: str) -> None:

@@ -8,7 +8,7 @@ from pathlib import Path
 import click
 
 from consensus.backup.scrub import scrub_backup
-from consensus.cli.inspection import _load
+from consensus.hosting.loading import load_machines
 
 
 @click.command()
@@ -27,7 +27,7 @@ def scrub(source: Path, target: Path, machines: tuple[str, ...]) -> None:
     To erase these data from a group, restore TARGET into empty directories.
     """
     with tempfile.TemporaryDirectory(prefix="raftyard-") as directory:
-        machine = _load(machines, Path(directory)) if machines else None
+        machine = load_machines(machines, Path(directory)) if machines else None
         report = scrub_backup(source, target, machine)
     for line in report.removed:
         click.echo(f"removed {line}")

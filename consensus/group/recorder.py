@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+from collections import defaultdict
 from collections.abc import Callable, Iterable
 
 import attrs
@@ -41,7 +42,23 @@ def digests_of(program: Program, label: str | None) -> Digests:
         digests["parts"] = _digest(parts)
     if label is not None:
         digests["label"] = digest_of(label).hex()
-    return digests
+    return digests | _value_digests(program)
+
+
+def _value_digests(program: Program) -> Digests:
+    """Return the hashes of the values that reach the state although no command names them.
+
+    Each value is an aspect of its own, so a new field or class does not make another program.
+    """
+    values: defaultdict[str, set[str]] = defaultdict(set)
+    for machine in program.values():
+        for attribute, value in machine.get("initial", {}).items():
+            values[f"self.{attribute}"].add(value)
+        for name, shape in machine["classes"].items():
+            for section in "defaults", "private", "members":
+                for field, value in shape.get(section, {}).items():
+                    values[f"{name}.{field}"].add(str(value))
+    return {aspect: _digest(texts) for aspect, texts in values.items()}
 
 
 def _digest(texts: Iterable[str]) -> str:

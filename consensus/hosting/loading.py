@@ -6,12 +6,14 @@ import importlib
 import inspect
 import os
 import sys
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
 from consensus.engine import Engine
 from consensus.errors import ConfigError
 from consensus.machines.adapter import adapter_of
+from consensus.machines.machine_set import MachineSet
 from consensus.settings import EngineFactory
 from consensus.statemachine import StateMachine
 from consensus.storage.durable import make_directory
@@ -46,6 +48,18 @@ def load_machine(name: str, directory: Path) -> StateMachine:
     if not isinstance(machine, StateMachine):
         raise ConfigError(f"{name} makes a {type(machine).__name__}, which is not a StateMachine")
     return machine
+
+
+def load_machines(names: Sequence[str], directory: Path) -> StateMachine:
+    """Return the machine of one "module:Machine", or a set of "[name=]module:Machine"."""
+    if len(names) == 1 and "=" not in names[0]:
+        return load_machine(names[0], directory)
+    machines = MachineSet()
+    for number, argument in enumerate(names):
+        name, _, path = argument.rpartition("=")
+        machine = load_machine(path, directory / str(number))
+        machines.add(name or adapter_of(machine).default_name, machine)
+    return machines
 
 
 def load_engine_factory(name: str) -> EngineFactory:
