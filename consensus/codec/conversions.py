@@ -65,7 +65,10 @@ def _clock_conversion(kind: type[datetime | time]) -> Conversion:
         text, zone, fold, *named = parts
         if named:
             zone = timezone(zone.utcoffset(None), named[0][ZONE_NAME])
-        return kind.fromisoformat(text).replace(tzinfo=zone, fold=fold)
+        value = kind.fromisoformat(text)
+        if type(value) is datetime and type(fold) is int and not fold:
+            return datetime.combine(value, value.time(), zone)  # faster than ``replace``
+        return value.replace(tzinfo=zone, fold=fold)
 
     return Conversion(_clock_content, value_of)
 

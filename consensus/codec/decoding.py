@@ -19,6 +19,7 @@ from consensus.codec.conversions import (
 from consensus.codec.corrections import are_corrected
 from consensus.codec.cycles import FILLED
 from consensus.codec.forms import standard_form
+from consensus.codec.readers import reader_of
 from consensus.codec.references import ReadObjects
 from consensus.codec.table.mapping import Table, table_of
 from consensus.codec.table.rows import RowGroup
@@ -75,8 +76,8 @@ def value_of(codec: ValueCodec, tag: str, content: Any, shared: ReadObjects | No
         raise TypeError("its class is stored in another way now")
     if family == "copy":  # also if the class has lost its hooks
         return protocol.instance_of(kind, content)
-    if family == "class" and form.is_record and records.is_simple(kind):
-        codec.simple_records[tag] = kind, records.layout_of(kind).fields.keys()
+    if family in ("class", "record") and tag not in codec.readers:
+        codec.readers[tag] = reader_of(kind, form, is_sorted=codec.canonical)
     if form.is_record and codec.canonical and are_corrected():
         content = _in_declared_order(kind, content)
     if form.is_record or form.family == "copy":

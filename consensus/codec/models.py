@@ -52,6 +52,16 @@ def bookkeeping_of(model: Any) -> dict[str, Any]:
     return content
 
 
+def has_more_than_fields(model: Any) -> bool:
+    """Return whether a model has a dictionary of extra fields or of private attributes."""
+    return model.__pydantic_extra__ is not None or model.__pydantic_private__ is not None
+
+
+def is_root_model(kind: Any) -> bool:
+    """Return whether a model wraps a single value."""
+    return bool(kind.__pydantic_root_model__)
+
+
 def take_bookkeeping(model: Any, content: dict[str, Any]) -> None:
     """Move the items of ``bookkeeping_of`` from ``content`` to a new model."""
     object.__setattr__(model, "__pydantic_fields_set__", set(content.pop(GIVEN, content)))

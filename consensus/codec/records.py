@@ -276,6 +276,27 @@ def is_simple(kind: type) -> bool:
     )
 
 
+@functools.lru_cache(maxsize=1024)
+def is_plain(kind: Any) -> bool:
+    """Return whether a record is stored and restored without any code of its class.
+
+    Its state is then either its ``__dict__``, or fields that are all slots.
+    """
+    try:
+        layout = layout_of(kind)
+    except TypeError:  # the encoder reports it, with the path
+        return False
+    if layout.present_names or kind.__getattribute__ is not object.__getattribute__:
+        return False
+    if not (layout.managed | layout.caches).isdisjoint(layout.fields):
+        return False
+    slots = slots_of(kind)
+    if layout.is_model:
+        return not (slots or models.is_root_model(kind) or models.is_completable(kind))
+    has_one_place = not slots if kind.__dictoffset__ else slots.keys() == layout.fields.keys()
+    return has_one_place and is_simple(kind)
+
+
 def _caches_hash(kind: type) -> bool:
     return _HASH_CACHE in getattr(getattr(kind.__hash__, "__code__", None), "co_names", ())
 

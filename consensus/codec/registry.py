@@ -17,6 +17,8 @@ T = TypeVar("T")
 
 BY_TYPE: Final[dict[type, Form]] = {}
 BY_NAME: Final[dict[str, type]] = {}
+HISTORY: Final[list[str]] = []
+"""The name in each registration, also in a repeated one. Caches of forms watch its length."""
 
 
 def _checked(kind: type, name: str, encode: Any, decode: Any) -> Callable[[Any], Any]:
@@ -85,6 +87,7 @@ def register_type(
     else:
         raise TypeError("register_type needs both functions, encode and decode, or neither")
     BY_TYPE[kind], BY_NAME[name] = form, kind
+    HISTORY.append(name)
     return kind
 
 

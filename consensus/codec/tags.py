@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import enum
 from collections import defaultdict
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from consensus.codec import models, records, registry
 from consensus.codec.conversions import (
@@ -22,26 +22,24 @@ from consensus.codec.errors import (
     InvalidValue,
     NeedsUpgrade,
 )
+from consensus.codec.interface import Codec
 from consensus.codec.levels import Level
 from consensus.codec.table.mapping import Table
 from consensus.runtime.releases import RELEASE_0_4, RELEASE_0_5
 
-if TYPE_CHECKING:
-    from consensus.codec.values import ValueCodec
 
-
-def split(codec: ValueCodec, value: Any) -> tuple[str, Any]:
+def split(codec: Codec, value: Any) -> tuple[str, Any]:
     """Return the tag and the content of a value that JSON does not have."""
     kind = codec.stored_type(type(value))
     tag, content = _split(codec, value, kind)
     if kind not in CONVERSIONS:
         if codec.classes.of_modules:
-            _check_known_to_all(codec, kind)
+            check_known_to_all(codec, kind)
         _try_reading(codec, value, tag, content)
     return tag, content
 
 
-def _split(codec: ValueCodec, value: Any, kind: type) -> tuple[str, Any]:
+def _split(codec: Codec, value: Any, kind: type) -> tuple[str, Any]:
     if kind is defaultdict and (factory := factory_name(codec, value)) not in FIRST_FACTORIES:
         if factory == "Table" and not _may_name_table(codec):
             if codec.exact:
@@ -71,7 +69,7 @@ def _split(codec: ValueCodec, value: Any, kind: type) -> tuple[str, Any]:
     return f"{'record' if beyond_level_1 else 'class'} {_name_of(codec, kind)}", content
 
 
-def _try_reading(codec: ValueCodec, value: Any, tag: str, content: Any) -> None:
+def _try_reading(codec: Codec, value: Any, tag: str, content: Any) -> None:
     """Raise ``TypeError`` now if the first value of a class would fail at the next restart."""
     kind = type(value)
     is_member = isinstance(value, enum.Enum) and not isinstance(value, enum.Flag)
@@ -98,13 +96,13 @@ def _try_reading(codec: ValueCodec, value: Any, tag: str, content: Any) -> None:
     codec.classes.tried.add(key)
 
 
-def _may_name_table(codec: ValueCodec) -> bool:
+def _may_name_table(codec: Codec) -> bool:
     """Return whether all members know ``Table`` as the factory of a ``defaultdict``."""
     releases = (machine._raftyard_adapter.time.release for machine in codec.owner.values())
     return are_corrected() and all(release >= RELEASE_0_4 for release in releases)
 
 
-def _check_known_to_all(codec: ValueCodec, kind: type) -> None:
+def check_known_to_all(codec: Codec, kind: type) -> None:
     """Raise the error of release 0.4 for a class of an imported module, until 0.5 is active."""
     kind = models.generic_origin(kind) or kind
     if kind in codec.classes.of_modules and kind not in registry.BY_TYPE and not is_in_query():
@@ -113,7 +111,7 @@ def _check_known_to_all(codec: ValueCodec, kind: type) -> None:
             raise codec.classes.unknown_class(kind.__name__)
 
 
-def _name_of(codec: ValueCodec, kind: type) -> str:
+def _name_of(codec: Codec, kind: type) -> str:
     name = codec.classes.name_of(kind)
     if codec.level >= Level.TAGGED_3:
         return codec.classes.full_names.get(kind, name)
@@ -122,7 +120,7 @@ def _name_of(codec: ValueCodec, kind: type) -> str:
     return name
 
 
-def factory_name(codec: ValueCodec, value: defaultdict[Any, Any]) -> str:
+def factory_name(codec: Codec, value: defaultdict[Any, Any]) -> str:
     """Return the stored name of a dictionary's factory; "" if it is stored as a ``dict``."""
     codec.classes.has_defaults = True
     try:
@@ -133,7 +131,7 @@ def factory_name(codec: ValueCodec, value: defaultdict[Any, Any]) -> str:
         return ""
 
 
-def _factory_name(codec: ValueCodec, factory: Any) -> str:
+def _factory_name(codec: Codec, factory: Any) -> str:
     for name, known in FACTORIES.items():
         if factory is known:
             return name
@@ -146,7 +144,7 @@ def _factory_name(codec: ValueCodec, factory: Any) -> str:
         records.is_value_class(factory) or codec.classes.form_of(factory)
     ):
         name = _name_of(codec, factory)
-        _check_known_to_all(codec, factory)
+        check_known_to_all(codec, factory)
         if codec.exact or factory not in codec.classes.of_modules:
             return f"class {name}"
     raise TypeError(

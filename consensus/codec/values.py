@@ -6,8 +6,8 @@ so data is never mistaken for a tag and needs no escaping; texts without tags ke
 
 Equal values have equal texts in every process: sets are sorted, dictionaries keep their order.
 
-``tags`` takes a tagged value apart, and ``decoding`` creates it again. Snapshots have further tags:
-see ``references`` and ``columns``.
+``tags`` takes a tagged value apart, ``writing`` makes its text, and ``decoding`` creates it again.
+Snapshots have further tags: see ``references`` and ``columns``.
 """
 
 from __future__ import annotations
@@ -18,11 +18,10 @@ import enum
 import functools
 import json
 from collections import defaultdict, deque
-from collections.abc import Callable, Iterator, KeysView
-from itertools import repeat
+from collections.abc import Callable, Sequence
 from typing import Any, Final
 
-from consensus.codec import cycles, decoding, protocol, records, registry, tags
+from consensus.codec import cycles, decoding, protocol, records, registry
 from consensus.codec.classes import ClassTable
 from consensus.codec.conversions import (
     CONVERSIONS,
@@ -35,20 +34,19 @@ from consensus.codec.errors import (
     InvalidValue,
     NeedsUpgrade,
     add_path,
-    add_step,
 )
 from consensus.codec.forms import BY_TAG, Form, standard_form
 from consensus.codec.levels import TAG, TRAILERS, Level
 from consensus.codec.pieces import no_garbage_collection
-from consensus.codec.plain import LARGE_CHARACTERS, SCALARS, dumps_json, dumps_scalar, plain_text
-from consensus.codec.references import ReadObjects, References, tag_start
+from consensus.codec.plain import LARGE_CHARACTERS, SCALARS, dumps_scalar, plain_text
+from consensus.codec.readers import Reader
+from consensus.codec.references import ReadObjects, References
 from consensus.codec.table.mapping import Table, encoded_rows
-from consensus.codec.table.rows import GRAPH_START, Rows
+from consensus.codec.table.rows import Rows
+from consensus.codec.writing.selection import Writers
+from consensus.codec.writing.walk import CyclicRow, quote
 
 SETS: Final = (set, frozenset)
-
-_set_attribute: Final = object.__setattr__
-_quote: Final = json.encoder.encode_basestring_ascii
 
 
 class ValueCodec:
@@ -83,8 +81,9 @@ class ValueCodec:
         self.strict = strict
         self.keeps_order = False
         """Whether attributes have the order of ``vars``; otherwise declared fields come first."""
-        self.simple_records: dict[str, tuple[type, KeysView[str]]] = {}
-        """By tag, the classes whose instances need nothing but their fields, and those fields."""
+        self.readers: dict[str, Reader | None] = {**BY_TAG, "defaultdict": None}
+        """By tag. ``decoding`` adds the reader of a class when it meets the first instance."""
+        self._writers = Writers(self)
         self.owner: dict[int, Any] = {}
         """The machine of ``for_state_of``, by its ``id``."""
         self._decoder = json.JSONDecoder(object_pairs_hook=self.object_of)
@@ -125,12 +124,9 @@ class ValueCodec:
         """
         if type(value) in SCALARS:
             return "", False
-        references, places = (
-            References(functools.partial(cycles.empty_text, self), {}),
-            dict[int, Any](),
-        )
+        references = References(functools.partial(cycles.empty_text, self), {})
         try:
-            is_cyclic = cycles.find_shared(self, [value], places, set(), references.shared)
+            is_cyclic = cycles.find_shared(self, [value], {}, set(), references.shared)
         except RecursionError:
             raise TypeError(ENDLESS) from None
         except TypeError:  # ``dumps`` reports it, with the path
@@ -148,23 +144,27 @@ class ValueCodec:
         may_be_plain = isinstance(value, list | dict | str | int | float)
         return (may_be_plain and plain_text(value, self.exact)) or self.tagged_text(value)
 
-    def dumps_rows(self, rows: list[Any]) -> Iterator[str]:
-        """Yield ``dumps`` of each row, with the codec for rows.
+    def row_texts(self, row: Any) -> tuple[str, str, Sequence[str] | None]:
+        """Return the results of ``dumps`` and ``graph_text``, usually from one pass.
 
-        Records whose content is their ``__dict__`` share the tag and the names of the first row.
+        For a row that contains itself, both are its graph. The third result has the parts of the
+        text that may be unreadable; None stands for the whole text.
         """
-        kind: Any = type(rows[0]) if rows else object
-        names: KeysView[str] | None = None
-        if self.is_record(kind) and kind.__dictoffset__ and records.is_simple(kind):
-            tag, content = tags.split(self, rows[0])
-            start = tag_start(tag)
-            names = None if records.slots_of(kind) else content.keys()
-        for row in rows:
-            if names and type(row) is kind and (attributes := vars(row)).keys() == names:
-                content = {name: attributes[name] for name in names}
-                yield f"{start}{self.container_text(content, None, '.{}')}}}"
-            else:
-                yield self.dumps(row)
+        kind = type(row)
+        if kind in SCALARS:
+            return self.text(row), "", ()
+        walk = self._writers.walk(self)
+        walk.row = row
+        walk.seen = {}
+        try:
+            text = walk.writers[kind](row, walk)
+            return text, walk.graph, None if walk.seen is None else walk.unproven
+        except CyclicRow:
+            return walk.graph, walk.graph, None
+        except (TypeError, RecursionError):
+            pass  # separate passes report the error, with the same text in all releases
+        graph, is_cyclic = self.graph_text(row)
+        return graph if is_cyclic else self.dumps(row), graph, None
 
     def loads(self, text: str) -> Any:
         """Return the value of a text or snapshot, or raise ``ValueError`` or ``InvalidValue``."""
@@ -265,42 +265,14 @@ class ValueCodec:
         """Return the text of a part of a value. The caller adds the path to errors."""
         kind = type(value)
         if kind is str:
-            return _quote(value)
-        if not self.exact:
-            kind = self.stored_type(kind)
+            return quote(value)
         if kind in SCALARS:
             try:
                 return dumps_scalar(value)
             except ValueError:  # an integer with too many digits
                 pass
-        start = ""
-        if references and references.has(value):
-            if reference := references.reference(value):
-                return reference
-            start = references.begin(value)
-        if kind is list or (kind is dict and self.are_names(value)):
-            text = self.container_text(value, references, ITEM)
-        elif kind is Table:
-            text = f"{tag_start('table')}{self._pairs_text(value)}}}"
-        else:
-            tag, content = tags.split(self, value)
-            if kind in SETS and not references:
-                text = f"[{','.join(sorted(map(self.text, content)))}]"
-            elif kind in SETS:
-                text = self.container_text(sorted(content, key=self.order_key), references, ITEM)
-            elif (step := self.step_into(kind)) == ITEM:
-                text = self.text(content, references)
-            else:
-                text = self.container_text(content, references, step)
-            text = f"{tag_start(tag)}{text}}}"
-        return f"{start}{text}{references.end(value)}" if references and start else text
-
-    def _pairs_text(self, table: Table[Any, Any]) -> str:
-        """Return the content of a table outside a snapshot. Only rows can contain graphs."""
-        text = f"[{','.join(self.rows_of(table).groups())}]"
-        if self.canonical or GRAPH_START not in text:
-            return text
-        return self.text(self.for_rows().loads(text))
+        walk = self._writers.walk(self, references)
+        return walk.writers[kind](value, walk)
 
     def order_key(self, item: Any) -> str:
         """Return a text by which the items of a set are ordered, also if they refer to the set.
@@ -321,20 +293,10 @@ class ValueCodec:
 
     def container_text(self, value: Any, references: References | None, step: str) -> str:
         """Return the text of a list or of a dictionary of names; see ``step_into``."""
-        is_object = isinstance(value, dict)
-        if len(value) > 4 and SCALARS.issuperset(map(type, value.values() if is_object else value)):
-            with contextlib.suppress(ValueError):
-                return dumps_json(value)
-        key, texts = "", []
-        try:
-            if not is_object:
-                return f"[{','.join(map(self.text, value, repeat(references)))}]"
-            for key, item in value.items():
-                texts.append(f"{_quote(key)}:{self.text(item, references)}")
-        except TypeError as error:
-            add_step(error, step.format(key))
-            raise
-        return f"{{{','.join(texts)}}}"
+        walk = self._writers.walk(self, references)
+        if isinstance(value, dict):
+            return walk.object_text(value, step)
+        return walk.list_text(value, step)
 
     def object_of(self, pairs: list[tuple[str, Any]], shared: ReadObjects | None = None) -> Any:
         """Return the value of a JSON object: a dictionary, or a tagged value."""
@@ -342,13 +304,9 @@ class ValueCodec:
             return dict(pairs)
         (_, tag), (_, content) = pairs
         try:
-            if (simple := self.simple_records.get(tag)) and content.keys() == simple[1]:
-                record: Any = object.__new__(simple[0])
-                for name in simple[1] if self.canonical and are_corrected() else content:
-                    _set_attribute(record, name, content[name])
-                return record
-            if simple and not self.canonical and content.keys() < simple[1]:  # it has new fields
-                return records.fill(object.__new__(simple[0]), content)
+            read = self.readers.get(tag)
+            if read is not None and (value := read(content)) is not None:
+                return value
             if tag == "defaultdict" or tag == "factory":
                 self.classes.has_defaults = True
             if tag in BY_TAG:

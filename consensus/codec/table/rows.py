@@ -20,6 +20,7 @@ import operator
 from collections.abc import (
     Iterator,
     Mapping,
+    Sequence,
 )
 from itertools import islice
 from typing import Any, Final, NamedTuple, Protocol
@@ -44,7 +45,7 @@ class RowCodec(Protocol):
     """The part of ``ValueCodec`` that tables use."""
 
     def dumps(self, value: Any) -> str: ...
-    def dumps_rows(self, rows: list[Any]) -> Iterator[str]: ...
+    def row_texts(self, row: Any) -> tuple[str, str, Sequence[str] | None]: ...
     def loads(self, text: str) -> Any: ...
     def graph_text(self, value: Any) -> tuple[str, bool]: ...
 
@@ -58,23 +59,27 @@ def _digest(text: str | None) -> int:
     return int.from_bytes(hashlib.sha256(text.encode()).digest())
 
 
-def _pair_text(key_text: str, row: Any, codec: RowCodec, shares: bool) -> str:
-    """Return the text of a key and its row; with ``shares``, one object stays one object."""
-    graph, is_cyclic = codec.graph_text(row) if shares else ("", False)
-    row_text = graph if is_cyclic else codec.dumps(row)
-    text = f"{key_text}{SEPARATOR}{row_text}"
-    if not graph:
-        return text
-    return f'{key_text}{_GRAPH_ROW}{_digest(text):x}",{json.dumps(graph)}]}}'
+def _pair_text(key_text: str, row: Any, codec: RowCodec, shares: bool) -> tuple[str, Sequence[str]]:
+    """Return the text of a key and its row, and those parts of it that may be unreadable.
+
+    With ``shares``, one object in several places stays one object.
+    """
+    row_text, graph, unproven = codec.row_texts(row) if shares else (codec.dumps(row), "", None)
+    if graph:
+        digest = _digest(f"{key_text}{SEPARATOR}{row_text}")
+        row_text = f'{GRAPH_START}{digest:x}",{json.dumps(graph)}]}}'
+    if unproven is None:
+        unproven = [row_text] if '{"$":' in row_text else []
+    return f"{key_text}{SEPARATOR}{row_text}", unproven
 
 
-def _check_pair(text: str, codec: RowCodec) -> None:
+def _check_pair(text: str, unproven: Sequence[str], codec: RowCodec) -> None:
     """Raise ``TypeError`` if a snapshot with a result of ``_pair_text`` could not be read."""
     if len(text) > ROW_DEPTH_MAX and nests_deeper(text.encode(), ROW_DEPTH_MAX):
         raise TypeError(f"a row of a Table nests deeper than {ROW_DEPTH_MAX} levels")
-    if '{"$":' in (row_text := text.partition(SEPARATOR)[2]):
+    if unproven:
         try:
-            codec.loads(row_text)
+            codec.loads(f"[{','.join(unproven)}]")
         except MemoryError:
             raise
         except Exception as error:
@@ -130,8 +135,9 @@ class Rows(NamedTuple):
         for order, (key, row) in opened.items():
             old = rowtree.find(rows.tree, order)
             key_text = old.partition(SEPARATOR)[0] if old else codec.dumps(key)
-            if (text := _pair_text(key_text, row, codec, shares)) != old:
-                _check_pair(text, codec)
+            text, unproven = _pair_text(key_text, row, codec, shares)
+            if text != old:
+                _check_pair(text, unproven, codec)
                 changes[order] = old, text
         if len(changes) == rows.size > 1:
             orders = sorted(changes)
@@ -153,12 +159,8 @@ class RowGroup:
     def of_pairs(cls, pairs: list[list[Any]], codec: RowCodec, shares: bool) -> RowGroup:
         """Encode decoded keys and rows again, because their classes may have changed."""
         keys = [key for key, _ in pairs]
-        if shares:
-            return cls(keys, [_pair_text(codec.dumps(key), row, codec, True) for key, row in pairs])
-        texts = zip(
-            map(codec.dumps, keys), codec.dumps_rows([row for _, row in pairs]), strict=True
-        )
-        return cls(keys, list(map(SEPARATOR.join, texts)))
+        texts = [_pair_text(codec.dumps(key), row, codec, shares)[0] for key, row in pairs]
+        return cls(keys, texts)
 
     @classmethod
     def of_texts(cls, key_texts: list[str], row_texts: list[str], codec: RowCodec) -> RowGroup:

@@ -3,7 +3,7 @@
 import pytest
 
 from consensus.backup.untagged import loads_untagged
-from consensus.codec import InvalidValue
+from consensus.codec import InvalidValue, ValueCodec
 from tests.refactorings.programs import load
 
 HEAD = """
@@ -116,12 +116,15 @@ def test_a_result_as_json_has_the_present_names():
     assert loads_untagged(text, release.codec) == [{"title": "a"}, {"name": 1}]
 
 
-def test_rows_that_are_encoded_together_have_their_own_texts():
+def test_the_text_of_a_row_does_not_depend_on_earlier_rows():
     release = program(ITEM + " count: int = 0")
     rows = [release.Item(name) for name in ("a", ("b",), "c", "d")]
     rows[2].extra = 1
     del rows[3].name
     rows.append(None)
-    codec = release.codec.for_rows()
+    classes = release.codec.classes
+    texts = [ValueCodec(classes, canonical=True).dumps(row) for row in rows]
     for first in rows:
-        assert list(codec.dumps_rows([first, *rows])) == list(map(codec.dumps, [first, *rows]))
+        codec = ValueCodec(classes, canonical=True)
+        codec.dumps(first)
+        assert list(map(codec.dumps, rows)) == texts

@@ -237,7 +237,7 @@ def test_snapshots_hashes_and_atomic_commands_decode_no_other_rows(
     assert len(list(snapshot.freeze_steps())) < 20
     apply(shop, "change_atomically", steps=[["note", 5]])
     run_steps(shop.hash_steps())
-    assert len(decoded) == 2  # the row, and the check of its new text
+    assert len(decoded) == 1
     assert restored(b"".join(snapshot.chunks())).orders[5] == Order(5)
 
 

@@ -1,0 +1,1 @@
+"""The CPU time of the scheduler's records, alone or next to another release."""

@@ -1,0 +1,1 @@
+"""A job scheduler with nested records, next to the same service on PostgreSQL."""
