@@ -195,7 +195,10 @@ class GroupMember(Layer):
             files=self.files,
             reported=self.reported,
             can_log=lambda: self.deduplicates,
-            founding_entries=self.coordinator.founding_entries,
+            on_founding=self.activation.note_founding,
+            founding_entries=lambda: self.coordinator.founding_entries(
+                self.activation.next_release()
+            ),
             on_set_back=self.monitor.hasher.schedule,
         )
 

@@ -53,7 +53,7 @@ def prepare_command(node: Node, command: bytes) -> bytes:
     call = decode_command(rest.removeprefix(PREFIX))
     machine = _own_name(node, call.arguments["machine"])  # refuses an unknown machine
     is_active = node.group.machine.time.release >= RELEASE_0_4
-    if call.method in COMMANDS_OF_0_4 and not (is_active or node.group.activation.header()):
+    if call.method in COMMANDS_OF_0_4 and not (is_active or node.group.activation.may_activate()):
         raise FeatureUnavailable(NEEDS_0_4)
     call.arguments["machine"] = node.group.logged_name(machine)
     return header + encode_command(call.method, **call.arguments)

@@ -81,12 +81,12 @@ class Coordinator(Service):
         if self._gate.is_enforced:
             self._tasks.run_once("switch", self._run)
 
-    def founding_entries(self) -> list[bytes]:
+    def founding_entries(self, release: tuple[int, int]) -> list[bytes]:
         """Return the entries with which the leader of a new or restored group begins its log."""
         if self._gate.is_settled:
             return []
         step = SwitchStep(Action.ADOPT, self._gate.label, self._parts.applier.applied.index)
-        return [encode_step(step)]
+        return [encode_step(step, release)]
 
     async def propose_step(self, action: Action, label: str) -> None:
         """Propose the step after the applied one, and return when this member has applied it."""

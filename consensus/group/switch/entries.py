@@ -22,11 +22,15 @@ from consensus.group.time.schedule import TIME
 from consensus.group.versions import activation
 from consensus.machines.prefixes import prefix_of
 from consensus.node.layer import VOTE_PREFIX
-from consensus.runtime.releases import RELEASE_0_5
+from consensus.runtime.releases import RELEASE_0_5, RELEASE_0_6, Release
 
 SWITCH: Final = "$switch"
 STEP_PREFIX: Final = MAGIC + b"s raftyard switch 1 "
-LOGGED_STEP: Final = activation.HEADER.pack(activation.HEADER_KIND, *RELEASE_0_5) + STEP_PREFIX
+_STEP_BY_RELEASE: Final = {
+    release: activation.HEADER.pack(activation.HEADER_KIND, *release) + STEP_PREFIX
+    for release in (RELEASE_0_5, RELEASE_0_6)
+}
+LOGGED_STEPS: Final = tuple(_STEP_BY_RELEASE.values())
 COMMAND_KIND: Final = MAGIC + b"l"
 MIGRATION_KIND: Final = MAGIC + b"m"
 DIGEST_BYTES: Final = 8
@@ -64,12 +68,12 @@ def encode_migration(label: str, command: bytes) -> bytes:
     return MIGRATION_KIND + digest_of(label) + command
 
 
-def encode_step(step: SwitchStep) -> bytes:
-    """Return a step as it is logged."""
+def encode_step(step: SwitchStep, release: Release = RELEASE_0_5) -> bytes:
+    """Return a step as it is logged. It activates ``release``, and at least 0.5."""
     fields = step._asdict()
     if not step.layout:
         del fields["layout"]
-    return LOGGED_STEP + json.dumps(fields).encode()
+    return _STEP_BY_RELEASE[max(release, RELEASE_0_5)] + json.dumps(fields).encode()
 
 
 def read_entry(logged: bytes) -> SwitchStep | LabelledCommand:

@@ -37,7 +37,7 @@ DROPPED: Final = "the command was not applied, because the group switches its pr
 _new: Final = tuple.__new__
 _command_of: Final = attrgetter("command")
 _HEADER_KINDS: Final = repeat((HEADER_KIND, formats.COMMAND_KIND, formats.MIGRATION_KIND))
-_LOGGED_STEPS: Final = repeat(formats.LOGGED_STEP)
+_LOGGED_STEPS: Final = repeat(formats.LOGGED_STEPS)
 
 
 class OtherProgram(Exception):
@@ -144,7 +144,7 @@ class ProgramGate(Service):
         self.label = label if self.is_enforced else ""
         self._header = formats.command_header(self.label)
         self._reports.own["label"] = self.label
-        self._parts.proposals.without_header += (formats.LOGGED_STEP, formats.MIGRATION_KIND)
+        self._parts.proposals.without_header += (*formats.LOGGED_STEPS, formats.MIGRATION_KIND)
         self._parts.proposals.unapplied = self._certain_to_run
         self._update()
 

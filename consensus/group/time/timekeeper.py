@@ -100,6 +100,7 @@ class Timekeeper(Service):
     Args:
         timers: run while this member leads.
         can_log: returns False for a plain machine, whose log has no entries of ``$time``.
+        on_founding: called before the first command of a new group, or on a restored one's leader.
         founding_entries: returns the entries with which a new or restored group begins.
         on_set_back: called when the clock was set back by more than a step.
     """
@@ -117,6 +118,7 @@ class Timekeeper(Service):
         files: ThreadPool,
         reported: Problems,
         can_log: Callable[[], bool],
+        on_founding: Callable[[], None],
         founding_entries: Callable[[], list[bytes]],
         on_set_back: Callable[[], None],
     ) -> None:
@@ -132,6 +134,7 @@ class Timekeeper(Service):
         self._files = files
         self._reported = reported
         self._can_log = can_log
+        self._on_founding = on_founding
         self._founding_entries = founding_entries
         self._on_set_back = on_set_back
         self.leading = asyncio.Event()
@@ -299,6 +302,8 @@ class Timekeeper(Service):
                 limit_ms = max(2 * limit_ms, round_trip_ms // 2)
                 continue
             failures, limit_ms, self._ahead_ms = 0, ROUND_TRIP_MS, answer["ahead_ms"]
+            if answer.get("is_new"):
+                self._on_founding()
             self._agree(term, self._engine.scaled_timeout_s(VALID_S))
             if self._applier.applied.index >= answer["index"]:  # so it has the same offset
                 self._report(round_trip_ms)
@@ -363,6 +368,7 @@ class Timekeeper(Service):
             "waited_ms": self._clock.steady_ms() - arrived_ms,
             "ahead_ms": self._ahead_ms,
             "index": self._applier.applied.index,
+            "is_new": not self._applier.delivered_index,
         }
 
     def _receive(self, member: NodeId, reading: Reading) -> None:
@@ -415,6 +421,8 @@ class Timekeeper(Service):
             await applier.wait_paused(index)
         last_term = max([applier.applied.term, *(run.term for run in applier.unapplied()[-1:])])
         is_new = last_term < self._engine.forced_term
+        if is_new or not index:
+            self._on_founding()
         if clock.is_shared or (is_recent and self._agreed_term >= last_term):
             now_ms: int | None = clock.now_ms()
         else:

@@ -10,6 +10,9 @@ agree, so they follow the *active release*, which is replicated state (``GroupTi
   same result whichever member proposes it.
 - A member knows a release only from a connection since its own start. A release that it remembers
   from an earlier run may have been rolled back since.
+- A new group has no results of an earlier release to keep. So it does not wait for founders that
+  have not connected, if the others are a majority. Only the leader knows that a group is new: a
+  late founder has an empty log too.
 - The active release never decreases. Members of an earlier release are refused as peers. They also
   refuse the header and the snapshot's section, so they never apply a command in their own way.
 """
@@ -55,7 +58,7 @@ HEADER: Final = struct.Struct("<4sBB")
 """The kind, and the numbers of a release. The command follows with its other headers."""
 
 FOUNDERS_S: Final = 0.5
-"""For so long, the first command of a new group waits for founders that have not connected."""
+"""For so long, the first command of a new group waits for founders, which may be older."""
 POLL_S: Final = 0.01
 REPORT_AFTER_S: Final = 5.0
 """For so long after its start, a member does not report peers that have not connected."""
@@ -122,6 +125,7 @@ class Activation(Service):
         self._is_open = False
         self._opened_s = 0.0
         self._founders_until_s: float | None = None
+        self._founders: set[NodeId] = set()
 
     def open(self) -> None:
         self._opened_s = time.monotonic()
@@ -143,9 +147,14 @@ class Activation(Service):
             return ""
         if applied_index:
             return release_name(self._time.release)
-        return "" if self.lacks_releases() else release_name(self.next_release())
+        is_known = self._is_member() and all(self._awaited_members().values())
+        return "" if self.is_pending and not is_known else release_name(self.next_release())
 
     # -- proposing -----------------------------------------------------------------------------
+
+    def note_founding(self) -> None:
+        """Note the leader's finding that the group is new or restored, and has no command yet."""
+        self._founders = set(self._members())
 
     def next_release(self) -> Release:
         """Return the release that is at least active for a command that is proposed now."""
@@ -160,6 +169,12 @@ class Activation(Service):
             return HEADER.pack(HEADER_KIND, *release)
         return b""
 
+    def may_activate(self) -> bool:
+        """Return whether the next command activates a release, or may be a new group's first."""
+        return bool(self.header()) or (
+            self.lacks_releases() and not self._engine.status().log_index
+        )
+
     async def wait_for_founders(self) -> None:
         """Let founders that have started together connect, before the first command."""
         if self._founders_until_s is None:
@@ -173,8 +188,8 @@ class Activation(Service):
         return sorted(self._awaited_members()) if self.is_pending else []
 
     def lacks_releases(self) -> bool:
-        """Return whether the activation waits for a member whose release is not known."""
-        return self.is_pending and not (self._is_member() and all(self._awaited_members().values()))
+        """Return whether the activation is pending, and the release of a member is not known."""
+        return self.is_pending and not (self._is_member() and all(self._earlier_members().values()))
 
     def problems(self) -> Iterator[Problem]:
         """Yield a warning that names the members for which the activation waits."""
@@ -205,6 +220,14 @@ class Activation(Service):
         return []
 
     def _awaited_members(self) -> dict[NodeId, str]:
+        """Return ``_earlier_members`` without the founders for which a new group does not wait."""
+        earlier = self._earlier_members()
+        late = {name for name in self._founders if earlier.get(name) == ""}
+        if 2 * len(late) >= len(self._founders):
+            return earlier
+        return {name: release for name, release in earlier.items() if name not in late}
+
+    def _earlier_members(self) -> dict[NodeId, str]:
         """Return the members with an earlier release; the release is "" if it is not known."""
         engine = self._engine
         if engine.data_directory is None:  # all members are in this process

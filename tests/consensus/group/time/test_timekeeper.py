@@ -50,6 +50,7 @@ class Member:
             files=Mock(),
             reported=self.reported,
             can_log=lambda: True,
+            on_founding=lambda: None,
             founding_entries=list,
             on_set_back=Mock(),
         )
