@@ -42,6 +42,22 @@ class Code(enum.StrEnum):
     NO_LEADER = "no-leader", _ERROR, "Start a majority of the voters, and check their network."
     NOT_READY = "not-ready", _ERROR, "Wait, or resolve the other problems of the member."
     MEMBER_UNREACHABLE = "member-unreachable", _WARNING, "Start the member, or replace it."
+    MEMBER_REFUSED = (
+        "member-refused",
+        _WARNING,
+        "Correct the cause that the text names, and restart the member.",
+    )
+    MEMBER_REPLACED = (
+        "member-replaced",
+        _WARNING,
+        "Check that the member's volume is mounted. The warning ends after a day.",
+    )
+    OTHER_GROUP = (
+        "other-group",
+        _ERROR,
+        "Correct a wrong address. Otherwise stop the members of one group, empty their "
+        "directories, which loses their writes, and let them join the other.",
+    )
     MEMBER_HALTED = "member-halted", _ERROR, "Remove the cause, and start the member again."
     REDUNDANCY_LOST = (
         "redundancy-lost",

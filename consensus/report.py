@@ -252,6 +252,7 @@ class MemberView:
             without details, the entries that its log lacks.
         details: the status that the member has reported. It is None if the member has reported
             nothing.
+        refusal: why a member that runs is not reachable; "" if no connection was refused.
     """
 
     name: str
@@ -263,6 +264,7 @@ class MemberView:
     last_contact_s: float | None = None
     lag: int | None = None
     details: MemberDetails | None = None
+    refusal: str = ""
 
 
 @attrs.frozen
@@ -353,7 +355,10 @@ class GroupReport:
     def group_warnings(self) -> Iterator[Problem]:
         """Yield the warnings that are in the status of no member, because they concern them all."""
         for member in self.members:
-            if member.reachable is False:
+            if member.refusal:
+                text = f"connections with {member.name} are refused: {member.refusal}"
+                yield Problem(Code.MEMBER_REFUSED, text, [member.name])
+            elif member.reachable is False:
                 text = f"the member {member.name} does not answer at {member.address}"
                 yield Problem(Code.MEMBER_UNREACHABLE, text, [member.name])
         voters = self._voters()

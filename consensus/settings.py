@@ -35,6 +35,7 @@ class MemberSettings:
         engine: "native", "pysyncobj", "local", or the factory that receives these settings.
         join: False for a founding member. Otherwise the member joins a running group: the address
             of a member that it asks to add it, or True if it was added already.
+        replaces_lost: a member that joins may replace a lost member that has its address.
         restore: a backup with which a new group begins; None for an empty state.
         secret: the engine must protect its connections with it, or raise ``ConfigError``.
         default_cluster: the name of a new group if ``options`` has no ``cluster``.
@@ -47,6 +48,7 @@ class MemberSettings:
     directory: Path
     engine: EngineName | EngineFactory = "native"
     join: bool | str = False
+    replaces_lost: bool = False
     restore: Path | None = None
     secret: str | bytes | None = attrs.field(default=None, repr=False)
     default_cluster: str = "raftyard"

@@ -95,6 +95,8 @@ def member_settings(
         raise ConfigError("--engine local is one member in memory; it cannot be a cluster")
     is_added = flags["initial-cluster-state"] == "existing" and flags["engine"] != "local"
     join = flags["join"] and _peer_address(flags["join"], "--join")
+    if flags.get("replace-lost") and not join:
+        raise ConfigError("--replace-lost needs --join")
     for flag, is_set in (
         ("--initial-cluster-state existing", is_added),
         ("--force-new-cluster", flags["force-new-cluster"]),
@@ -109,6 +111,7 @@ def member_settings(
         directory=directory,
         engine=flags["engine"],
         join=join or is_added,
+        replaces_lost=bool(flags.get("replace-lost")),
         restore=flags["restore"],
         secret=flags["secret"],
         default_cluster=default_cluster,

@@ -62,6 +62,11 @@ DEFAULT_PEER_URL: Final = "http://localhost:2380"
     "--join", default="", metavar="PEER_URL", help="Join the group of this running member."
 )
 @click.option(
+    "--replace-lost",
+    is_flag=True,
+    help="With --join: replace a silent member that has this address, at most once a day.",
+)
+@click.option(
     "--restore", type=click.Path(path_type=Path), help="Begin a new group with this backup."
 )
 @click.option("--backup-dir", metavar="PATH", help="Save backups there, at an interval.")

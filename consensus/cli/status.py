@@ -15,6 +15,7 @@ from consensus.cli.common import EXIT_FAILED, fail, timeout_s, with_client
 from consensus.cli.output import duration, print_table, print_wrapped
 from consensus.errors import ReadFailed
 from consensus.operations import LISTED_TIMERS_MAX
+from consensus.problems import Code, problems_in
 from consensus.remote.client import SyncClient
 from consensus.report import GroupReport, MemberView, to_json
 
@@ -30,8 +31,8 @@ _json = click.option("--json", "as_json", is_flag=True, help="Print all fields a
 def status(client: SyncClient, as_json: bool) -> None:
     """Show the members, problems, backups, timers and consumers of the group.
 
-    One endpoint is enough. Exits with 1 if an endpoint does not answer. With --json, each endpoint
-    has its member's status, and the group's as "report".
+    One endpoint is enough. Exits with 1 if an endpoint does not answer, or if there are two groups.
+    With --json, each endpoint has its member's status, and the group's as "report".
     """
     statuses, report = asyncio.run(_read(client, timeout_s()))
     errors = [fields["error"] for fields in statuses.values() if "error" in fields]
@@ -44,7 +45,8 @@ def status(client: SyncClient, as_json: bool) -> None:
             _print_report(report)
         for error in errors:
             print_wrapped(error, "endpoint".ljust(14))
-    if errors:
+    problems = [problem for fields in statuses.values() for problem in problems_in(fields)]
+    if errors or any(it.code is Code.OTHER_GROUP and not it.is_warning for it in problems):
         sys.exit(EXIT_FAILED)
 
 
@@ -98,6 +100,8 @@ def member_state(member: MemberView) -> str:
     details = member.details
     if details and details.halted:
         return "halted"
+    if member.refusal:
+        return "REFUSED"
     if not member.reachable:
         return "unknown" if member.reachable is None else "DOWN"
     if details and details.paused_index:

@@ -16,7 +16,7 @@ import attrs
 
 from consensus.backup.entries import LogFilter
 from consensus.errors import ConfigError, QueueFull, Stopped
-from consensus.hosting import metrics
+from consensus.hosting import membership, metrics
 from consensus.hosting.browsing import StateBrowser
 from consensus.hosting.call_routes import CallRoutes
 from consensus.hosting.capturing import capture_state
@@ -108,8 +108,11 @@ class MonitoringApplication(HttpRouter):
         fields = {"live": health.live, "ready": health.ready, "healthy": is_healthy}
         election_timeout_s = self._runner.node.engine.election_timeout_s
         for_clients = {**problem_fields(health.problems), "election_timeout_s": election_timeout_s}
-        details = for_clients if self._shows_problems else {}
+        details = for_clients | self._identity() if self._shows_problems else {}
         return json_response(_status(fields[verdict]), {**fields, **details})
+
+    def _identity(self) -> dict[str, Any]:
+        return membership.identity_fields(self._runner.node.engine, self._runner.status().engine)
 
     async def _metrics(self, _: Request) -> Response:
         return Response((await self._operations.metrics()).encode(), metrics.CONTENT_TYPE)
@@ -156,6 +159,7 @@ class ClientApplication(MonitoringApplication):
         node = self._runner.node
         return {
             **describe(self._runner.status(), node.engine.capabilities.notes),
+            **self._identity(),
             "election_timeout_s": node.engine.election_timeout_s,
             "time_ms": node.date_ms(),
             "clock_deviation_s": node.clock_deviation_s(),

@@ -31,7 +31,7 @@ def check_peer_port(engine: Engine) -> None:
 
 def warn_if_unprotected(port: str, address: str, tls: ssl.SSLContext | None) -> None:
     """Log a warning unless ``address`` is on loopback, or ``tls`` requires certificates."""
-    if (tls is None or tls.verify_mode != ssl.CERT_REQUIRED) and not _is_loopback(address):
+    if (tls is None or tls.verify_mode != ssl.CERT_REQUIRED) and not is_loopback(address):
         log.warning(
             f"the {port} port is not protected: everyone who can connect to it can read and change "
             "the state. Set secret= (--secret-file), or require certificates",
@@ -39,7 +39,8 @@ def warn_if_unprotected(port: str, address: str, tls: ssl.SSLContext | None) -> 
         )
 
 
-def _is_loopback(address: str) -> bool:
+def is_loopback(address: str) -> bool:
+    """Return whether only its own host can reach "host:port"."""
     host = split_address(address, listen=True)[0].lower()
     try:
         return ipaddress.ip_address(host).is_loopback

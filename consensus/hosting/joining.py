@@ -1,28 +1,36 @@
-"""A new member adds itself to a running group as a learner, and asks for its promotion."""
+"""A member's first start: it asks its peers before it writes anything.
+
+A founder makes sure that they have no other group. Any other member adds itself to the running
+group as a learner, and asks for its promotion.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Mapping
-from typing import Final
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator, Mapping
+from itertools import starmap
+from typing import Any, Final, TypeVar
 
 from consensus import errors
 from consensus.engine import ELECTION_TIMEOUT_S
 from consensus.engines.native import NativeEngine
-from consensus.engines.native.startup.bootstrap import store_directory_ids
+from consensus.engines.native.membership.replacement import Replacement
+from consensus.engines.native.startup.bootstrap import store_joined_group
 from consensus.group.failures import messages
 from consensus.group.failures.votes import QUESTION
 from consensus.group.node import Node
+from consensus.hosting import wildcards
 from consensus.hosting.engines import peer_tls
 from consensus.problems import Code, Problem
-from consensus.runtime.addresses import split_address
-from consensus.runtime.sockets import UNSPECIFIED
+from consensus.runtime.sockets import is_wildcard
 from consensus.runtime.timeouts import CHANGE_TIMEOUT_S, READ_TIMEOUT_S
 from consensus.settings import MemberSettings
 from consensus.storage.directory import stored_identity
 from consensus.transport.handshake import Description, OtherCluster, describe_group
-from consensus.types import AddMember, PromoteMember
+from consensus.types import AddMember, Member, MemberChange, PromoteMember, UpdateMember
+
+T = TypeVar("T")
 
 FIND_TIMEOUT_S: Final = 30.0
 ASK_TIMEOUT_S: Final = 3.0
@@ -60,18 +68,14 @@ async def find_group(settings: MemberSettings, cluster: str) -> tuple[str, dict[
     """
     if settings.join == settings.address:
         raise errors.ConfigError(f"join: {settings.join} is this member; name one that runs")
-    if split_address(settings.address)[0] in UNSPECIFIED:
-        raise errors.ConfigError(
-            f"other members cannot connect to {settings.address}: give this member's own address "
-            "in members= (--initial-cluster NAME=URL)"
-        )
+    wildcards.check_own_address(settings)
     loop = asyncio.get_running_loop()
     ends_s = loop.time() + _scaled_timeout_s(settings, FIND_TIMEOUT_S)
     while True:
         reason = f"{settings.join} has not joined it either"
         try:
-            members, directory_ids = await _ask_to_join(settings, str(settings.join), cluster)
-            if members:
+            group = await _ask_to_join(settings, str(settings.join), cluster)
+            if group.members:
                 break
         except OtherCluster as error:
             if "cluster" in settings.options:
@@ -85,47 +89,109 @@ async def find_group(settings: MemberSettings, cluster: str) -> tuple[str, dict[
                 "the group's secret or certificates"
             )
         await asyncio.sleep(RETRY_S)
+    addresses = _peer_addresses(settings, group.members)
+    _refuse_lost_data(settings, group.directory_ids)
+    store_joined_group(
+        settings.directory, cluster, settings.name, group.origin, group.directory_ids
+    )
+    return cluster, addresses
+
+
+def _peer_addresses(settings: MemberSettings, members: tuple[Member, ...]) -> dict[str, str]:
+    """Return the addresses of the members that stay; raise ``ConfigError`` for conflicts."""
+    addresses = {}
     for member in members:
-        if (member.id == settings.name) != (member.address == settings.address):
+        has_name = member.id == settings.name
+        has_address = member.address == settings.address
+        if has_name == has_address:
+            addresses[member.id] = member.address
+        elif has_name or not settings.replaces_lost:
             raise errors.ConfigError(
                 f"cannot join the group: it has a member {member.id!r} at {member.address}. Use a "
                 "new name and address; an address is free again when its member is removed"
             )
-    _refuse_lost_data(settings, directory_ids)
-    store_directory_ids(settings.directory, cluster, settings.name, directory_ids)
-    return cluster, {member.id: member.address for member in members}
+    reachable = addresses | corrected_addresses(settings, addresses)
+    if reason := wildcards.obstacle(reachable, settings.address):
+        raise errors.ConfigError(f"cannot join the group: {reason}")
+    return addresses
 
 
-async def check_added(settings: MemberSettings, cluster: str) -> None:
+def corrected_addresses(settings: MemberSettings, found: Mapping[str, str]) -> dict[str, str]:
+    """Return the address at which a lone member on 0.0.0.0 has answered; otherwise nothing."""
+    if len(found) != 1:
+        return {}
+    return {name: str(settings.join) for name, address in found.items() if is_wildcard(address)}
+
+
+async def check_founding(settings: MemberSettings, cluster: str) -> None:
+    """Ask the other founders before a founder's first start. A silent one prevents nothing.
+
+    Raises:
+        ConfigError: one of them has a group without this member.
+    """
+
+    async def check(address: str) -> None:
+        try:
+            group = await _ask_to_join(settings, address, cluster)
+        except OtherCluster as error:
+            group = await _ask_to_join(settings, address, error.cluster)
+        names = [member.id for member in group.members]
+        if names and settings.name not in names:
+            raise errors.ConfigError(
+                f"cannot found a group: {address} already has one, of {', '.join(names)}. To add "
+                f'{settings.name} to that group, start it with join="{address}" (--join) and '
+                "without restore. To found another group, first stop that one"
+            )
+
+    with contextlib.suppress(TimeoutError):
+        timeout = asyncio.timeout(_scaled_timeout_s(settings, ASK_TIMEOUT_S))
+        async with _asking_peers(settings, check) as answers, timeout:
+            for answer in answers:
+                with contextlib.suppress(OSError):
+                    await answer
+
+
+async def check_added(settings: MemberSettings, cluster: str) -> str:
     """Ask the other members before the first start of a member that they should have added.
 
-    If none of them answers, the member starts and waits for them.
+    Returns the origin of their group. If none of them answers, it is "", and the member starts and
+    waits for them.
 
     Raises:
         ConfigError: they would refuse this member for good.
     """
-    others = set(settings.members.values()) - {settings.address}
-    questions = [asyncio.create_task(_ask_to_join(settings, at, cluster)) for at in others]
     stranger = None
-    try:
-        for answer in asyncio.as_completed(questions):
+    async with _asking_peers(settings, lambda at: _ask_to_join(settings, at, cluster)) as answers:
+        for answer in answers:
             try:
-                members, directory_ids = await answer
+                group = await answer
             except OSError as error:
                 stranger = error if isinstance(error, OtherCluster) else stranger
-            else:
-                if members:
-                    _refuse_lost_data(settings, directory_ids)
-                    return
-    finally:
-        for question in questions:
-            question.cancel()
-        await asyncio.gather(*questions, return_exceptions=True)
+                continue
+            if group.members:
+                _refuse_lost_data(settings, group.directory_ids)
+                return group.origin
     if stranger is not None:
         raise errors.ConfigError(
             f"cannot join the group: {stranger}. Check the addresses, or set "
             f"cluster={stranger.cluster!r} (--initial-cluster-token)"
         )
+    return ""
+
+
+@contextlib.asynccontextmanager
+async def _asking_peers(
+    settings: MemberSettings, question: Callable[[str], Coroutine[Any, Any, T]]
+) -> AsyncIterator[Iterator[Awaitable[T]]]:
+    """Call ``question`` with the address of each listed peer; yield the answers as they arrive."""
+    addresses = set(settings.members.values()) - {settings.address}
+    tasks = [asyncio.create_task(question(address)) for address in addresses]
+    try:
+        yield asyncio.as_completed(tasks)
+    finally:
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
 
 
 async def _ask_to_join(settings: MemberSettings, address: str, cluster: str) -> Description:
@@ -133,7 +199,7 @@ async def _ask_to_join(settings: MemberSettings, address: str, cluster: str) -> 
         return await ask(settings, address, cluster, settings.name)
     except errors.MemberWasRemoved as error:
         raise errors.ConfigError(
-            f"cannot join the group: {error}. Use a new name and an empty directory"
+            f"cannot join the group: {error}. Join with a new name and an empty directory"
         ) from None
 
 
@@ -167,7 +233,8 @@ async def follow_members(
             for answer in await asyncio.gather(*answers, return_exceptions=True):
                 if not isinstance(answer, BaseException):
                     found |= {member.id: member.address for member in answer.members}
-            engine.set_contacts({name: at for name, at in found.items() if name not in known})
+            peers = {name: at for name, at in found.items() if at != settings.address}
+            engine.set_contacts({name: at for name, at in peers.items() if name not in known})
     except errors.Stopped:
         pass
     finally:
@@ -176,23 +243,35 @@ async def follow_members(
 
 
 async def join(
-    node: Node, engine: NativeEngine, address: str, report: Callable[[Problem], None]
+    node: Node,
+    engine: NativeEngine,
+    settings: MemberSettings,
+    found: Mapping[str, str],
+    report: Callable[[Problem], None],
 ) -> None:
-    """Return when this member votes. ``report`` receives the reasons for which it has to wait."""
+    """Return when this member has its role. ``report`` receives the reasons for which it waits."""
     name = engine.node_id
+    updates = starmap(UpdateMember, corrected_addresses(settings, found).items())
+    steps: list[MemberChange] = [*updates, AddMember(name, settings.address, learner=True)]
     while True:
         status = engine.status()
+        own = next((member for member in status.members if member.id == name), None)
         try:
             # A new leader may have discarded the entry that added this member.
-            if status.leader is None or all(member.id != name for member in status.members):
+            if status.leader is None or own is None:
                 try:
-                    step = AddMember(name, address, learner=True)
-                    await engine.request_change([step], engine.scaled_timeout_s(ASK_TIMEOUT_S))
+                    await engine.request_change(
+                        steps,
+                        engine.scaled_timeout_s(ASK_TIMEOUT_S),
+                        replaces_lost=settings.replaces_lost,
+                    )
                 except errors.MemberExists:  # its log has not arrived yet
                     reason = await _why_without_state(engine)
                     report(Problem(Code.NOT_JOINED, f"{NOT_JOINED}: {reason}"))
             else:
                 await node.read_index(engine.scaled_timeout_s(READ_TIMEOUT_S))
+                if (replacement := Replacement.decode(own.context)) and replacement.was_learner:
+                    return
                 await node.change_membership(
                     [PromoteMember(name)], engine.scaled_timeout_s(CHANGE_TIMEOUT_S)
                 )

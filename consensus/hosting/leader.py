@@ -22,6 +22,7 @@ PREFIX: Final = b"host "
 POLL_S: Final = 0.02
 ATTEMPT_S: Final = 2.0
 APPLY_S: Final = 1.0
+STOP_TRANSFER_S: Final = 0.3
 
 
 class LeaderService:
@@ -90,6 +91,19 @@ async def transfer_to_current_voter(node: Node, reason: str) -> None:
             await _try_transfer(node, others[0])
         finally:
             node.engine.set_machine_stalled(False)
+
+
+async def transfer_before_stop(node: Node) -> None:
+    """Let the preferred voter follow a leader that stops. An election would ignore priorities."""
+    engine = node.engine
+    with contextlib.suppress(errors.ConsensusError):  # the others then elect a leader
+        if not (engine.capabilities.leadership_transfer and engine.match_indexes()):
+            return
+        others = await current_voters(engine, without=engine.node_id)
+        if 2 * len(others) > len(voters_of(engine)):
+            # The transfer is then not an operator's, so priorities apply after the next start.
+            engine.set_machine_stalled(True)
+            await node.transfer_leadership(others[0], engine.scaled_timeout_s(STOP_TRANSFER_S))
 
 
 async def _ask(node: Node, *request: str | None) -> str:

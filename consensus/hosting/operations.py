@@ -24,7 +24,7 @@ from consensus.errors import (
 )
 from consensus.group.failures import messages, notes
 from consensus.group.switch.rules import Trial
-from consensus.hosting import leader
+from consensus.hosting import leader, wildcards
 from consensus.hosting.backups import backup_blocks
 from consensus.hosting.log_reader import LogReader
 from consensus.hosting.member_operations import MemberOperations, metrics_text
@@ -203,6 +203,7 @@ class LocalOperations(MemberOperations):
 
     async def _try_changes(self, changes: Sequence[MemberChange], timeout_s: float) -> None:
         node = self._runner.node
+        wildcards.check_additions(await self.list_members(), changes)
         try:
             await node.change_membership(changes, timeout_s)
         except Removed:

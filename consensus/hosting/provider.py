@@ -14,11 +14,15 @@ from consensus.backup.file import storage_errors
 from consensus.backup.restore import restore_once
 from consensus.engine import Engine
 from consensus.engines.native import NativeEngine
-from consensus.engines.native.startup.bootstrap import stored_configuration
+from consensus.engines.native.startup.bootstrap import (
+    forget_lost_data,
+    store_joined_group,
+    stored_configuration,
+)
 from consensus.engines.native.startup.identity import may_not_found_reason
 from consensus.errors import ConfigError, Halted, Stopped, StorageError
 from consensus.group.node import Node
-from consensus.hosting import addresses, joining
+from consensus.hosting import addresses, joining, wildcards
 from consensus.hosting.engines import create_engine, native_engine
 from consensus.hosting.exposure import check_peer_port
 from consensus.hosting.runner import EngineProvider
@@ -81,6 +85,7 @@ class _NativeProvider(EngineProvider):
 
     async def prepare(self) -> Engine:
         settings, options = self._settings, self._settings.options
+        await _check_founder(settings)
         restore_once(settings)
         _refuse_founding(settings)
         stored = self._stored = stored_group(settings.directory)
@@ -89,25 +94,29 @@ class _NativeProvider(EngineProvider):
             raise StorageError(other_engine_reason(settings.directory, record.engine, "native"))
         # Hosts have different names for a new group. An existing group keeps its name.
         cluster = options.get("cluster", stored.cluster if stored else settings.default_cluster)
-        if not stored:
-            await _check_first_start(settings, cluster)
+        joined_origin = "" if stored else await _check_first_start(settings, cluster)
         asked = bool(options.get("force_new_cluster"))
         if asked and not stored:
             _record_first_start(settings.directory)
+        if joined_origin:
+            store_joined_group(settings.directory, cluster, settings.name, joined_origin, {})
         if not isinstance(settings.join, str):
             record.joining = {}
         elif settings.join and not (stored and (stored.origin or record.addresses)):
             cluster, record.joining = await joining.find_group(settings, cluster)
         self._cluster = cluster
+        if asked and stored and not record.forced:  # also if a majority makes a recovery needless
+            forget_lost_data(settings.directory, cluster, settings.name)
         self._forces = asked and bool(stored) and await _should_force(settings, record, cluster)
         record.forced = asked
         record.recovered |= self._forces
         origin = options.get("origin")
         if stored and record.recovered:
             origin = stored.origin  # the arguments need not name the founders
+        corrected = joining.corrected_addresses(settings, record.joining)
         self.engine = native_engine(
             settings,
-            {**record.joining, **settings.members},
+            {**record.joining, **corrected, **settings.members},
             cluster=cluster,
             origin=origin,
             force_new_cluster=self._forces,
@@ -139,7 +148,8 @@ class _NativeProvider(EngineProvider):
         if self._stored and self._stored.origin == settings.name:
             raise ConfigError(
                 f"cannot join {settings.join}: {settings.directory} has the data of a group that "
-                "this member founded alone. Use an empty directory, or start without join"
+                "this member founded alone. To keep these data, start without join. To join "
+                "without them, use an empty directory"
             )
 
     def _save(self) -> None:
@@ -152,10 +162,10 @@ class _NativeProvider(EngineProvider):
 
     async def _join(self, node: Node) -> None:
         with self._reporting("joining") as report, self._following_members(self._record.joining):
-            await joining.join(node, self.engine, self._settings.address, report)
+            await joining.join(node, self.engine, self._settings, self._record.joining, report)
             self._record.joining = {}
             self._save()
-            log.info("joined the group as a voter", name=self._settings.name)
+            log.info("joined the group", name=self._settings.name)
 
     @contextlib.contextmanager
     def _following_members(self, known: Mapping[str, str]) -> Iterator[None]:
@@ -215,13 +225,30 @@ def _refuse_founding(settings: MemberSettings) -> None:
         raise StorageError(may_not_found_reason(settings.directory))
 
 
-async def _check_first_start(settings: MemberSettings, cluster: str) -> None:
-    """Refuse what the engine would refuse only after it has put its name into the directory."""
-    if settings.options.get("network") or settings.options.get("shared_port"):
-        return
+async def _check_founder(settings: MemberSettings) -> None:
+    """Refuse the first start of a founder, with or without a backup, beside a running group."""
+    options = settings.options
+    is_founder = not settings.join and options.get("bootstrap", True)
+    if is_founder and _has_own_port(settings) and not stored_group(settings.directory):
+        wildcards.check_own_address(settings)
+        await joining.check_founding(settings, options.get("cluster", settings.default_cluster))
+
+
+def _has_own_port(settings: MemberSettings) -> bool:
+    return not (settings.options.get("network") or settings.options.get("shared_port"))
+
+
+async def _check_first_start(settings: MemberSettings, cluster: str) -> str:
+    """Refuse what the engine would refuse only after it has put its name into the directory.
+
+    Returns the origin of the group that has added this member; "" if there is none.
+    """
+    if not _has_own_port(settings):
+        return ""
     await check_listening(settings.listen)
     if settings.join and not isinstance(settings.join, str):
-        await joining.check_added(settings, cluster)
+        return await joining.check_added(settings, cluster)
+    return ""
 
 
 def _record_first_start(directory: Path) -> None:

@@ -20,6 +20,7 @@ from consensus.errors import ConsensusError
 from consensus.group.service import LeaderRequest
 from consensus.group.switch.rules import latest_state
 from consensus.hosting.failing_timers import failing_timers
+from consensus.hosting.membership import refusal_of
 from consensus.problems import Problem
 from consensus.report import (
     CommandCounts,
@@ -197,8 +198,18 @@ class Reporter:
         is_stopped = details is not None and bool(details.halted or details.paused_s > silence_s)
         available = bool(reachable) and has_state and not is_stopped
         release = __version__ if is_own else (engine.peer_releases() or {}).get(name, "")
+        refusal = refusal_of(engine, name) if reachable is False else ""
         return MemberView(
-            name, member.address, role, release, reachable, available, contact_s, lag, details
+            name,
+            member.address,
+            role,
+            release,
+            reachable,
+            available,
+            contact_s,
+            lag,
+            details,
+            refusal,
         )
 
     def _contact(

@@ -23,9 +23,10 @@ from consensus.group.expiries import propose_due_commands
 from consensus.group.failures import messages
 from consensus.group.node import Node
 from consensus.group.time.pending_calls import PENDING_TIMERS, PendingCallWatch
+from consensus.hosting import membership
 from consensus.hosting.backups import BackupSchedule
 from consensus.hosting.compatibility import check_backup, check_start
-from consensus.hosting.leader import POLL_S, LeaderService
+from consensus.hosting.leader import POLL_S, LeaderService, transfer_before_stop
 from consensus.hosting.reporter import Reporter
 from consensus.hosting.stuck_leader import leave_leadership_when_stuck
 from consensus.hosting.trial import Trials, check_trial_timeout
@@ -254,6 +255,7 @@ class Runner:
         problems = (
             *status.problems,
             *self._repair_problems(),
+            *membership.problems(self.node.engine),
             *self._provider.problems.values(),
             *(Problem(Code.TASK_FAILING, f"background task failing: {it}", [it]) for it in failing),
             *(self.backups.problems() if self.backups else ()),
@@ -434,6 +436,7 @@ class Runner:
         try:
             if self._supervising is not None:
                 await self._supervising
+                await transfer_before_stop(self.node)
             await asyncio.gather(*(port.stop() for port in self.ports))
             await self.tasks.stop()
         finally:

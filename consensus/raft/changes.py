@@ -165,9 +165,11 @@ def _check_safe(state: RaftState, now: Configuration, draft: _Draft) -> None:
             f"start {_names(draft.voters - started)} first, or remove it"
         )
     available = available_members(state)
-    if added and len(before) > 1 and 2 * len(before & available) <= len(before) + 1:
+    # A learner can take the place of a lost voter in one change, as it could in two.
+    counted = before if joins else before - (leaves - available)
+    if added and len(counted) > 1 and 2 * len(counted & available) <= len(counted) + 1:
         raise errors.GroupUnhealthy(
-            f"{_names(before - available)} cannot be reached or is being rebuilt; restart or "
+            f"{_names(counted - available)} cannot be reached or is being rebuilt; restart or "
             "remove it before adding a member"
         )
     if (joins or leaves & available) and not grows_from_one:

@@ -6,7 +6,7 @@ Responses about the log leave once the log is on disk.
 from __future__ import annotations
 
 from consensus.raft import election
-from consensus.raft.invariants import LogRolledBack
+from consensus.raft.invariants import CommittedEntriesDiffer, LogRolledBack
 from consensus.raft.messages import (
     AppendEntries,
     AppendEntriesResponse,
@@ -22,11 +22,13 @@ def handle_append_entries(state: RaftState, message: AppendEntries) -> None:
     """Append entries after the last one that matches; truncate only where logs conflict."""
     election.follow(state, message)
     if message.prev_log_index < state.commit_index:
+        _check_committed(state, message)
         # An outdated message: the logs match at least up to the commit index.
         if not message.quiet:
             _accept(state, message.sender, state.commit_index)
         return
     if not state.log.has(message.prev_log_index, message.prev_log_term):
+        _check_committed(state, message)
         if message.prev_log_index <= state.confirmed_index:
             raise LogRolledBack(message.prev_log_index)
         _reject(state, message)
@@ -79,6 +81,21 @@ def handle_install_snapshot(state: RaftState, message: InstallSnapshot) -> None:
     elif snapshot.index > state.commit_index:
         state.restore(snapshot)
     _accept(state, message.sender, state.commit_index)
+
+
+def _check_committed(state: RaftState, message: AppendEntries) -> None:
+    """Stop this member, instead of each leader in turn, if their committed entries differ."""
+    if state.config.reusable_ids:  # such members may restart without their data
+        return
+    terms = [message.prev_log_term, *(entry.term for entry in message.entries)]
+    index = min(state.commit_index, message.prev_log_index + len(message.entries))
+    if index < message.prev_log_index:
+        return
+    term = terms[index - message.prev_log_index]
+    snapshot = state.log.snapshot
+    matches = term <= snapshot.term if index < snapshot.index else state.log.has(index, term)
+    if not matches:
+        raise CommittedEntriesDiffer(state.node_id)
 
 
 def _accept(state: RaftState, leader: NodeId, match_index: int) -> None:

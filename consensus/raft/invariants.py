@@ -14,6 +14,14 @@ class LogRolledBack(InvariantViolated):
         super().__init__(f"this member's log has lost entry {index}, which it had acknowledged")
 
 
+class CommittedEntriesDiffer(InvariantViolated):
+    """A follower has committed entries that its leader lacks, so a majority has lost them."""
+
+    def __init__(self, follower: str) -> None:
+        super().__init__(f"{follower} has committed entries that the leader lacks")
+        self.follower = follower
+
+
 def check(condition: bool, message: str) -> None:
     """Raise ``InvariantViolated`` unless ``condition`` holds, also under ``python -O``."""
     if not condition:

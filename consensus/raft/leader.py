@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from consensus.errors import BadTransferTarget, NotLeader
 from consensus.raft import election, membership, reads, replication
-from consensus.raft.invariants import InvariantViolated
+from consensus.raft.invariants import CommittedEntriesDiffer
 from consensus.raft.messages import AppendEntriesResponse, HeartbeatResponse, TimeoutNow
 from consensus.raft.progress import Progress, ProgressState
 from consensus.raft.quorum import VoteResult, committed_index, vote_result
@@ -84,9 +84,7 @@ def handle_append_entries_response(state: RaftState, message: AppendEntriesRespo
         return
     match_index = message.match_index
     if match_index > state.log.last_index:
-        raise InvariantViolated(
-            f"{message.sender} says it matches up to {match_index}, beyond this leader's log"
-        )
+        raise CommittedEntriesDiffer(message.sender)
     was_paused = progress.paused
     advanced = progress.acknowledged(match_index)
     if (progress.state is ProgressState.PROBE and advanced) or (

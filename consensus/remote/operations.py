@@ -17,6 +17,7 @@ from consensus import backup, errors
 from consensus.calls.retries import Retry
 from consensus.operations import Health, Operations, check_page
 from consensus.problems import Code, Problem, Severity, problems_in
+from consensus.remote.groups import with_different_groups
 from consensus.remote.http import reason_of
 from consensus.remote.surveys import PATIENCE_S, Answer, survey
 from consensus.remote.wire import (
@@ -80,7 +81,7 @@ class RemoteOperations(Operations):
             timeout_s: how long to wait for each endpoint. By default the first answer may take a
                 quarter of ``operation_timeout_s``, and the others two election timeouts longer.
         """
-        return await self._ask_all("/status", "name", timeout_s)
+        return with_different_groups(await self._ask_all("/status", "name", timeout_s))
 
     async def health(self, timeout_s: float | None = None) -> dict[str, Health]:
         """Return the health of each endpoint. One that does not answer is not live.
@@ -88,7 +89,7 @@ class RemoteOperations(Operations):
         Args:
             timeout_s: see ``status``.
         """
-        found = await self._ask_all("/health", "live", timeout_s)
+        found = with_different_groups(await self._ask_all("/health", "live", timeout_s))
         return {endpoint: _health_of(answer) for endpoint, answer in found.items()}
 
     async def report(self, timeout_s: float | None = None) -> GroupReport:

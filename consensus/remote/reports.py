@@ -8,7 +8,8 @@ from typing import Any, Final
 import attrs
 
 from consensus.errors import ReadFailed
-from consensus.problems import problems_in
+from consensus.problems import Problem, problems_in
+from consensus.remote.groups import different_groups
 from consensus.report import GroupReport, MemberDetails, MemberView, from_json
 
 RECENT_S: Final = 3.0
@@ -35,6 +36,8 @@ def combine(answers: Answers, statuses: Answers) -> GroupReport:
         reasons = "; ".join(each["error"] for each in statuses.values())
         raise ReadFailed(f"no member answers: {reasons}")
     best = max(reports, key=_knowledge)
+    if problem := different_groups(statuses):  # equal names are then not the same members
+        return _with_problem(best, problem)
     own = {
         each.name: each
         for report in reports
@@ -45,6 +48,17 @@ def combine(answers: Answers, statuses: Answers) -> GroupReport:
         _completed(each, own[each.name]) if each.name in own else each for each in best.members
     ]
     return attrs.evolve(best, members=tuple(members))
+
+
+def _with_problem(report: GroupReport, problem: Problem) -> GroupReport:
+    """Return a report in which the reporter has a further problem."""
+    members = []
+    for member in report.members:
+        details = member.details
+        if details and member.name == report.reporter:
+            details = attrs.evolve(details, problems=(*details.problems, problem))
+        members.append(attrs.evolve(member, details=details))
+    return attrs.evolve(report, members=tuple(members))
 
 
 def _knowledge(report: GroupReport) -> tuple[Any, ...]:

@@ -66,3 +66,9 @@ def _listen_everywhere(host: str, port: int, backlog: int) -> socket.socket:
 def client_host(host: str) -> str:
     """Return the address of a client, without the IPv6 prefix of an IPv4 address."""
     return host.removeprefix(IPV4_MAPPED) if "." in host else host
+
+
+def is_wildcard(address: str) -> bool:
+    """Return whether "host:port" stands for all addresses of a host, as "0.0.0.0:7001" does."""
+    host, colon, _ = address.rpartition(":")
+    return bool(colon) and host.strip("[]") in UNSPECIFIED

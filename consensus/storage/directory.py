@@ -31,6 +31,7 @@ RESTORED_ORIGIN: Final = "backup "
 _INCARNATION: Final = "incarnation"
 _REBUILD_REASON: Final = "distrust"
 _ORIGIN: Final = "origin"
+_JOINED_ORIGIN: Final = "joined_origin"
 _HAS_LOG: Final = "has_log"
 _DIRECTORY_IDS: Final = "marks"
 _FORCED_TERM: Final = "forced_term"
@@ -142,6 +143,17 @@ class DataDirectory:
         self._set(_ORIGIN, origin)
 
     @property
+    def joined_origin(self) -> str:
+        """The origin of the group that this member has joined; empty if that is unknown.
+
+        Unlike ``origin``, it is not compared with the members in the arguments.
+        """
+        return str(self._identity.get(_JOINED_ORIGIN, ""))
+
+    def set_joined_origin(self, origin: str) -> None:
+        self._set(_JOINED_ORIGIN, origin)
+
+    @property
     def has_log(self) -> bool:
         """Whether this member has had a log: if there is none now, it is lost."""
         # Older releases did not store it.
@@ -220,8 +232,8 @@ class DataDirectory:
     def _remedy(self) -> str:
         return (
             f"If the other members run, restore it from a copy, or move {self.path} away, remove "
-            "this member from the group and add it again; a member that is alone must restore it "
-            "from a copy"
+            "this member from the group and add it again under a new name; a member that is alone "
+            "must restore it from a copy"
         )
 
     def _mismatch(self, name: str, found: object, expected: object) -> str:
@@ -237,8 +249,8 @@ class DataDirectory:
                 owner = "member" if name == "member" else "cluster"
                 return (
                     f"data directory {self.path} belongs to another {owner}: its {name} is "
-                    f"{found!r}, this member's is {expected!r}. Give this member its own "
-                    "directory, or move the old one away"
+                    f"{found!r}, this member's is {expected!r}. To use these data, start with "
+                    f"the {owner} name {found!r}. Otherwise give this member its own directory"
                 )
 
     def _set(self, name: str, value: object) -> None:

@@ -29,7 +29,11 @@ class PeerRefused(OSError):
     """A peer refuses this member; the text has its reason."""
 
 
-class OtherCluster(PeerRefused):
+class OtherGroup(PeerRefused):
+    """A peer belongs to another group."""
+
+
+class OtherCluster(OtherGroup):
     """A peer belongs to a cluster with another name, ``cluster``."""
 
     def __init__(self, text: str, cluster: str) -> None:
@@ -104,9 +108,13 @@ def answer_hello(
 ) -> wire.Welcome:
     """Return the response to the first message on a connection."""
     hello = envelope.hello
-    refusal = _refusal(config, envelope)
-    if not refusal and hello.purpose != wire.Hello.DESCRIBE:
-        refusal = release_refusal(hello.sender, hello.release, oldest_release)
+    if refusal := _protocol_refusal(envelope):
+        return wire.Welcome(refusal=refusal, cluster=config.cluster)
+    if refusal := _group_refusal(config, hello):
+        return wire.Welcome(refusal=refusal, cluster=config.cluster, other_group=True)
+    if hello.purpose != wire.Hello.DESCRIBE:
+        refusal = _address_refusal(config, registry, hello)
+        refusal = refusal or release_refusal(hello.sender, hello.release, oldest_release)
     if refusal:
         return wire.Welcome(refusal=refusal, cluster=config.cluster)
     if registry.was_removed(hello.sender):
@@ -122,12 +130,16 @@ def answer_hello(
                     mark=registry.directory_id(member.id),
                 )
                 for member in registry.members
-            ]
+            ],
+            origin=config.origin,
         )
     refusal = registry.check_directory_id(
         hello.sender, hello.mark, hello.receiver_mark, hello.joining
     )
-    return wire.Welcome(refusal=refusal, receipts=True)
+    # A founder that has lost its directory may have founded a second group with the same origin.
+    names = {member.id for member in registry.members}
+    is_stranger = bool(refusal and names) and not hello.joining and hello.sender not in names
+    return wire.Welcome(refusal=refusal, receipts=True, other_group=is_stranger)
 
 
 def release_refusal(peer: NodeId, release: str, oldest_release: str) -> str:
@@ -151,32 +163,43 @@ def too_old(peer: NodeId) -> str:
     )
 
 
-def _refusal(config: TransportConfig, envelope: wire.Envelope) -> str:
-    """Return why the sender cannot be a member of this group; empty if it can."""
+def _protocol_refusal(envelope: wire.Envelope) -> str:
     hello = envelope.hello
     if envelope.WhichOneof("body") != "hello":
         return "the connection did not begin with a hello"
     if hello.version != WIRE_VERSION:
         return f"wire version {hello.version}; this member speaks version {WIRE_VERSION}"
+    return ""
+
+
+def _group_refusal(config: TransportConfig, hello: wire.Hello) -> str:
+    """Return why the sender cannot be a member of this group; empty if it can."""
     if hello.cluster != config.cluster:
         sender = hello.sender or "it"
         return f"{sender} is of cluster {hello.cluster}; this is cluster {config.cluster}"
     if hello.origin and config.origin and hello.origin != config.origin:
         return (
             f"{hello.sender} is from a group founded by {hello.origin}, not by "
-            f"{config.origin}. If {hello.sender} or {config.node_id} was added to the other's "
-            "group, delete the data directory of the one that was added, then start it with "
-            "--initial-cluster-state existing (in Python: join=True)"
+            f"{config.origin}. Keep one group. Stop the members of the other, and empty their "
+            "directories, which loses their writes. Add them to the kept group, and start them "
+            "with --initial-cluster-state existing (in Python: join=True)"
         )
     if hello.group:
         return f"group {hello.group}; this member is of group 0"
-    if hello.receiver != config.node_id and hello.purpose != wire.Hello.DESCRIBE:
-        return (
-            f"this is {config.node_id}, not {hello.receiver}. {hello.sender} has a wrong "
-            f"address for {hello.receiver}: compare the URLs in --initial-cluster and "
-            "`member list` with each member's --listen-peer-urls (in Python: members= and listen=)"
-        )
     return ""
+
+
+def _address_refusal(config: TransportConfig, registry: PeerRegistry, hello: wire.Hello) -> str:
+    if hello.receiver == config.node_id:
+        return ""
+    mismatch = f"this is {config.node_id}, not {hello.receiver}"
+    if not registry.members:
+        return f"{mismatch}, and it waits to join. If {hello.receiver} is lost, remove that member"
+    return (
+        f"{mismatch}. {hello.sender} has a wrong address for {hello.receiver}: compare the URLs "
+        "in --initial-cluster and `member list` with each member's --listen-peer-urls (in Python: "
+        "members= and listen=)"
+    )
 
 
 class Description(NamedTuple):
@@ -184,6 +207,7 @@ class Description(NamedTuple):
 
     members: tuple[Member, ...]
     directory_ids: dict[NodeId, str]
+    origin: str = ""
 
 
 async def ask_members(
@@ -232,4 +256,5 @@ async def describe_group(
     return Description(
         tuple(Member(each.id, each.address, each.learner, each.context) for each in described),
         {each.id: each.mark for each in described if each.mark},
+        welcome.origin,
     )

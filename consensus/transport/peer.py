@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import random
+import ssl
 import time
 from collections.abc import Sequence
 from functools import partial
@@ -14,6 +15,7 @@ from consensus import __version__
 from consensus.runtime import forksafety
 from consensus.runtime.connections import ATTEMPT_DELAY_S, first_success, reset, set_tcp_timeout
 from consensus.runtime.logs import get_logger
+from consensus.runtime.sockets import is_wildcard
 from consensus.runtime.stats import PeerTraffic
 from consensus.transport import liveness
 from consensus.transport import wire_pb2 as wire
@@ -28,12 +30,14 @@ from consensus.transport.dialling import (
 from consensus.transport.frames import SocketWriter
 from consensus.transport.handshake import (
     HELLO_TIMEOUT_S,
+    OtherGroup,
     PeerRefused,
     PeerRegistry,
     TransportConfig,
     too_old,
 )
 from consensus.transport.network import Endpoint
+from consensus.transport.refusals import Refusal
 from consensus.transport.streams import read_envelope
 from consensus.transport.tls import tls_error_reason
 from consensus.types import Member, NodeId
@@ -80,8 +84,8 @@ class PeerConnection:
         self.address = address
         self.writer: SocketWriter | None = None
         self.queue: list[bytes] = []
-        self.refusal = ""
-        """Why the peer refused the latest handshake; empty if it did not."""
+        self.refusal: Refusal | None = None
+        """Set if the latest attempt to connect has reached the peer, and has failed."""
         self._config = config
         self._registry = registry
         self._peer = peer
@@ -144,7 +148,7 @@ class PeerConnection:
             sender=config.node_id,
             receiver=self._peer,
             purpose=purpose,
-            address=config.address,
+            address=self._own_address(),
             feature_level=config.feature_level,
             tagged_values=True,
             release=__version__,
@@ -157,11 +161,11 @@ class PeerConnection:
             writer.write(pack(wire.Envelope(hello=hello)))
             async with asyncio.timeout(self._config.scaled_timeout_s(HELLO_TIMEOUT_S)):
                 welcome = (await read_envelope(reader)).welcome
-            self.refusal = welcome.refusal
             if welcome.removed:
                 self._registry.removal_reported(self._peer, welcome.refusal)
             if welcome.refusal:
-                raise PeerRefused(f"{self._peer} refused: {welcome.refusal}")
+                kind = OtherGroup if welcome.other_group else PeerRefused
+                raise kind(f"{self._peer} refused: {welcome.refusal}")
             if not welcome.receipts:
                 raise PeerRefused(too_old(self._peer))
         except BaseException:
@@ -257,6 +261,7 @@ class PeerConnection:
                 try:
                     connection = await self.dial(wire.Hello.MESSAGES, endpoint)
                 except DIAL_ERRORS as error:
+                    self.refusal = self._refusal_in(endpoint, error)
                     self._log_failure(endpoint, error, time.monotonic() - unreachable_since)
                     failures[endpoint] = f"{endpoint.address}: {self._describe(endpoint, error)[1]}"
                     if failures.keys() == set(endpoints):
@@ -264,6 +269,7 @@ class PeerConnection:
                     await asyncio.sleep(RETRY_MAX_S)
                 else:
                     self._endpoint = endpoint
+                    self.refusal = None
                     return connection
 
         attempts = [partial(attempt, endpoint) for endpoint in endpoints]
@@ -277,6 +283,21 @@ class PeerConnection:
             failure = "" if connection else "; ".join(failures.values())
             self._config.network.dialled(self._peer, failure)
         return connection
+
+    def _own_address(self) -> str:
+        """Return where the peer reaches this member. The group's log replaces a wildcard."""
+        config = self._config
+        if not is_wildcard(config.address):
+            return config.address
+        logged = {member.id: member.address for member in self._registry.members}
+        return logged.get(config.node_id, config.address)
+
+    def _refusal_in(self, endpoint: Endpoint, error: Exception) -> Refusal | None:
+        # A connection that only ends proves nothing: a proxy ends it too if its member is down.
+        if isinstance(error, ssl.SSLEOFError) or not isinstance(error, PeerRefused | ssl.SSLError):
+            return None
+        _, reason = self._describe(endpoint, error)
+        return Refusal(reason, isinstance(error, OtherGroup))
 
     def _endpoints(self) -> Sequence[Endpoint]:
         network = self._config.network

@@ -43,6 +43,7 @@ from consensus.transport.handshake import (
 from consensus.transport.listening import listen_for_peers
 from consensus.transport.liveness import CLOSE_AFTER_SILENCES, silence_s
 from consensus.transport.peer import PeerConnection
+from consensus.transport.refusals import VALID_S, Refusal, RefusedPeers
 from consensus.transport.streams import (
     SnapshotSink,
     read_envelope,
@@ -87,6 +88,7 @@ class TcpTransport:
         self._ending: set[asyncio.Task[None]] = set()
         self._is_stopped = False
         self._refusals = LogThrottle()
+        self.refused_peers = RefusedPeers(config.scaled_timeout_s(VALID_S))
         self.traffic: dict[NodeId, PeerTraffic] = {}
 
     async def start(self) -> None:
@@ -172,9 +174,9 @@ class TcpTransport:
         known = self._peers.get(peer)
         return known is not None and known.writer is not None
 
-    def refusals(self) -> list[str]:
+    def refusals(self) -> dict[NodeId, Refusal]:
         """Return the reason of each peer that refuses this member."""
-        return [f"{name} refused: {it.refusal}" for name, it in self._peers.items() if it.refusal]
+        return {name: peer.refusal for name, peer in self._peers.items() if peer.refusal}
 
     def unacknowledged_bytes(self, peer: NodeId) -> int:
         """Bytes that were sent to this peer and have not arrived."""
@@ -236,6 +238,8 @@ class TcpTransport:
             welcome = answer_hello(
                 self._config, self._receiver.peers, envelope, self.oldest_release
             )
+        if hello.sender and hello.purpose == wire.Hello.MESSAGES:
+            self.refused_peers.note(hello.sender, welcome.refusal, welcome.other_group)
         if not welcome.refusal and hello.purpose == wire.Hello.MESSAGES:
             # The peer sends nothing before the welcome, so the stream has no unread bytes.
             messages = FrameReader(hello.sender, self._received, PeerTraffic(), writer.transport)

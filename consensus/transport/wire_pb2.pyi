@@ -79,18 +79,22 @@ class Hello(_message.Message):
     def __init__(self, version: _Optional[int] = ..., cluster: _Optional[str] = ..., group: _Optional[int] = ..., sender: _Optional[str] = ..., receiver: _Optional[str] = ..., purpose: _Optional[_Union[Hello.Purpose, str]] = ..., address: _Optional[str] = ..., feature_level: _Optional[int] = ..., origin: _Optional[str] = ..., mark: _Optional[str] = ..., receiver_mark: _Optional[str] = ..., tagged_values: _Optional[bool] = ..., release: _Optional[str] = ..., receipts: _Optional[bool] = ..., joining: _Optional[bool] = ...) -> None: ...
 
 class Welcome(_message.Message):
-    __slots__ = ("refusal", "removed", "members", "cluster", "receipts")
+    __slots__ = ("refusal", "removed", "members", "cluster", "receipts", "other_group", "origin")
     REFUSAL_FIELD_NUMBER: _ClassVar[int]
     REMOVED_FIELD_NUMBER: _ClassVar[int]
     MEMBERS_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_FIELD_NUMBER: _ClassVar[int]
     RECEIPTS_FIELD_NUMBER: _ClassVar[int]
+    OTHER_GROUP_FIELD_NUMBER: _ClassVar[int]
+    ORIGIN_FIELD_NUMBER: _ClassVar[int]
     refusal: str
     removed: bool
     members: _containers.RepeatedCompositeFieldContainer[DescribedMember]
     cluster: str
     receipts: bool
-    def __init__(self, refusal: _Optional[str] = ..., removed: _Optional[bool] = ..., members: _Optional[_Iterable[_Union[DescribedMember, _Mapping]]] = ..., cluster: _Optional[str] = ..., receipts: _Optional[bool] = ...) -> None: ...
+    other_group: bool
+    origin: str
+    def __init__(self, refusal: _Optional[str] = ..., removed: _Optional[bool] = ..., members: _Optional[_Iterable[_Union[DescribedMember, _Mapping]]] = ..., cluster: _Optional[str] = ..., receipts: _Optional[bool] = ..., other_group: _Optional[bool] = ..., origin: _Optional[str] = ...) -> None: ...
 
 class DescribedMember(_message.Message):
     __slots__ = ("id", "address", "learner", "context", "mark")
@@ -345,12 +349,14 @@ class MemberStep(_message.Message):
     def __init__(self, kind: _Optional[_Union[MemberStep.Kind, str]] = ..., member: _Optional[str] = ..., address: _Optional[str] = ..., learner: _Optional[bool] = ..., context: _Optional[bytes] = ...) -> None: ...
 
 class ChangeMembers(_message.Message):
-    __slots__ = ("number", "steps")
+    __slots__ = ("number", "steps", "replaces_lost")
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     STEPS_FIELD_NUMBER: _ClassVar[int]
+    REPLACES_LOST_FIELD_NUMBER: _ClassVar[int]
     number: int
     steps: _containers.RepeatedCompositeFieldContainer[MemberStep]
-    def __init__(self, number: _Optional[int] = ..., steps: _Optional[_Iterable[_Union[MemberStep, _Mapping]]] = ...) -> None: ...
+    replaces_lost: bool
+    def __init__(self, number: _Optional[int] = ..., steps: _Optional[_Iterable[_Union[MemberStep, _Mapping]]] = ..., replaces_lost: _Optional[bool] = ...) -> None: ...
 
 class ChangeMembersResponse(_message.Message):
     __slots__ = ("number", "index", "text", "kind")

@@ -35,7 +35,7 @@ def start_pod(hosts, number, founding=False, survivor=None, **overrides):
                 variables[name] = re.sub(r"\$\((\w+)\)", lambda used: variables[used[1]], text)
             case {"name": name, "valueFrom": {"fieldRef": {"fieldPath": path}}}:
                 variables[name] = fields[path]
-            case {"name": name, "valueFrom": {"secretKeyRef": _}}:
+            case {"name": name, "valueFrom": {"secretKeyRef": {"key": "secret"}}}:
                 variables[name] = SECRET
             case {"name": name, "valueFrom": {"configMapKeyRef": {"key": "found"}}} if founding:
                 variables[name] = "yes"
@@ -144,10 +144,6 @@ def test_pods_found_a_group_once_and_then_join_it(tmp_path, capfd):
         wait_until_sync(lambda: list(tmp_path.glob("backups/*.backup")), TIMEOUT_S)
 
         hosts.stop(pods[2], lose_disk=True)
-        assert start_pod(hosts, 2).wait(TIMEOUT_S) != 0
-        assert "it has a member 'machine-2'" in capfd.readouterr().err
-        with hosts.client(pods[0]) as client:
-            client.remove_member("machine-2")
         start_pod(hosts, 2)
         hosts.wait_for("/health", pods[2])
 

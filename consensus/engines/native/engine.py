@@ -240,9 +240,13 @@ class NativeEngine(Engine):
         """Let ``request_change`` also reach these members, which the log may not have yet."""
         self._running().peers.set_contacts(addresses)
 
-    async def request_change(self, changes: Sequence[MemberChange], timeout_s: float) -> None:
+    async def request_change(
+        self, changes: Sequence[MemberChange], timeout_s: float, *, replaces_lost: bool = False
+    ) -> None:
         """Ask for a change of members without knowing the leader."""
-        await self._running().changes.request_from_all(changes, timeout_s)
+        await self._running().changes.request_from_all(
+            changes, timeout_s, replaces_lost=replaces_lost
+        )
 
     def match_indexes(self) -> dict[NodeId, int]:
         """Return a leader's commit index, and the match index of each available member.

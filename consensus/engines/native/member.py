@@ -32,11 +32,11 @@ from consensus.engines.native.proposals.batcher import DELAY_S
 from consensus.engines.native.reads import LeaderRequests, Reads
 from consensus.engines.native.snapshots.streams import SnapshotStreams
 from consensus.engines.native.startup.identity import check_directory, lost_data_reason
-from consensus.engines.native.startup.repair import repair_instructions
+from consensus.engines.native.startup.repair import repair_instructions, reverted_reason
 from consensus.engines.native.status_changes import StatusChanges
 from consensus.errors import ConsensusError, DataDamaged, Removed, Stopped, StorageError
 from consensus.raft.configuration import InvalidConfiguration
-from consensus.raft.invariants import InvariantViolated, LogRolledBack
+from consensus.raft.invariants import CommittedEntriesDiffer, InvariantViolated, LogRolledBack
 from consensus.raft.messages import (
     AnyMessage,
     AppendEntriesResponse,
@@ -183,9 +183,10 @@ class RunningMember:
             )
             data.set_has_log()
         except DataDamaged as error:
-            remedy = repair_instructions(
-                directory, alone=config.driver.bootstrap.voters == (config.node_id,)
-            )
+            # The arguments name only the founders. A member that has met a peer may have others.
+            is_only_founder = config.driver.bootstrap.voters == (config.node_id,)
+            has_met_peer = len(data.directory_ids) > 1
+            remedy = repair_instructions(directory, alone=is_only_founder and not has_met_peer)
             raise DataDamaged(f"{error}. {remedy}") from error
         except OSError as error:
             raise StorageError(f"data directory {directory} cannot be used: {error}") from error
@@ -278,6 +279,9 @@ class RunningMember:
                     self.driver.receive(message)
             except LogRolledBack as error:
                 self._rolled_back(error)
+                return
+            except CommittedEntriesDiffer as error:
+                self._halt(reverted_reason(error))
                 return
             except (InvariantViolated, InvalidConfiguration) as error:
                 self._halt(f"invalid message from {sender}: {error}")

@@ -44,7 +44,7 @@ spec:
             - -ec
             - |
               # An empty volume gets the pod's name only while the group is founded. At any other
-              # time it joins under a new name, because the old member may have lost its data.
+              # time it joins under a new name, and replaces the member that has lost its data.
               if [ ! -e data/identity.json ]; then
                 if [ "$FOUND" = yes ]; then echo "$POD"; else echo "$POD-$(date +%s)"; fi > name
                 sync name .
@@ -53,7 +53,7 @@ spec:
               if [ "$name" = "$POD" ]; then
                 set -- --initial-cluster "$FOUNDERS"
               else
-                set -- --initial-cluster "$name=$PEER_URL" --join "$JOIN_URL"
+                set -- --initial-cluster "$name=$PEER_URL" --join "$JOIN_URL" --replace-lost
               fi
               [ "$FOUND" = yes ] || set -- "$@" --no-bootstrap
               [ "$SURVIVOR" != "$POD" ] || set -- "$@" --force-new-cluster
@@ -72,6 +72,10 @@ spec:
             - name: RAFTYARD_SECRET
               valueFrom:
                 secretKeyRef: { name: machine, key: secret }
+            # This key exists only while the secret is changed.
+            - name: RAFTYARD_ACCEPTED_SECRET
+              valueFrom:
+                secretKeyRef: { name: machine, key: accepted-secret, optional: true }
             # This ConfigMap exists only while the group is founded.
             - name: FOUND
               valueFrom:
@@ -104,14 +108,19 @@ spec:
             timeoutSeconds: 3
             failureThreshold: 360
           # /livez needs no majority, so that the loss of a majority does not restart the others.
+          # A migration blocks the event loop: 15 minutes outlast the limits of check and trial.
           livenessProbe:
             httpGet: { path: /livez, port: metrics }
+            periodSeconds: 10
             timeoutSeconds: 5
-            failureThreshold: 6
+            failureThreshold: 90
+          # After an aborted switch, a pod must become unready within minReadySeconds. Otherwise the
+          # controller replaces a second pod.
           readinessProbe:
             httpGet: { path: /readyz, port: metrics }
-            periodSeconds: 5
-            timeoutSeconds: 3
+            periodSeconds: 2
+            timeoutSeconds: 2
+            failureThreshold: 2
           # There is no CPU limit, because throttling delays heartbeats.
           resources:
             requests: { cpu: 500m, memory: 512Mi }

@@ -188,8 +188,13 @@ def test_a_committed_entry_is_never_truncated() -> None:
     """Paper, figure 3, leader completeness."""
     group = follower(1, 2)
     append(group, (2, 2), commit=2)
-    answer = append(group, (0, 0), *entries_of(3, 3))
+    answer = append(group, (0, 0), *entries_of(1))
     assert (answer.success, answer.match_index) == (True, 2)
+    for previous, entries in ((0, 0), entries_of(3, 3)), ((2, 3), ()):
+        with pytest.raises(
+            InvariantViolated, match="b has committed entries that the leader lacks"
+        ):
+            append(group, previous, *entries)
     assert terms_of(group["b"]) == [1, 2]
     with pytest.raises(InvariantViolated, match="would drop entries committed up to 2"):
         group["b"].truncate(1)

@@ -156,7 +156,7 @@ def test_stale_rejections_are_ignored() -> None:
 def test_a_match_index_beyond_the_leaders_log_stops_the_leader() -> None:
     """This is the result of a fault; the leader could commit entries that do not exist."""
     group = group_with_leader()
-    with pytest.raises(InvariantViolated, match="beyond this leader's log"):
+    with pytest.raises(InvariantViolated, match="committed entries that the leader lacks"):
         group.step(
             AppendEntriesResponse(sender="b", receiver="a", term=1, success=True, match_index=99)
         )

@@ -25,6 +25,7 @@ from consensus.engines.native.membership.messages import (
     error_of,
     set_error,
 )
+from consensus.engines.native.membership.replacement import replacing_steps
 from consensus.errors import (
     ChangeUnderWay,
     ConsensusError,
@@ -99,12 +100,16 @@ class MemberChanges:
                 ) from None
             raise refused from None
 
-    async def request_from_all(self, changes: Sequence[MemberChange], timeout_s: float) -> None:
+    async def request_from_all(
+        self, changes: Sequence[MemberChange], timeout_s: float, *, replaces_lost: bool = False
+    ) -> None:
         """Send a change to all peers once, and return when a leader has appended it.
 
         For a member to which the leader sends no log: it is new, or has another address. The change
         may also be made if this raises ``NotLeader``, and may be lost if it returns. The caller
         repeats it until its own configuration shows it.
+
+        With ``replaces_lost``, the last step adds a member; see ``replacement``.
         """
         check_changes(changes)
         steps = [encode_step(change) for change in changes]
@@ -112,7 +117,9 @@ class MemberChanges:
         for peer in filter(self._transport.connected, self._transport.traffic):
             self._number += 1
             responses[self._number] = asyncio.get_running_loop().create_future()
-            request = wire.ChangeMembers(number=self._number, steps=steps)
+            request = wire.ChangeMembers(
+                number=self._number, steps=steps, replaces_lost=replaces_lost
+            )
             self._transport.send(peer, wire.Envelope(term=ANY_TERM, change_members=request))
         self._requests.update(responses)
         self._transport.flush()
@@ -128,9 +135,8 @@ class MemberChanges:
                 return
             if not isinstance(error, NotLeader):
                 raise error
-        raise NotLeader(
-            None, "; ".join(["no leader has answered", *self._transport.refusals()[:1]])
-        )
+        reasons = [refusal.reason for refusal in self._transport.refusals().values()]
+        raise NotLeader(None, "; ".join(["no leader has answered", *reasons[:1]]))
 
     def handle_request(self, sender: NodeId, term: int, request: wire.ChangeMembers) -> None:
         """Make a change for another member, which knows this one as the leader of ``term``."""
@@ -138,7 +144,10 @@ class MemberChanges:
         try:
             if not self._driver.core.is_leader or term not in (ANY_TERM, self._driver.core.term):
                 raise NotLeader(self._driver.core.leader)
-            response.index = self._append_here(decode_steps(request.steps))
+            steps = decode_steps(request.steps)
+            if request.replaces_lost and steps and isinstance(addition := steps[-1], AddMember):
+                steps[-1:] = replacing_steps(self._driver.core, addition)
+            response.index = self._append_here(steps)
         except ConsensusError as error:
             set_error(response, error)
         self._transport.send(sender, wire.Envelope(change_members_response=response))

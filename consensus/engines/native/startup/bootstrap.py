@@ -69,10 +69,10 @@ def directory_identity(cluster: str, node_id: NodeId) -> dict[str, Any]:
     }
 
 
-def store_directory_ids(
-    directory: Path, cluster: str, node_id: NodeId, ids: Mapping[NodeId, str]
+def store_joined_group(
+    directory: Path, cluster: str, node_id: NodeId, origin: str, ids: Mapping[NodeId, str]
 ) -> None:
-    """Replace the others' directory ids in a member that has received nothing from a group."""
+    """Replace the origin and the others' directory ids, unless the member has a group's log."""
     if stored_configuration(directory, cluster, node_id).members:
         return
     identity = directory_identity(cluster, node_id)
@@ -80,6 +80,14 @@ def store_directory_ids(
         others = {member: each for member, each in ids.items() if member != node_id}
         own = {member: each for member, each in data.directory_ids.items() if member == node_id}
         data.set_directory_ids(others | own)
+        data.set_joined_origin(origin)
+
+
+def forget_lost_data(directory: Path, cluster: str, node_id: NodeId) -> None:
+    """Let a member start again that a peer has stopped because it knew another directory."""
+    identity = directory_identity(cluster, node_id)
+    with contextlib.closing(DataDirectory(directory, identity, data=LOG_FILES)) as data:
+        data.set_replaces_lost("")
 
 
 def state_from_backup(

@@ -47,8 +47,8 @@ def check_directory(config: EngineConfig, data: DataDirectory) -> str:
     elif data.origin and config.founders and data.origin != config.founders:
         raise StorageError(
             f"data directory {config.directory} is from a group founded by {data.origin}, "
-            f"but the configured founders are {config.founders}: a new group needs empty "
-            "directories. If the old group has grown, list only its founders, or let this "
-            "member join the group (--initial-cluster-state existing)"
+            f"but the configured founders are {config.founders}. Start with the former list, and "
+            "add members with join= (--join). If they have founded a second group, first empty "
+            "their directories, which loses their writes"
         )
-    return data.origin or ""
+    return data.origin or data.joined_origin

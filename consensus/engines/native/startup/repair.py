@@ -19,6 +19,7 @@ import attrs
 
 from consensus.errors import DataDamaged
 from consensus.raft.configuration import Configuration
+from consensus.raft.invariants import CommittedEntriesDiffer
 from consensus.raft.messages import EntryKind
 from consensus.storage.recovery import LogDamaged, RecoveredLog
 from consensus.storage.wal import WriteAheadLog
@@ -92,6 +93,17 @@ def repair_instructions(directory: Path, *, alone: bool) -> str:
         )
     return (
         f"If an intact majority runs, first remove this member from the group, delete {directory}, "
-        "add it again and start it. Otherwise keep all directories, which may hold the only copy, "
-        "and restore a backup"
+        "add it again under a new name and start it. Otherwise keep all directories, which may "
+        "hold the only copy, and restore a backup"
+    )
+
+
+def reverted_reason(error: CommittedEntriesDiffer) -> str:
+    """Return why a member halts whose group has two histories. Only an operator can choose one."""
+    follower = error.follower
+    return (
+        f"{error}: other directories were probably replaced by older copies. Either stop "
+        f"{follower}, start the others, and replace {follower}; or stop the others, and restart "
+        f"{follower} with force_new_cluster (--force-new-cluster). Writes that only the stopped "
+        "members have are lost"
     )

@@ -240,9 +240,9 @@ async def test_refusal_of_a_member_with_its_own_group_names_the_remedy(
     members = {"ann": ann.status().members[0].address, "bob": f"127.0.0.1:{port}"}
     await ann.change_membership([AddMember("bob", members["bob"], learner=True)], 5)
     cure = (
-        "bob is from a group founded by ann, bob, not by ann. If bob or ann was "
-        "added to the other's group, delete the data directory of the one that was added, then "
-        "start it with --initial-cluster-state existing (in Python: join=True)"
+        "bob is from a group founded by ann, bob, not by ann. Keep one group. Stop the members "
+        "of the other, and empty their directories, which loses their writes. Add them to the kept "
+        "group, and start them with --initial-cluster-state existing (in Python: join=True)"
     )
     try:
         for join in (False, True):

@@ -1,0 +1,103 @@
+"""A member that joins with an empty directory replaces the lost member that had its address.
+
+The leader decides, and one entry removes the former member and adds the new one as a learner:
+
+- The former member has been silent for ``SILENT_TIMEOUTS``, and a majority of the present voters is
+  available. So the remaining members have every committed entry.
+- A volume that is not mounted looks like a lost one, so a wrong rollout could replace all members
+  in turn. Therefore no member may have replaced another within ``RECENT_S``. The context of the new
+  member records the replacement, so every later leader knows it.
+"""
+
+from __future__ import annotations
+
+import json
+import time
+from collections.abc import Iterable
+from typing import Final, NamedTuple
+
+from consensus.errors import AddressTaken, GroupUnhealthy
+from consensus.raft.changes import available_members
+from consensus.raft.configuration import Peer
+from consensus.raft.state import RaftState
+from consensus.types import AddMember, Member, MemberChange, NodeId, RemoveMember
+
+SILENT_TIMEOUTS: Final = 5
+"""In election timeouts."""
+RECENT_S: Final = 24 * 3600
+_PREFIX: Final = b"raftyard replacement "
+
+
+class Replacement(NamedTuple):
+    """The context of a member that has replaced ``former``, at ``time_s`` of the leader's clock."""
+
+    former: NodeId
+    was_learner: bool
+    time_s: int
+
+    def encode(self) -> bytes:
+        return _PREFIX + json.dumps(self._asdict()).encode()
+
+    @classmethod
+    def decode(cls, context: bytes) -> Replacement | None:
+        """Return None for any other context. Applications can set contexts too."""
+        if not context.startswith(_PREFIX):
+            return None
+        try:
+            fields = json.loads(context.removeprefix(_PREFIX))
+            return cls(str(fields["former"]), bool(fields["was_learner"]), int(fields["time_s"]))
+        except (ValueError, KeyError, TypeError, OverflowError):
+            return None
+
+
+def recent_replacements(members: Iterable[Member | Peer]) -> dict[NodeId, NodeId]:
+    """Return the former member for each member that has replaced one within ``RECENT_S``."""
+    now_s = int(time.time())
+    recent = {}
+    for member in members:
+        replacement = Replacement.decode(member.context)
+        # A time from a clock that was years ahead must not block replacements for years.
+        if replacement and abs(now_s - replacement.time_s) < RECENT_S:
+            recent[member.id] = replacement.former
+    return recent
+
+
+def replacing_steps(leader: RaftState, addition: AddMember) -> list[MemberChange]:
+    """Return the steps that add a member, and remove the holder of its address if there is one.
+
+    Raises:
+        ChangeRefused: the holder may not be replaced now.
+    """
+    configuration = leader.configuration
+    holders = [peer.id for peer in configuration.peers if peer.address == addition.address]
+    if not holders or addition.node_id in configuration.members:
+        return [addition]
+    former = holders[0]
+    _check_lost(leader, former)
+    replacement = Replacement(former, not configuration.is_voter(former), int(time.time()))
+    learner = AddMember(addition.node_id, addition.address, True, replacement.encode())
+    return [RemoveMember(former), learner]
+
+
+def _check_lost(leader: RaftState, former: NodeId) -> None:
+    if _silent_ticks(leader, former) < SILENT_TIMEOUTS * leader.config.election_timeout_ticks:
+        raise AddressTaken(
+            f"its address belongs to {former}, which is replaced only after a silence of "
+            f"{SILENT_TIMEOUTS} election timeouts"
+        )
+    voters = set(leader.configuration.voters)
+    if 2 * len(voters & available_members(leader)) <= len(voters):
+        raise GroupUnhealthy(f"{former} is not replaced while no majority of voters is available")
+    if recent := recent_replacements(leader.configuration.peers):
+        raise AddressTaken(
+            f"its address belongs to {former}, and the group has already replaced "
+            f"{', '.join(recent.values())} within a day. Mount the volume of {former}. If that "
+            f"volume is lost, run `raftyard member remove {former}`"
+        )
+
+
+def _silent_ticks(leader: RaftState, member: NodeId) -> int:
+    progress = leader.progress.get(member)
+    if progress is None:  # the leader itself
+        return 0
+    return leader.now_ticks - max(leader.leader_since, progress.active_tick or 0)

@@ -1,0 +1,66 @@
+"""What a member reports about its peers: other groups, refusals, replacements and identities."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator
+from typing import Any
+
+from consensus.engine import Engine
+from consensus.engines.native import NativeEngine
+from consensus.engines.native.member import RunningMember
+from consensus.engines.native.membership.replacement import recent_replacements
+from consensus.errors import Stopped
+from consensus.problems import Code, Problem
+from consensus.types import EngineStatus, NodeId
+
+
+def problems(engine: Engine) -> Iterator[Problem]:
+    """Yield the problems about other groups and about replaced members."""
+    if (running := _running_member(engine)) is None:
+        return
+    members = running.peers.members
+    refusals = running.transport.refusals()
+    foreign = {name for name, refusal in refusals.items() if refusal.is_other_group}
+    for member in members:
+        if member.id in foreign:
+            text = f"another group answers at {member.address}, the address of {member.id}"
+            yield Problem(Code.OTHER_GROUP, text, [member.id])
+    # Only a warning, because a stranger must not make a working group unhealthy.
+    refused = running.transport.refused_peers.recent()
+    strangers = {name for name, refusal in refused.items() if refusal.is_other_group}
+    if names := sorted(strangers - foreign):
+        text = f"members of another group try to connect: {', '.join(names)}"
+        yield Problem(Code.OTHER_GROUP, text, names).as_warning()
+    for name, former in recent_replacements(members).items():
+        text = f"{name} has started with an empty directory, and has replaced {former}"
+        yield Problem(Code.MEMBER_REPLACED, text, [name, former])
+
+
+def refusal_of(engine: Engine, peer: NodeId) -> str:
+    """Return why this member and a running peer have no connection; "" if that is not so."""
+    if (running := _running_member(engine)) is None:
+        return ""
+    transport = running.transport
+    refusal = transport.refused_peers.recent().get(peer) or transport.refusals().get(peer)
+    return refusal.reason if refusal else ""
+
+
+def identity_fields(engine: Engine, status: EngineStatus) -> dict[str, Any]:
+    """Return the fields of an answer by which a client tells groups apart; see ``remote.groups``.
+
+    A member that joins or has no leader tells nothing, because its list may be out of date.
+    """
+    names = [member.id for member in status.members]
+    if status.leader is None or status.node_id not in names:
+        return {}
+    running = _running_member(engine)
+    ids = {name: running.peers.directory_id(name) if running else "" for name in names}
+    return {"name": status.node_id, "directory_ids": ids}
+
+
+def _running_member(engine: Engine) -> RunningMember | None:
+    with contextlib.suppress(Stopped):  # it has not started
+        if isinstance(engine, NativeEngine) and not engine.member.driver.closed:
+            return engine.member
+    return None

@@ -1,0 +1,57 @@
+"""Keeps an address such as 0.0.0.0 from peers, for which it would mean their own host.
+
+A lone member may have such an address, and so may members that all run on one host.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+
+from consensus.errors import ChangeRefused, ConfigError
+from consensus.hosting.exposure import is_loopback
+from consensus.runtime.addresses import AddressError
+from consensus.runtime.sockets import is_wildcard
+from consensus.settings import MemberSettings
+from consensus.types import AddMember, Member, MemberChange, UpdateMember
+
+
+def check_own_address(settings: MemberSettings) -> None:
+    """Raise ``ConfigError`` if a new member would give a wildcard to its peers."""
+    has_peers = isinstance(settings.join, str) or not all(
+        map(is_wildcard, settings.members.values())
+    )
+    if has_peers and is_wildcard(settings.address):
+        raise ConfigError(
+            f"other members cannot connect to {settings.address}: give this member's own address "
+            f'in members= (--initial-cluster NAME=URL), and set listen="{settings.address}" '
+            "(--listen-peer-urls)"
+        )
+
+
+def check_additions(members: Iterable[Member], changes: Sequence[MemberChange]) -> None:
+    """Raise ``ChangeRefused`` if a wildcard would separate an added member from the others."""
+    addresses = {member.id: member.address for member in members}
+    addresses |= {step.node_id: step.address for step in changes if isinstance(step, UpdateMember)}
+    for step in changes:
+        if isinstance(step, AddMember) and (reason := obstacle(addresses, step.address)):
+            raise ChangeRefused(reason)
+
+
+def obstacle(members: Mapping[str, str], new_address: str) -> str:
+    """Return why a new member and these members cannot reach each other; "" if they can."""
+    for name, address in members.items():
+        if is_wildcard(new_address) and _is_remote(address):
+            return f"{name} cannot connect to {new_address}: give the new member's own address"
+        if is_wildcard(address) and _is_remote(new_address):
+            return (
+                f"a new member cannot connect to {name} at {address}. First give the group its "
+                f"address: `raftyard member update {name}=http://HOST:PORT`, or update_member()"
+            )
+    return ""
+
+
+def _is_remote(address: str) -> bool:
+    try:
+        return not (is_wildcard(address) or is_loopback(address))
+    except AddressError:  # the engine refuses it, or has its own form of addresses
+        return False
