@@ -74,6 +74,20 @@ class Code(enum.StrEnum):
     STATE_DISCARDED = "state-discarded", _ERROR, "Start a member whose state is intact, and wait."
     TASK_FAILING = "task-failing", _ERROR, "Read the task's error in the member's log."
 
+    # -- secrets and certificates
+    SECRET_CHANGING = (
+        "secret-changing",
+        _WARNING,
+        "Once all members and clients use the new secret, restart each member with only that one.",
+    )
+    CERTIFICATE_EXPIRING = "certificate-expiring", _WARNING, "Renew the file. No restart is needed."
+    CERTIFICATE_EXPIRED = "certificate-expired", _ERROR, "Renew the file. No restart is needed."
+    CERTIFICATE_UNUSABLE = (
+        "certificate-unusable",
+        _WARNING,
+        "Correct the file. No restart is needed.",
+    )
+
     # -- paused members
     VOTE_PENDING = (
         "vote-pending",

@@ -56,13 +56,14 @@ class Authority:
         *,
         hosts: tuple[str, ...] = ("127.0.0.1", "localhost"),
         expired: bool = False,
+        left: timedelta = 2 * DAY,
         password: bytes = b"",
     ) -> tuple[Path, Path]:
         """Make a certificate for both ends of connections; return its file and its key's."""
         key = ec.generate_private_key(ec.SECP256R1())
         usages = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
         certificate = (
-            _builder(_name_of(name), self._name, key.public_key(), expired)
+            _builder(_name_of(name), self._name, key.public_key(), -DAY if expired else left)
             .add_extension(x509.SubjectAlternativeName(list(map(_host, hosts))), critical=False)
             .add_extension(x509.ExtendedKeyUsage(usages), critical=False)
             .add_extension(self._identifier, critical=False)
@@ -114,7 +115,7 @@ def handshake(
 
 
 def _builder(
-    subject: x509.Name, issuer: x509.Name, key: ec.EllipticCurvePublicKey, expired: bool = False
+    subject: x509.Name, issuer: x509.Name, key: ec.EllipticCurvePublicKey, left: timedelta = 2 * DAY
 ) -> x509.CertificateBuilder:
     now = datetime.now(UTC)
     return (
@@ -124,7 +125,7 @@ def _builder(
         .public_key(key)
         .serial_number(x509.random_serial_number())
         .not_valid_before(now - 3 * DAY)
-        .not_valid_after(now - DAY if expired else now + 2 * DAY)
+        .not_valid_after(now + left)
     )
 
 

@@ -242,11 +242,21 @@ def read_secret(path: Path | str | None) -> bytes | None:
     return os.environb.get(b"RAFTYARD_SECRET")
 
 
-def _read_file(path: Path, flag: str) -> bytes:
+def read_accepted_secret(path: Path | str | None) -> bytes:
+    """Return the content of ``--accepted-secret-file``, or else of ``RAFTYARD_ACCEPTED_SECRET``.
+
+    An empty content means no such secret, so that the flag can stay in a service's definition.
+    """
+    if path is not None:
+        return _read_file(Path(path), "--accepted-secret-file", may_be_empty=True)
+    return os.environb.get(b"RAFTYARD_ACCEPTED_SECRET", b"").strip()
+
+
+def _read_file(path: Path, flag: str, *, may_be_empty: bool = False) -> bytes:
     try:
         content = path.read_bytes().strip()
     except OSError as error:
         raise ConfigError(f"{flag}: {path}: {error.strerror}") from None
-    if not content:
+    if not content and not may_be_empty:
         raise ConfigError(f"{flag}: {path} is empty")
     return content

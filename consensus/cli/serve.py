@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ssl
 from pathlib import Path
 from typing import Any, Final, get_args
 
@@ -16,8 +17,10 @@ from consensus.cli.flags import (
     load_certificates,
     member_settings,
     metrics_addresses,
+    read_accepted_secret,
     read_secret,
 )
+from consensus.hosting.accepted_secret import AcceptedSecret
 from consensus.hosting.backups import create_schedule
 from consensus.hosting.loading import cluster_token, load_engine_factory, load_machine
 from consensus.hosting.port import ClientPort, MetricsPort
@@ -91,6 +94,13 @@ DEFAULT_PEER_URL: Final = "http://localhost:2380"
     metavar="PATH",
     envvar="RAFTYARD_SECRET_FILE",
     help="Protects the peer and client ports.  [default: the value of RAFTYARD_SECRET]",
+)
+@click.option(
+    "--accepted-secret-file",
+    metavar="PATH",
+    envvar="RAFTYARD_ACCEPTED_SECRET_FILE",
+    help="A second secret to accept while the group changes its secret.  "
+    "[default: the value of RAFTYARD_ACCEPTED_SECRET]",
 )
 @click.option("--checking", is_flag=True, help="Report calls that break the rules. For tests.")
 @click.option(
@@ -210,21 +220,24 @@ def serve(machine: str, data_dir: Path | None, **options: Any) -> None:
         settings = member_settings(flags, directory, certificates, cluster_token(machine, loaded))
         if flags["engine"] not in get_args(EngineName):
             settings = attrs.evolve(settings, engine=load_engine_factory(flags["engine"]))
+        second_secret = read_accepted_secret(flags["accepted-secret-file"])
+        accepted = AcceptedSecret(settings, second_secret) if second_secret else None
         runner = Runner(
             loaded,
-            create_provider(settings),
+            create_provider(accepted.settings if accepted else settings),
             skip_calls=flags["skip-call"],
             pause_at=flags["pause-at"],
             checking=flags["checking"],
             backups=backups,
             trial_timeout_s=flags["trial-timeout"],
+            certificates=certificates,
+            accepted_secret=accepted,
         )
-        tls = certificates.clients
+        tls: ssl.SSLContext | None = certificates.clients
         if tls is None and settings.secret is not None:
-            tls = context_of_client_port(settings.secret)
+            tls = accepted.client_tls if accepted else context_of_client_port(settings.secret)
         runner.ports.append(ClientPort(runner, clients, tls))
         runner.ports.append(MetricsPort(runner, metrics_addresses(flags)))
-        runner.background["certificate renewal"] = certificates.run
         return await run_process(runner, clients)
 
     open_standard_streams()

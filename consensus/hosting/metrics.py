@@ -57,6 +57,7 @@ def read_metrics(runner: Runner | None) -> list[Metric]:
     return [
         up,
         *_member(runner),
+        *_protection(runner),
         *_calls(runner, own),
         *_group(report, own),
         _family("clock_deviation_seconds", deviation, [(runner.node.clock_deviation_s(),)]),
@@ -65,6 +66,18 @@ def read_metrics(runner: Runner | None) -> list[Metric]:
         *(_files(engine.data_directory) if engine.data_directory else ()),
         *_engine(engine.stats()),
     ]
+
+
+def _protection(runner: Runner) -> Iterator[Metric]:
+    if runner.certificates is not None:
+        ends = [(flag, each.end_s) for flag, each in runner.certificates.expiries().items()]
+        text = "When a certificate or CA file in use expires."
+        yield _family("certificate_expiry_timestamp_seconds", text, ends, "flag")
+    if (accepted := runner.accepted_secret) is not None:
+        text = "Open connections that use the accepted secret or its credentials."
+        yield _family("accepted_secret_connections", text, [(accepted.connections,)])
+        text = "When a connection has last used the accepted secret."
+        yield _family("accepted_secret_last_use_timestamp_seconds", text, [(accepted.last_use_s,)])
 
 
 def _histogram(name: str, text: str, durations: Durations | Histogram) -> Metric:

@@ -80,6 +80,7 @@ class Replica(ThreadedMember):
         skip_calls: names of commands and machines that were removed from the program.
         pause_at: apply no command from this index on, to read the state before that command.
         secret: authenticates and encrypts the connections of members and clients.
+        accepted_secret: a second secret that this member accepts while the group changes secrets.
         client_address: "host:port" on which to serve clients.
         client_tls: TLS of the client port, instead of the secret.
         metrics_address: "host:port" on which to serve only health and metrics, in plain HTTP.
@@ -111,6 +112,7 @@ class Replica(ThreadedMember):
         skip_calls: Sequence[str] = (),
         pause_at: int = 0,
         secret: str | bytes | None = None,
+        accepted_secret: str | bytes | None = None,
         client_address: str | None = None,
         client_tls: ssl.SSLContext | None = None,
         metrics_address: str | None = None,
@@ -125,6 +127,7 @@ class Replica(ThreadedMember):
         switch_interval_s: float | None = None,
         **engine_options: Unpack[MemberOptions],
     ) -> None:
+        from consensus.hosting.accepted_secret import AcceptedSecret
         from consensus.hosting.backups import create_schedule
         from consensus.hosting.fault_test import current_fault_test
         from consensus.hosting.provider import create_provider
@@ -160,12 +163,13 @@ class Replica(ThreadedMember):
             settings = fault_test.apply(settings)
             self.directory = settings.directory
             checking = checking or fault_test.checking
-        provider = create_provider(settings)
+        accepted = AcceptedSecret(settings, accepted_secret) if accepted_secret else None
+        provider = create_provider(accepted.settings if accepted else settings)
         backups = create_schedule(
             backup_directory, backup_interval_s, backup_keep, self.directory, clock
         )
         if client_tls is None and secret is not None:
-            client_tls = context_of_client_port(secret)
+            client_tls = accepted.client_tls if accepted else context_of_client_port(secret)
 
         def create_host(machine: StateMachine) -> RunnerThread:
             runner = Runner(
@@ -177,6 +181,7 @@ class Replica(ThreadedMember):
                 pause_at=pause_at,
                 backups=backups,
                 trial_timeout_s=trial_timeout_s,
+                accepted_secret=accepted,
             )
             if client_address or metrics_address or fault_test:
                 from consensus.hosting.port import ClientPort, MetricsPort

@@ -24,6 +24,7 @@ from consensus.group.failures import messages
 from consensus.group.node import Node
 from consensus.group.time.pending_calls import PENDING_TIMERS, PendingCallWatch
 from consensus.hosting import membership
+from consensus.hosting.accepted_secret import AcceptedSecret
 from consensus.hosting.backups import BackupSchedule
 from consensus.hosting.compatibility import check_backup, check_start
 from consensus.hosting.leader import POLL_S, LeaderService, transfer_before_stop
@@ -33,6 +34,7 @@ from consensus.hosting.trial import Trials, check_trial_timeout
 from consensus.machines.adapter import adapter_of
 from consensus.machines.machine_set import MachineSet
 from consensus.problems import Code, Problem
+from consensus.runtime.certificates import Certificates
 from consensus.runtime.clock import Clock
 from consensus.runtime.logs import get_logger
 from consensus.runtime.steps import wait_step
@@ -109,6 +111,7 @@ class Runner:
         node: the first node, if the host has created it.
         backups: saves backups while a node runs.
         trial_timeout_s: see ``Replica``.
+        certificates, accepted_secret: those of the ports, for the status and the metrics.
 
     Attributes:
         link: leads callers to the current node.
@@ -127,6 +130,8 @@ class Runner:
         node: Node | None = None,
         backups: BackupSchedule | None = None,
         trial_timeout_s: float = TRIAL_TIMEOUT_S,
+        certificates: Certificates | None = None,
+        accepted_secret: AcceptedSecret | None = None,
     ) -> None:
         check_trial_timeout(trial_timeout_s)
         self._trial_timeout_s = trial_timeout_s
@@ -152,6 +157,12 @@ class Runner:
         self.ports: list[Port] = []
         self.tasks = TaskSupervisor(self._task_failed)
         self.backups = backups
+        self.certificates = certificates
+        if certificates is not None:
+            self.background["certificate renewal"] = certificates.run
+        self.accepted_secret = accepted_secret
+        if accepted_secret is not None:
+            self.background["accepted secret"] = accepted_secret.run
         self.rebuilds = 0
         self._node_tasks = TaskSupervisor(self._task_failed)
         self._starting: asyncio.Task[None] | None = None
@@ -259,6 +270,8 @@ class Runner:
             *self._provider.problems.values(),
             *(Problem(Code.TASK_FAILING, f"background task failing: {it}", [it]) for it in failing),
             *(self.backups.problems() if self.backups else ()),
+            *(self.certificates.problems() if self.certificates else ()),
+            *(self.accepted_secret.problems() if self.accepted_secret else ()),
         )
         return attrs.evolve(status, problems=problems, halted=self._failure or status.halted)
 

@@ -18,6 +18,7 @@ from consensus.remote.blocking import PoolDispatcher
 from consensus.remote.endpoints import ClientConfig, Endpoints, endpoint_url
 from consensus.remote.operations import RemoteOperations
 from consensus.runtime.loopthread import LoopThread, ProcessLoopThread
+from consensus.runtime.renewal import RenewingContext
 from consensus.runtime.timeouts import PROPOSE_TIMEOUT_S, READ_TIMEOUT_S
 from consensus.runtime.tls import TlsFiles, client_context
 from consensus.types import Applied, Consistency
@@ -41,7 +42,8 @@ class Client(RemoteOperations):
         endpoints: client addresses of the members, "host:port" or URLs. Without a scheme,
             TLS is used if a certificate or a secret is given.
         cacert: file with the CA of the members' certificates; by default the system's CAs.
-        cert, key: files with this client's certificate and its private key.
+        cert, key: files with this client's certificate and its private key. When these files or
+            ``cacert`` are renewed, the next connection uses the new files.
         secret: the shared secret of the group, or a credential from ``create_credential``, instead
             of certificates.
         operation_timeout_s: how long an operation such as ``add_member`` may take, in seconds.
@@ -160,8 +162,10 @@ def _configure(endpoints: list[str], files: TlsFiles, secret: str | bytes | None
         if not files.empty:
             raise ConfigError("pass either secret or cacert, cert and key")
         return ClientConfig(endpoints, context_of_client(secret), "another secret")
-    secure = any(endpoint.startswith("https:") for endpoint in endpoints)
-    tls = client_context(files) if secure else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    if any(endpoint.startswith("https:") for endpoint in endpoints):
+        tls: ssl.SSLContext = RenewingContext.of(files, client_context)
+    else:
+        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     hint = f"{'another' if files.cert else 'a'} client certificate (cert and key)"
     return ClientConfig(endpoints, tls, hint)
 

@@ -1,46 +1,47 @@
-"""TLS contexts of a member, which use new certificates without a restart.
-
-The files are checked every few seconds, and loaded again if they have changed. New connections use
-the new certificate, open ones continue. Trusted certificates are loaded only at start.
-"""
+"""The certificates of a member's ports: their TLS contexts, their expiry and their problems."""
 
 from __future__ import annotations
 
 import asyncio
-import os
-import ssl
-from collections.abc import Sequence
-from typing import Final
+import functools
+import time
+from collections.abc import Collection, Iterator, Sequence
+from pathlib import Path
+from typing import Final, NamedTuple
 
-import attrs
-
-from consensus.errors import ConfigError
+from consensus.problems import Code, Problem
 from consensus.runtime.logs import get_logger
-from consensus.runtime.tls import TlsFiles, client_context, load_pair, server_context
-from consensus.runtime.trust import StandardContext
+from consensus.runtime.renewal import RenewingContext
+from consensus.runtime.tls import TlsFiles, client_context, server_context
 
 log = get_logger(__name__)
 
 CHECK_INTERVAL_S: Final = 5.0
+CERTIFICATE_CODES: Final = (
+    Code.CERTIFICATE_EXPIRING,
+    Code.CERTIFICATE_EXPIRED,
+    Code.CERTIFICATE_UNUSABLE,
+)
 
-FileState = tuple[tuple[int, int, int], ...]  # inode, size and modification time (ns) of each file
+WARNING_SHARE: Final = 0.1
+"""The last part of a certificate's life, before which automatic renewals usually happen."""
+WARNING_MAX_S: Final = 30 * 86400
 
 
-@attrs.define(slots=True)
-class _CertificateFiles:
-    """A certificate's files and contexts, and the files' states when they were loaded or failed."""
+class Expiry(NamedTuple):
+    """When a certificate ends, and when the warning about that begins, in seconds since 1970."""
 
-    files: TlsFiles
-    contexts: tuple[ssl.SSLContext, ...]
-    loaded: FileState | None
-    failed: FileState | None = None
+    end_s: float
+    warning_s: float
 
 
 class Certificates:
     """The TLS contexts of a member's ports; None for ports without TLS.
 
-    ``client_protocols`` are those of the client port (ALPN), in order of preference.
-    ``peers_out`` are the files for connections to peers, if they differ from ``peers``.
+    Args:
+        client_protocols: those of the client port (ALPN), in order of preference.
+        peers_out: the files for connections to peers, if they differ from ``peers``.
+        unverified: certificates that the other side does not verify, so that they may expire.
     """
 
     def __init__(
@@ -50,62 +51,88 @@ class Certificates:
         clients: TlsFiles = TlsFiles(),  # noqa: B008 - it is frozen
         client_protocols: Sequence[str] = (),
         peers_out: TlsFiles | None = None,
+        unverified: Collection[Path] = (),
     ) -> None:
-        self.clients: ssl.SSLContext | None = None
-        self.peers_in: ssl.SSLContext | None = None
-        self.peers_out: ssl.SSLContext | None = None
-        self._certificates: list[_CertificateFiles] = []
+        self.clients: RenewingContext | None = None
+        self.peers_in: RenewingContext | None = None
+        self.peers_out: RenewingContext | None = None
         if not clients.empty:
-            state = _state_of(clients)
-            self.clients = server_context(clients, client_protocols)
-            self._certificates.append(_CertificateFiles(clients, (self.clients,), state))
+            create = functools.partial(server_context, protocols=client_protocols)
+            self.clients = RenewingContext.of(clients, create)
         if not peers.empty:
-            state = _state_of(peers)
-            self.peers_in = server_context(peers)
-            contexts = [self.peers_in]
-            if peers_out is None:
-                self.peers_out = client_context(peers)
-                contexts.append(self.peers_out)
-            self._certificates.append(_CertificateFiles(peers, tuple(contexts), state))
-        if peers_out is not None:
-            state = _state_of(peers_out)
-            self.peers_out = client_context(peers_out)
-            self._certificates.append(_CertificateFiles(peers_out, (self.peers_out,), state))
+            self.peers_in = RenewingContext.of(peers, server_context)
+        if peers_out is not None or not peers.empty:
+            self.peers_out = RenewingContext.of(peers_out or peers, client_context)
+        self._contexts = [each for each in (self.clients, self.peers_in, self.peers_out) if each]
+        self._unverified = {path.absolute() for path in unverified}
 
-    async def run(self) -> None:
-        """Load changed certificates until cancelled."""
-        while self._certificates:
+    async def run(self, *, logs_expiry: bool = True) -> None:
+        """Check the files until cancelled, so that the status is current without connections."""
+        logged: list[Problem] = []
+        while self._contexts:
+            problems = list(self._expiry_problems()) if logs_expiry else []
+            for problem in problems:
+                if problem not in logged:
+                    write = log.warning if problem.is_warning else log.error
+                    write(problem.text, remedy=problem.remedy)
+            logged = problems
             await asyncio.sleep(CHECK_INTERVAL_S)
             self.reload()
 
     def reload(self) -> None:
-        """Load certificates whose files have changed.
+        """Load the files that have changed."""
+        for context in self._contexts:
+            context.reload()
 
-        A failure is logged once for each change, but loading is tried again each time: the reason
-        may be a permission, which can change without the files.
-        """
-        for certificate in self._certificates:
-            state = _state_of(certificate.files)
-            if state is None or state == certificate.loaded:
-                continue
-            try:
-                # The certificate may have been replaced before its key: try a new context first.
-                load_pair(StandardContext(ssl.PROTOCOL_TLS_SERVER), certificate.files)
-                for context in certificate.contexts:
-                    load_pair(context, certificate.files)
-            except ConfigError as error:
-                if state != certificate.failed:
-                    certificate.failed = state
-                    log.warning("a new certificate cannot be used", reason=str(error))
-            else:
-                certificate.loaded = state
-                log.info("loaded a new certificate", certificate=str(certificate.files.cert))
+    def expiries(self) -> dict[str, Expiry]:
+        """Return the expiry of each certificate and CA file in use, by the flag of the file."""
+        found = {}
+        for context in self._contexts:
+            files = context.files
+            cert_flag, _, ca_flag = files.flags
+            # A chain needs all its certificates. Of several authorities, one can be enough.
+            for flag, path, choose in (
+                (cert_flag, files.cert, min),
+                (ca_flag, files.trusted_ca, max),
+            ):
+                if path is None or path in self._unverified:
+                    continue
+                if expiries := _expiries_in(context.content(path)):
+                    found[flag] = choose(expiries)
+        return found
+
+    def problems(self) -> list[Problem]:
+        """Return the certificates that expire or have expired, and the files that are unusable."""
+        problems = list(self._expiry_problems())
+        for failure in sorted({each.failure for each in self._contexts if each.failure}):
+            text = f"the former certificates stay in use, and a restart would fail: {failure}"
+            problems.append(Problem(Code.CERTIFICATE_UNUSABLE, text))
+        return problems
+
+    def _expiry_problems(self) -> Iterator[Problem]:
+        now_s = time.time()
+        for flag, expiry in self.expiries().items():
+            end = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(expiry.end_s))
+            if now_s > expiry.end_s:
+                text = f"the certificate of {flag} expired at {end}, so new connections fail"
+                yield Problem(Code.CERTIFICATE_EXPIRED, text, [flag])
+            elif now_s > expiry.warning_s:
+                text = f"the certificate of {flag} expires at {end}"
+                yield Problem(Code.CERTIFICATE_EXPIRING, text, [flag])
 
 
-def _state_of(files: TlsFiles) -> FileState | None:
-    """Return the state of the files; None if one is missing."""
+@functools.lru_cache(maxsize=16)
+def _expiries_in(pem: bytes) -> Sequence[Expiry]:
+    from cryptography import x509
+
     try:
-        found = [os.stat(path) for path in (files.cert, files.key) if path is not None]
-    except OSError:
-        return None
-    return tuple((each.st_ino, each.st_size, each.st_mtime_ns) for each in found)
+        certificates = x509.load_pem_x509_certificates(pem)
+    except (ValueError, x509.InvalidVersion) as error:  # OpenSSL is more tolerant
+        log.warning("the expiry of a certificate cannot be read", reason=str(error))
+        return ()
+    expiries = []
+    for certificate in certificates:
+        end_s = certificate.not_valid_after_utc.timestamp()
+        life_s = end_s - certificate.not_valid_before_utc.timestamp()
+        expiries.append(Expiry(end_s, end_s - min(WARNING_SHARE * life_s, WARNING_MAX_S)))
+    return expiries

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import hmac
 import ssl
-from functools import partial
+from collections.abc import Sequence
 from typing import Final, Literal
 
 from consensus.errors import ConfigError
@@ -66,10 +66,16 @@ def context_of_client(secret: str | bytes) -> ssl.SSLContext:
     return context
 
 
-def context_of_client_port(secret: str | bytes) -> ssl.SSLContext:
+def context_of_client_port(
+    secret: str | bytes, also_accepted: Sequence[shared.NamedContext] = ()
+) -> ssl.SSLContext:
     """Return the context of a server that accepts a secret and its credentials."""
-    credentials = [partial(_accept_credential, secret, allow) for allow in RIGHTS]
-    return shared.secret_contexts(secret, credentials).server
+    return shared.secret_contexts(secret, [*credential_contexts(secret), *also_accepted]).server
+
+
+def credential_contexts(secret: str | bytes) -> list[shared.NamedContext]:
+    """Return a server's context for each credential of a secret."""
+    return [_accept_credential(secret, allow) for allow in RIGHTS]
 
 
 def _accept_credential(secret: str | bytes, allow: str) -> shared.NamedContext:

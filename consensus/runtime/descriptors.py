@@ -17,6 +17,7 @@ from typing import Final
 
 from consensus.runtime import forksafety
 from consensus.runtime.logs import get_logger
+from consensus.runtime.verification import report_connection
 
 log = get_logger(__name__)
 
@@ -154,5 +155,6 @@ class Acceptor:
         except OSError:  # the client has disconnected, or its handshake has failed
             connection.close()
         else:
+            report_connection(transport)
             if self._bound.fileno() < 0:
                 transport.close()

@@ -14,12 +14,13 @@ import datetime
 import functools
 import hmac
 import importlib.util
+import itertools
 import os
 import re
 import secrets
 import ssl
 import tempfile
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
 from consensus.errors import ConfigError
@@ -37,14 +38,14 @@ _NAME_BYTES: Final = 16
 _CREDENTIAL: Final = re.compile(rb"raftyard-(?:calls|queries)-([0-9a-f]{32})([0-9a-f]{64})")
 _UTF_16: Final = {codecs.BOM_UTF16_LE: "utf-16-le", codecs.BOM_UTF16_BE: "utf-16-be"}
 
-NamedContext = tuple[str, ssl.SSLContext]
+NamedContext = tuple[str, VerifyingContext]
 """A server name, and the context of a server for the clients that ask for that name."""
 
 
 class SecretContexts(NamedTuple):
     """TLS contexts for both sides. With asyncio, ``client`` asks for ``server_name`` by itself."""
 
-    server: ssl.SSLContext
+    server: VerifyingContext
     client: ssl.SSLContext
     server_name: str
 
@@ -103,7 +104,7 @@ def _other_forms(data: bytes) -> list[bytes]:
 
 
 def secret_contexts(
-    secret: str | bytes, also_accepted: Sequence[Callable[[], NamedContext]] = ()
+    secret: str | bytes, also_accepted: Sequence[NamedContext] = ()
 ) -> SecretContexts:
     """Return the contexts for the members and clients of a group.
 
@@ -118,8 +119,13 @@ def secret_contexts(
     """
     require_cryptography()
     data = secret_bytes(secret)
-    forms = [functools.partial(_accept_form, form) for form in _other_forms(data)]
-    return derive_contexts(data, SALT, "raftyard", [*also_accepted, *forms])
+    return derive_contexts(data, SALT, "raftyard", also_accepted, _other_forms(data))
+
+
+def contexts_of_all_forms(secret: str | bytes) -> list[NamedContext]:
+    """Return a server's context for each encoding of a secret."""
+    data = secret_bytes(secret)
+    return [_accept_form(form) for form in (data, *_other_forms(data))]
 
 
 def secret_client_context(secret: str | bytes) -> ssl.SSLContext:
@@ -137,20 +143,22 @@ def derive_contexts(
     secret: bytes,
     salt: bytes,
     common_name: str,
-    also_accepted: Sequence[Callable[[], NamedContext]] = (),
+    also_accepted: Sequence[NamedContext] = (),
+    other_forms: Sequence[bytes] = (),
 ) -> SecretContexts:
     """Return contexts that accept only those derived from the same arguments.
 
     Args:
-        also_accepted: each returns the server's context for further clients. It is called once,
-            when a client asks for a name that is none of those before it.
+        also_accepted: the server's contexts for further clients.
+        other_forms: encodings of a group's secret. They are rare, so their keys are derived only
+            when a client asks for an unknown name.
     """
     seed, server_name = derive_key(secret, salt)
     own = certificate(common_name, public_key(seed), common_name, seed)
     server = VerifyingContext(ssl.PROTOCOL_TLS_SERVER)
     server.authorities = "the shared secret"
     load_identity(server, seed, own, trusted=own)
-    others = [functools.cache(each) for each in also_accepted]
+    accept_form = functools.cache(_accept_form)
 
     def select_context(connection: Any, name: str | None, _: Any) -> int | None:
         asked = (name or "").encode()
@@ -158,8 +166,7 @@ def derive_contexts(
             return None
         if not asked.endswith(b".invalid"):  # a port scanner must not make this loop run scrypt
             return ssl.ALERT_DESCRIPTION_ACCESS_DENIED
-        for other in others:
-            other_name, context = other()
+        for other_name, context in itertools.chain(also_accepted, map(accept_form, other_forms)):
             if hmac.compare_digest(asked, other_name.encode()):
                 connection.context = context
                 return None

@@ -87,6 +87,17 @@ class TlsFiles:
     def empty(self) -> bool:
         return not (self.cert or self.key or self.trusted_ca or self.require_client_cert)
 
+    @property
+    def paths(self) -> list[Path]:
+        """The files that are given."""
+        return [path for path in (self.cert, self.key, self.trusted_ca) if path is not None]
+
+    def absolute(self) -> TlsFiles:
+        """Return these files with absolute paths. Links stay, because a renewal may change them."""
+        given = (self.cert, self.key, self.trusted_ca)
+        cert, key, trusted_ca = (path.absolute() if path else None for path in given)
+        return attrs.evolve(self, cert=cert, key=key, trusted_ca=trusted_ca)
+
 
 def check_peer_urls(files: TlsFiles, urls: Sequence[str]) -> None:
     """Raise ``ConfigError`` unless all peer URLs are https:// with certificates, or none is."""
@@ -144,7 +155,7 @@ def _context(kind: int, files: TlsFiles, protocols: Sequence[str]) -> ssl.SSLCon
         context.num_tickets = 0
     files.limits.apply(context)
     if files.cert is not None or files.key is not None:
-        load_pair(context, files)
+        _load_pair(context, files)
     if kind == ssl.PROTOCOL_TLS_CLIENT and not files.verify_server:
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
@@ -158,8 +169,7 @@ def _context(kind: int, files: TlsFiles, protocols: Sequence[str]) -> ssl.SSLCon
     return context
 
 
-def load_pair(context: ssl.SSLContext, files: TlsFiles) -> None:
-    """Use a certificate and its key for all further handshakes of a context."""
+def _load_pair(context: ssl.SSLContext, files: TlsFiles) -> None:
     cert_flag, key_flag, _ = files.flags
     if files.cert is None or files.key is None:
         given, missing = (cert_flag, key_flag) if files.cert else (key_flag, cert_flag)

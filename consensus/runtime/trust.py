@@ -46,9 +46,10 @@ def without_added_trust(context: ssl.SSLContext | None) -> ssl.SSLContext | None
     """Return a program's own context, without the authorities that truststore would add to its CA.
 
     truststore keeps all settings in an inner, standard context, which then makes the handshakes.
+    That applies also if its store looks empty: OpenSSL reads a ``capath`` only during a handshake.
     """
     inner = getattr(context, "_ctx", None)
-    if not isinstance(inner, _Original) or not inner.cert_store_stats()["x509"]:
+    if not isinstance(inner, _Original):
         return context
     outer = StandardContext(inner.protocol)
     outer.check_hostname = inner.check_hostname

@@ -6,6 +6,7 @@ is exchanged with a side that is refused. Blocking sockets (``wrap_socket``) are
 
 from __future__ import annotations
 
+import asyncio
 import ssl
 from collections.abc import Callable, Sequence
 from typing import Any, Final, cast
@@ -68,6 +69,7 @@ class VerifyingContext(StandardContext):
         authorities: describes the trusted certificates in errors.
         server_name: replaces the host name that a client expects.
         on_refusal: gets the reason for each refused certificate, which asyncio's servers hide.
+        on_connection: gets each connection that a port has accepted with this context.
     """
 
     sslobject_class = _VerifyingSession
@@ -76,6 +78,7 @@ class VerifyingContext(StandardContext):
     authorities = ""
     server_name = ""
     on_refusal: Callable[[str], None] | None = None
+    on_connection: Callable[[asyncio.BaseTransport], None] | None = None
 
     def recognizes(self, session: ssl.SSLObject) -> bool:
         """Return whether the other side of a completed handshake has the required ``identity``."""
@@ -91,3 +94,11 @@ class VerifyingContext(StandardContext):
     ) -> ssl.SSLObject:
         name = None if server_side else self.server_name or server_hostname
         return super().wrap_bio(incoming, outgoing, server_side, name, session)
+
+
+def report_connection(transport: asyncio.BaseTransport) -> None:
+    """Pass an accepted connection to ``on_connection`` of the context that its client selected."""
+    session = None if transport.is_closing() else transport.get_extra_info("ssl_object")
+    context = session.context if session is not None else None
+    if isinstance(context, VerifyingContext) and context.on_connection is not None:
+        context.on_connection(transport)

@@ -243,7 +243,7 @@ async def describe_group(
             finally:
                 writer.close()
     except (OSError, BadFrame, asyncio.IncompleteReadError) as error:
-        reason = tls_error_reason(error) if tls is not None else ""
+        reason = tls_error_reason(error, tls) if tls is not None else ""
         reason = reason or unreachable_reason(error)
         raise OSError(f"{address} gave no answer: {reason}") from None
     if welcome.removed:

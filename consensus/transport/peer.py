@@ -310,7 +310,7 @@ class PeerConnection:
         """Return the log event and the reason for an error of ``dial``."""
         if isinstance(error, PeerRefused):
             return "a peer refuses this member", str(error)
-        if endpoint.tls and (reason := tls_error_reason(error)):
+        if endpoint.tls and (reason := tls_error_reason(error, self._config.tls_client)):
             return "no TLS connection to a peer", reason
         return UNREACHABLE, unreachable_reason(error)
 

@@ -7,6 +7,8 @@ import ssl
 from collections.abc import Mapping
 from typing import Final
 
+from consensus.runtime.verification import VerifyingContext
+
 _ALERTS: Final[Mapping[str, str]] = {
     "UNKNOWN_CA": "it does not trust the authority that signed this member's certificate",
     "BAD_CERTIFICATE": "it does not accept this member's certificate",
@@ -20,9 +22,19 @@ CLOSED_WITHOUT_ALERT: Final = (
 )
 """For a connection that ended without an alert."""
 
+OTHER_SECRET: Final = (
+    "it ended the handshake: it may have another secret, or none. Give all members the same secret"
+)
 
-def tls_error_reason(error: Exception) -> str:
+
+def tls_error_reason(error: Exception, context: ssl.SSLContext | None = None) -> str:
     """Describe an error of a TLS handshake; empty if the error has another cause."""
+    reason = _reason_with_certificates(error)
+    has_secret = isinstance(context, VerifyingContext) and context.identity is not None
+    return OTHER_SECRET if reason and has_secret else reason
+
+
+def _reason_with_certificates(error: Exception) -> str:
     if isinstance(error, ssl.SSLCertVerificationError):
         return f"its certificate is not accepted: {error.verify_message}"
     if isinstance(error, ssl.SSLEOFError):

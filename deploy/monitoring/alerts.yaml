@@ -128,6 +128,14 @@ groups:
           summary: "The task {{ $labels.task }} fails on {{ $labels.instance }}"
           description: The member's log has the reason.
 
+      - alert: KvstoreCertificateProblem
+        expr: raftyard_certificate_problems{job=~"kvstore.*"} > 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has the problem {{ $labels.code }}"
+          description: Renew or correct the file that the member's log names. No restart is needed.
+
       - alert: KvstoreLogLinesLost
         expr: increase(raftyard_log_lines_lost_total{job=~"kvstore.*"}[10m]) > 0
         for: 1m

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 import attrs
 import grpc
@@ -15,7 +15,7 @@ DEFAULT_ENDPOINT: Final = "127.0.0.1:2379"
 
 @attrs.frozen(slots=True)
 class Tls:
-    """TLS options. Files are in PEM format.
+    """TLS options. Files are in PEM format, and are read again for each new connection.
 
     Args:
         ca_file: certificates to trust; None trusts those of the system.
@@ -41,11 +41,26 @@ class Tls:
 
     def credentials(self) -> grpc.ChannelCredentials:
         """Read the files. Raises ``OSError`` naming the file that cannot be read."""
-        return grpc.ssl_channel_credentials(
-            root_certificates=self.ca_pem or _read(self.ca_file),
-            private_key=_read(self.key_file),
-            certificate_chain=_read(self.cert_file),
-        )
+        return channel_credentials(self, read_files(self))
+
+
+class PemFiles(NamedTuple):
+    """The contents of the files of ``Tls``; None for a file that is not used."""
+
+    ca: bytes | None = None
+    key: bytes | None = None
+    cert: bytes | None = None
+
+
+def read_files(tls: Tls) -> PemFiles:
+    """Return the present contents of the files; raise ``OSError``."""
+    ca = None if tls.ca_pem else _read(tls.ca_file)
+    return PemFiles(ca, _read(tls.key_file), _read(tls.cert_file))
+
+
+def channel_credentials(tls: Tls, files: PemFiles) -> grpc.ChannelCredentials:
+    """Return gRPC's form of the options, with these contents of their files."""
+    return grpc.ssl_channel_credentials(tls.ca_pem or files.ca, files.key, files.cert)
 
 
 def _read(path: str | None) -> bytes | None:

@@ -22,6 +22,7 @@ import grpc
 from consensus.runtime.addresses import split_address
 from consensus.runtime.resolver import AddressOrder, resolve
 from kvstore.client.addresses import DEFAULT_ENDPOINT, Endpoint, Tls
+from kvstore.client.credentials import RenewedCredentials
 from kvstore.client.errors import TlsProblem
 from kvstore.client.failover import Unreachable
 from kvstore.client.link import Link
@@ -66,6 +67,7 @@ class Dialer:
 
     def __init__(self, tls: Tls | None, dial_timeout_s: float) -> None:
         self._tls = tls
+        self._credentials = RenewedCredentials()
         self._dial_timeout_s = dial_timeout_s
         self._channels: dict[Endpoint, grpc.aio.Channel] = {}
         """The channels that are not connected yet."""
@@ -210,7 +212,7 @@ class Dialer:
             options.append(("grpc.ssl_target_name_override", tls.server_name))
         elif target != endpoint.target:  # the certificate must have the name, not the address
             options.append(("grpc.default_authority", endpoint.target))
-        return open_channel(target, options, tls.credentials())
+        return open_channel(target, options, self._credentials.load(tls))
 
     async def _next_target(self, endpoint: Endpoint) -> str:
         """Return gRPC's target. Each channel to a name begins with another of its addresses."""

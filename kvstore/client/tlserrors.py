@@ -24,7 +24,7 @@ def tls_error(details: str, reason: str, endpoint: Endpoint, tls: Tls) -> Unreac
         trusted = tls.ca_file or "the system's authorities"
         reason = f"{reason.removesuffix(': OK')}, checked against {trusted}"
     elif "security handshaker" in reason or "empty address list" in reason:
-        reason = _wrong_file(tls) or reason
+        reason = wrong_file(tls) or reason
     elif "TSI_DATA_CORRUPTED" in details or "Secure read failed" in details:
         if tls.cert_file:
             reason = f"it does not accept the certificate {tls.cert_file}"
@@ -35,7 +35,8 @@ def tls_error(details: str, reason: str, endpoint: Endpoint, tls: Tls) -> Unreac
     return Unreachable(reason, TlsProblem.CERTIFICATE)
 
 
-def _wrong_file(tls: Tls) -> str:
+def wrong_file(tls: Tls) -> str:
+    """Return why one of the files cannot be used; empty if all can."""
     names = (tls.cert_file, tls.key_file, tls.ca_file)
     cert, key, ca = (Path(name) if name else None for name in names)
     labels = ("client certificate", "key of the client certificate", "trusted certificates")

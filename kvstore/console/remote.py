@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import ssl
-import time
 from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -16,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 from google.protobuf import json_format
 
 from consensus.errors import ConfigError
+from consensus.runtime.renewal import RenewingContext
 from consensus.runtime.tls import TlsFiles, client_context
 from kvstore.console.calls import UserCalls
 from kvstore.errors import Code, EtcdError, Status
@@ -25,8 +25,6 @@ if TYPE_CHECKING:
     import httpx
 
 PATHS: Final = {method: f"/v3/{route}" for route, method in ROUTES.items()}
-RELOAD_INTERVAL_S: Final = 60.0
-"""Time after which the certificates are read again, because they may have been renewed."""
 
 
 class RemoteMembers:
@@ -41,7 +39,6 @@ class RemoteMembers:
         self._tls = tls
         self._authorities = [path for path in (tls.cert, *authorities) if path is not None]
         self._context: ssl.SSLContext | None = None
-        self._reload_at = 0.0
         self._loading = asyncio.Lock()
 
     async def call(
@@ -92,14 +89,17 @@ class RemoteMembers:
         """Return a client. Imports and certificates take too long for the event loop."""
         import httpx
 
-        if self._context is None or time.monotonic() > self._reload_at:
-            context = client_context(self._tls)
-            context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
-            context.load_default_certs()
-            for path in self._authorities:
-                context.load_verify_locations(path)
-            self._context, self._reload_at = context, time.monotonic() + RELOAD_INTERVAL_S
+        if self._context is None:
+            self._context = RenewingContext.of(self._tls, self._load, self._authorities)
         return httpx.AsyncClient(verify=self._context, trust_env=False)
+
+    def _load(self, files: TlsFiles) -> ssl.SSLContext:
+        context = client_context(files)
+        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+        context.load_default_certs()
+        for path in self._authorities:
+            context.load_verify_locations(path)
+        return context
 
 
 def unavailable(target: str, reason: str) -> EtcdError:

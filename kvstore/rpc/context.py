@@ -12,6 +12,7 @@ from google.protobuf.message import DecodeError, Message
 
 from consensus.errors import ConsensusError
 from consensus.group.node import Node
+from consensus.runtime.certificates import Certificates
 from consensus.types import Consistency, EngineStatus
 from kvstore.apply.machine import KVStateMachine
 from kvstore.auth.authenticator import Authenticator
@@ -50,6 +51,7 @@ class ServerContext:
         authenticator: Authenticator,
         leader: LeaderMonitor,
         *,
+        certificates: Certificates,
         request_timeout_s: float,
         max_request_bytes: int,
         max_txn_ops: int,
@@ -59,6 +61,7 @@ class ServerContext:
         self.identity = identity
         self.authenticator = authenticator
         self.leader = leader
+        self.certificates = certificates
         self.request_timeout_s = request_timeout_s
         self.max_request_bytes = max_request_bytes
         self.max_txn_ops = max_txn_ops
@@ -77,6 +80,10 @@ class ServerContext:
         self.is_learner = any(
             member.learner and member.id == status.node_id for member in status.members
         )
+
+    def certificate_errors(self) -> list[str]:
+        """Describe expired certificates. etcd's tools would take a warning for a failure too."""
+        return [each.text for each in self.certificates.problems() if not each.is_warning]
 
     def advance_term(self, term: int) -> None:
         """Update the term, which never decreases in response headers."""

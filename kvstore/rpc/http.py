@@ -146,6 +146,8 @@ class HttpEndpoints:
             return f"RANGE ERROR:{problem}"
         if problem := await self._check_background_tasks():
             return f"BACKGROUND TASK FAILING:{problem}"
+        if (errors := context.certificate_errors()) and "CERTIFICATE" not in excluded:
+            return f"CERTIFICATE:{errors[0]}"
         return ""
 
     async def _probe(

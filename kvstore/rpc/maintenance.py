@@ -84,6 +84,7 @@ class MaintenanceService(Service):
         for alarm in machine.alarms.get():
             name = ALARM_NAMES.get(alarm.alarm, str(alarm.alarm))
             response.errors.append(f"memberID:{alarm.memberID} alarm:{name} ")
+        response.errors.extend(context.certificate_errors())
         return response
 
     async def alarm(self, request: pb.AlarmRequest, call: Call) -> pb.AlarmResponse:

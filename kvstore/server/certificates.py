@@ -20,6 +20,7 @@ def load_certificates(config: ServerConfig) -> Certificates:
     clients = [parse_url(text, "advertise-client-urls") for text in config.advertise_client_urls]
     domain = (config.peer_client_tls or config.peer_tls).server_name
     problems = []
+    self_signed = []
     for port, files, listen, advertised in (
         ("client", config.client_tls, (*config.client_urls, *config.http_urls), clients),
         ("peer", config.peer_tls, config.peer_urls, config.initial_cluster[config.name]),
@@ -31,6 +32,7 @@ def load_certificates(config: ServerConfig) -> Certificates:
         if port in config.self_signed:
             hosts = _hosts([*advertised, *listen]) or ["localhost"]
             ensure_self_signed(files.cert, files.key, hosts, config.self_signed_years)
+            self_signed.append(files.cert)
         elif port == "peer" and domain:
             reason = "without --peer-trusted-ca-file, peers expect the --discovery-srv domain"
             if problem := certificate_problem(files.cert, [domain], reason):
@@ -42,6 +44,7 @@ def load_certificates(config: ServerConfig) -> Certificates:
         peers_out=config.peer_client_tls,
         clients=config.client_tls,
         client_protocols=ALPN_PROTOCOLS,
+        unverified=self_signed,
     )
     for problem in problems:  # only now: a file that cannot be loaded has an error instead
         log.warning(problem)

@@ -102,6 +102,7 @@ class Server:
                 catch_up=lambda: self.node.read_index(config.request_timeout_s),
             ),
             LeaderMonitor(config.election_timeout_ms / 1000),
+            certificates=certificates,
             request_timeout_s=config.request_timeout_s,
             max_request_bytes=config.max_request_bytes,
             max_txn_ops=config.max_txn_ops,

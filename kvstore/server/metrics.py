@@ -22,6 +22,7 @@ from prometheus_client.core import (
 from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
 from prometheus_client.registry import Collector
 
+from consensus.runtime.certificates import CERTIFICATE_CODES
 from consensus.runtime.logoutput import lost_log_lines
 from consensus.runtime.stats import Durations
 from consensus.runtime.supervisor import TaskSupervisor
@@ -108,6 +109,10 @@ HELP: Final = {
         "Whether a background task has failed and not recovered yet."
     ),
     "raftyard_background_task_failures": "How often a background task has failed.",
+    "raftyard_certificate_expiry_timestamp_seconds": (
+        "When a certificate or CA file in use expires."
+    ),
+    "raftyard_certificate_problems": "Certificate or CA files that need attention.",
     "raftyard_log_lines_lost": (
         "Log lines that were dropped because an output could not be written."
     ),
@@ -149,6 +154,7 @@ class ServerCollector(Collector):
         yield from self._grpc()
         yield from self._event_loop()
         yield from self._background()
+        yield from self._certificates()
 
     def _raft(self) -> Iterator[Metric]:
         context = self._context
@@ -243,6 +249,17 @@ class ServerCollector(Collector):
     def _event_loop(self) -> Iterator[Metric]:
         yield gauge("raftyard_event_loop_gap_seconds", self._monitor.gap_s)
         yield gauge("raftyard_event_loop_gap_max_seconds", self._monitor.gap_max_s)
+
+    def _certificates(self) -> Iterator[Metric]:
+        certificates = self._context.certificates
+        ends = gauges("raftyard_certificate_expiry_timestamp_seconds", ["flag"])
+        for flag, expiry in certificates.expiries().items():
+            ends.add_metric([flag], expiry.end_s)
+        codes = [problem.code for problem in certificates.problems()]
+        problems = gauges("raftyard_certificate_problems", ["code"])
+        for code in CERTIFICATE_CODES:
+            problems.add_metric([code.value], codes.count(code))
+        yield from (ends, problems)
 
     def _background(self) -> Iterator[Metric]:
         failing = gauges("raftyard_background_task_failing", ["task"])

@@ -33,7 +33,7 @@ from kvstore.server.metrics_page import METRICS_MODULE
 from kvstore.server.opening import open_machine
 from kvstore.server.peers import PeerUrls
 from kvstore.server.previous_run import PreviousRun
-from kvstore.server.workers.channel import WorkerConfig, read_authorities
+from kvstore.server.workers.channel import WorkerConfig
 from kvstore.server.workers.pool import WorkerPool
 
 log = get_logger(__name__)
@@ -78,7 +78,6 @@ class ServerRunner:
         )
         refuse_etcd_directory(config.data_dir, config.name)
         certificates = load_certificates(config)
-        authorities = read_authorities(config.client_tls) if config.workers else b""
         ports = []
         for urls, flag in (
             (config.client_urls, "listen-client-urls"),
@@ -111,7 +110,7 @@ class ServerRunner:
         }
         workers = WorkerPool(
             services.client_app,
-            WorkerConfig(config.client_tls, services.grpc.unary_paths, limits, authorities),
+            WorkerConfig(config.client_tls, services.grpc.unary_paths, limits),
         )
         services.metrics.worker_pids = workers.pids
         listeners: list[Listeners] = []

@@ -50,6 +50,7 @@ SERIES = {
     "FileDescriptorsLow": {"os_fd_used": ("79", "81"), "os_fd_limit": ("100", "100")},
     "EventLoopBlocked": {"raftyard_event_loop_gap_seconds": ("0.1", "0.6")},
     "BackgroundTaskFailing": {"raftyard_background_task_failing": ("0", "1")},
+    "CertificateProblem": {"raftyard_certificate_problems": ("0", "1")},
     "LogLinesLost": {"raftyard_log_lines_lost_total": ("5", "0+1")},
 }
 """For each alert, "metric labels" with healthy and failing values: start + increase per minute."""

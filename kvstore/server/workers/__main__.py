@@ -25,7 +25,7 @@ from kvstore.http2.deferred_http1 import HTTP1_MODULES
 from kvstore.http2.listener import ALPN_PROTOCOLS
 from kvstore.imports import preload
 from kvstore.server.listeners import Clients, Listeners
-from kvstore.server.workers.channel import PING_INTERVAL_S, WorkerConfig, read_authorities
+from kvstore.server.workers.channel import PING_INTERVAL_S, WorkerConfig
 from kvstore.server.workers.relay import Relay
 
 log = get_logger(__name__)
@@ -104,11 +104,9 @@ async def serve(channel: socket.socket, connections: socket.socket) -> None:
 
 async def _serve_clients(relay: Relay, config: WorkerConfig, connections: socket.socket) -> None:
     tls = Certificates(peers=TlsFiles(), clients=config.tls, client_protocols=ALPN_PROTOCOLS)
-    if read_authorities(config.tls) != config.authorities:
-        raise ConfigError(f"{config.tls.trusted_ca} has changed: restart the member to use it")
     async with asyncio.TaskGroup() as tasks:
         listeners = Listeners(relay, (), (), tls.clients, **config.limits)
-        tasks.create_task(tls.run())
+        tasks.create_task(tls.run(logs_expiry=False))  # the main process logs it
         tasks.create_task(preload(*HTTP1_MODULES))
         tasks.create_task(_adopt_connections(connections, listeners))
         gc.freeze()

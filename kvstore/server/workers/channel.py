@@ -36,13 +36,6 @@ class WorkerConfig(NamedTuple):
     tls: TlsFiles
     unary_paths: dict[str, bool]
     limits: dict[str, Any]
-    authorities: bytes = b""
-    """``read_authorities`` at the member's start: all its processes must trust the same ones."""
-
-
-def read_authorities(tls: TlsFiles) -> bytes:
-    """Return the contents of the file with the trusted certificates, if there is one."""
-    return b"" if tls.trusted_ca is None else tls.trusted_ca.read_bytes()
 
 
 def window_bytes(message: dict[str, Any]) -> int:

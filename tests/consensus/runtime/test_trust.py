@@ -16,6 +16,7 @@ from consensus.runtime.credentials import (
 from consensus.runtime.rights import Right, right_of
 from consensus.runtime.secret import secret_contexts
 from consensus.runtime.tls import TlsFiles, client_context, server_context
+from consensus.runtime.trust import without_added_trust
 from consensus.syncobj.net.credentials import Credentials
 from consensus.syncobj.net.password import password_contexts
 from tests.certificates import Authority, handshake
@@ -84,6 +85,16 @@ def test_neither_side_trusts_the_system(system, tmp_path, create):
         handshake(server, client_context(stranger(system, client)))
     with pytest.raises(ssl.SSLCertVerificationError):
         handshake(server_context(stranger(system, client)), client)
+
+
+def test_a_directory_of_authorities_excludes_the_system(system, tmp_path):
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.load_verify_locations(capath=tmp_path)
+    server = server_context(stranger(system, context))
+    with pytest.raises(ssl.SSLCertVerificationError):
+        handshake(server, without_added_trust(context))
+    context.load_default_certs()
+    assert handshake(server, without_added_trust(context)).version()
 
 
 def test_without_a_ca_the_system_is_trusted(system):

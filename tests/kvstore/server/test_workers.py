@@ -128,11 +128,14 @@ def test_certificates_identify_users_and_restrict_access(members, tmp_path):
         other.get("k", timeout_s=2)
     member.wait_for("refused a client", '"worker"')
 
-    authority.file.write_text(2 * authority.file.read_text())
-    os.kill(ready_workers(member.log)[0], signal.SIGKILL)
-    member.wait_for("has changed: restart the member")
-    with client_of("root") as root:
+    successor = Authority(tmp_path / "successor")
+    of_server = authority.file.read_bytes()
+    authority.file.write_bytes(successor.file.read_bytes())
+    with Client(member.client, tls=Tls(None, *successor.sign("root"), ca_pem=of_server)) as root:
         assert root.get("k").value == b"v"
+    removed = Tls(None, *authority.sign("root"), ca_pem=of_server)
+    with Client(member.client, tls=removed) as root, pytest.raises(EtcdError):
+        root.get("k", timeout_s=2)
 
 
 @pytest.mark.slow

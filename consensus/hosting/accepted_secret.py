@@ -1,0 +1,118 @@
+"""A second secret that a member accepts, so that the group can change its secret while it serves.
+
+A member always connects with its own secret. In each of the three rolling restarts, every member
+accepts the own secret of every other member:
+
+    restart   own secret   accepted secret
+    1         former       new
+    2         new          former
+    3         new          none
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from typing import Final
+
+import attrs
+
+from consensus.errors import ConfigError
+from consensus.hosting.engines import peer_tls
+from consensus.problems import Code, Problem
+from consensus.runtime.credentials import context_of_client_port, credential_contexts
+from consensus.runtime.secret import (
+    contexts_of_all_forms,
+    plain_form,
+    secret_bytes,
+    secret_contexts,
+)
+from consensus.runtime.sockets import client_host
+from consensus.settings import MemberSettings
+
+CHECK_INTERVAL_S: Final = 1.0
+HOSTS_SHOWN: Final = 5
+
+_ARGUMENT: Final = "accepted_secret= (--accepted-secret-file)"
+
+
+class AcceptedSecret:
+    """Creates the TLS contexts for both secrets, and counts the uses of the accepted secret.
+
+    Attributes:
+        settings: the given settings, with the contexts of the peer port in place of the secret.
+        client_tls: the context of the client port, which also accepts the credentials of both.
+        last_use_s: when a connection with the accepted secret was last open, in seconds since 1970.
+
+    Raises:
+        ConfigError: the accepted secret is not valid, or does not fit the settings.
+    """
+
+    def __init__(self, settings: MemberSettings, accepted: str | bytes) -> None:
+        own = _checked_own_secret(settings, accepted)
+        # All keys are derived now: scrypt during a handshake would block the event loop.
+        of_secret = contexts_of_all_forms(accepted)
+        of_credentials = credential_contexts(accepted)
+        for _, context in (*of_secret, *of_credentials):
+            context.on_connection = self._add
+        server, client, _ = secret_contexts(own, of_secret)
+        options = {**settings.options, "tls_server": server, "tls_client": client}
+        self.settings = attrs.evolve(settings, secret=None, options=options)
+        self.client_tls = context_of_client_port(own, [*of_secret, *of_credentials])
+        self.last_use_s: float | None = None
+        self._hosts: dict[asyncio.BaseTransport, str] = {}
+        self._last_host = ""
+
+    @property
+    def connections(self) -> int:
+        """The number of open connections that use the accepted secret or its credentials."""
+        return len(self._hosts)
+
+    async def run(self) -> None:
+        """Note which connections are still open, until cancelled."""
+        while True:
+            await asyncio.sleep(CHECK_INTERVAL_S)
+            for transport, host in list(self._hosts.items()):
+                self._note_use(host)
+                if transport.is_closing():
+                    del self._hosts[transport]
+
+    def problems(self) -> list[Problem]:
+        """Return the warning that the change of the secret is not finished."""
+        hosts = sorted(set(self._hosts.values()))[:HOSTS_SHOWN]
+        if hosts:
+            use = f"connections that use it now: {self.connections}, from {', '.join(hosts)}"
+        elif self.last_use_s is None:
+            use = "no connection has used it since this member's start"
+        else:
+            moment = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(self.last_use_s))
+            use = f"no connection has used it since {moment}; the last was from {self._last_host}"
+        return [Problem(Code.SECRET_CHANGING, f"a second secret is accepted; {use}", hosts)]
+
+    def _add(self, transport: asyncio.BaseTransport) -> None:
+        address = transport.get_extra_info("peername")
+        host = client_host(address[0]) if isinstance(address, tuple) else "an unknown host"
+        self._hosts[transport] = host
+        self._note_use(host)
+
+    def _note_use(self, host: str) -> None:
+        self.last_use_s = time.time()
+        self._last_host = host
+
+
+def _checked_own_secret(settings: MemberSettings, accepted: str | bytes) -> str | bytes:
+    if settings.engine != "native":
+        raise ConfigError(f"{_ARGUMENT} needs the native engine")
+    if settings.secret is None:
+        raise ConfigError(f"{_ARGUMENT} also needs secret= (--secret-file)")
+    peer_tls(settings)  # it refuses a secret beside certificates
+    try:
+        accepted = secret_bytes(accepted)
+    except ConfigError as error:
+        raise ConfigError(f"{_ARGUMENT}: {error}") from None
+    if plain_form(accepted) == plain_form(secret_bytes(settings.secret)):
+        raise ConfigError(
+            f"{_ARGUMENT} is the same as the secret: one must be the former secret, and the other "
+            "the new secret"
+        )
+    return settings.secret

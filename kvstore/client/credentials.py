@@ -1,0 +1,51 @@
+"""gRPC's credentials from certificate files that can be renewed at any time."""
+
+from __future__ import annotations
+
+import grpc
+
+from consensus.runtime.logs import get_logger
+from kvstore.client.addresses import PemFiles, Tls, channel_credentials, read_files
+from kvstore.client.errors import TlsProblem
+from kvstore.client.failover import Unreachable
+
+log = get_logger(__name__)
+
+
+class RenewedCredentials:
+    """Reads the files for each connection, and keeps the last usable ones."""
+
+    def __init__(self) -> None:
+        self._usable: PemFiles | None = None
+        self._failure = ""
+
+    def load(self, tls: Tls) -> grpc.ChannelCredentials:
+        """Raise ``OSError`` or ``Unreachable`` only if the files have never been usable."""
+        return channel_credentials(tls, self._newest_usable(tls))
+
+    def _newest_usable(self, tls: Tls) -> PemFiles:
+        from kvstore.client.tlserrors import wrong_file
+
+        try:
+            files = read_files(tls)
+        except OSError as error:
+            if self._usable is None:
+                raise
+            self._warn(str(error))
+            return self._usable
+        is_known = files in (self._usable, PemFiles())
+        if is_known or not (failure := wrong_file(tls)):
+            self._usable = files
+            self._failure = ""
+            return files
+        if self._usable is not None:
+            self._warn(failure)
+            return self._usable
+        if files.ca == b"":  # gRPC may take that for "the system's authorities"
+            raise Unreachable(failure, TlsProblem.CERTIFICATE)
+        return files  # gRPC accepts some files that Python refuses, such as short keys
+
+    def _warn(self, failure: str) -> None:
+        if failure != self._failure:
+            self._failure = failure
+            log.warning("a new certificate cannot be used", reason=failure)
