@@ -446,15 +446,21 @@ class Runner:
         if self._starting is not None:
             self._starting.cancel()
             await asyncio.wait([self._starting])
-        try:
+        async with contextlib.AsyncExitStack() as cleanup:
+            # These run in reverse order, each also after an error of the others.
+            cleanup.callback(self._ended.set)
+            cleanup.push_async_callback(self._stop_node)
+            cleanup.push_async_callback(self.tasks.stop)
+            cleanup.push_async_callback(self._stop_ports)
             if self._supervising is not None:
                 await self._supervising
                 await transfer_before_stop(self.node)
-            await asyncio.gather(*(port.stop() for port in self.ports))
-            await self.tasks.stop()
-        finally:
-            await self._stop_node()
-            self._ended.set()
+
+    async def _stop_ports(self) -> None:
+        stops = [port.stop() for port in self.ports]
+        for outcome in await asyncio.gather(*stops, return_exceptions=True):
+            if outcome is not None:
+                raise outcome
 
 
 def _can_reopen(machine: StateMachine) -> bool:
