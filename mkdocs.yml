@@ -127,6 +127,7 @@ nav:
           - library/TYPES.md
           - library/LIMITS.md
           - library/CHECKS.md
+          - library/TRIAL.md
           - library/CLOCKS.md
           - library/MEMBERS.md
           - library/HTTP.md

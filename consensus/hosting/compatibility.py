@@ -15,6 +15,7 @@ import attrs
 
 from consensus.backup.file import open_backup, storage_errors
 from consensus.backup.history import StoredHistory, StoredState, read_history
+from consensus.engines.native.startup.startup import REPLACING
 from consensus.errors import ConsensusError, IncompatibleProgram, StorageError, Unsupported
 from consensus.group.attachment import takes_calls
 from consensus.group.checks import reports
@@ -160,7 +161,7 @@ def check_start(
         IncompatibleProgram: the member must not start.
     """
     identity = stored_identity(directory)
-    if identity is None or identity.rebuild_reason:
+    if identity is None or identity.rebuild_reason not in ("", REPLACING):
         return None
     try:
         return _check_directory(machine, directory, skip_calls, pause_at, is_start=True)

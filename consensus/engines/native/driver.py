@@ -34,7 +34,7 @@ from consensus.engines.native.snapshots.file import SnapshotFile
 from consensus.engines.native.snapshots.incoming import IncomingSnapshots
 from consensus.engines.native.snapshots.outgoing import KEPT_SHARE, OutgoingSnapshots
 from consensus.engines.native.snapshots.request import StateRequest
-from consensus.engines.native.startup.startup import StartUp, base_of
+from consensus.engines.native.startup.startup import REPLACING, StartUp, base_of
 from consensus.errors import DataDamaged, NotLeader, ReadFailed, SnapshotFailed, StorageError
 from consensus.raft.configuration import InvalidConfiguration
 from consensus.raft.invariants import check
@@ -63,9 +63,6 @@ SMALL_SNAPSHOT_BYTES: Final = 1024 * 1024
 
 HELD_APPLIED: Final = 200
 """Held commands that are applied in one slice of a restore; the last entry is applied whole."""
-
-REPLACING: Final = "The member stopped while its state was being replaced."
-"""The rebuild reason during the restore of a requested snapshot."""
 
 ReadDone = Callable[[int | None], None]
 

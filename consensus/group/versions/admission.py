@@ -148,7 +148,7 @@ class Admission:
             async with asyncio.timeout(min(timeout_s, SWITCH_S)):
                 while not (self._gate.is_settled or self._is_closed):
                     await self._gate.wait_changed()
-        return timeout_s - (time.monotonic() - began_s)
+        return max(0.0, timeout_s - (time.monotonic() - began_s))
 
     def _refusals(self, commands: Sequence[bytes]) -> dict[int, ConsensusError]:
         table, refused = self._exchange.table, dict[int, ConsensusError]()

@@ -41,6 +41,9 @@ from consensus.types import Position
 GROUP_ID: Final = 0
 """The only group of a data directory. Stored data and messages name it."""
 
+REPLACING: Final = "The member stopped while its state was being replaced."
+"""The rebuild reason during the restore of a requested snapshot, which is the newest on disk."""
+
 
 class _StateMissing(DataDamaged):
     """The log is intact, but the state from which it continues is damaged or distrusted."""
@@ -81,9 +84,10 @@ class StartUp:
         self._avoids_replay = can_ask and config.sends_state and not config.force_new_cluster
         self._set_rebuild_reason = storage.set_rebuild_reason
         try:
-            if rebuild_reason and not config.force_new_cluster:
+            repeats_restore = rebuild_reason == REPLACING and self._has_received_snapshot()
+            if rebuild_reason and not (config.force_new_cluster or repeats_restore):
                 raise _StateMissing(rebuild_reason)
-            if rebuild_reason:  # no other member is left, so its own snapshot and log must serve
+            if rebuild_reason:  # its own snapshot and log must serve
                 host.discard(rebuild_reason)
             base = self._settle(recovered)
         except DataDamaged as error:
@@ -110,6 +114,18 @@ class StartUp:
         self.core = self._new_core(RaftLog(base, entries), recovered.hard_state)
         if config.force_new_cluster:
             self._force_new_cluster(storage)
+
+    def _has_received_snapshot(self) -> bool:
+        """Return whether the newest snapshot is intact, and remove those of the replaced state."""
+        try:
+            stored = self._snapshots.newest()
+            if stored is None:
+                return False
+            self._snapshots.verify(stored.raft)
+        except DataDamaged:
+            return False
+        self._snapshots.remove_before(stored.raft.index)
+        return True
 
     def _await_state(self, recovered: RecoveredLog, reason: str) -> SnapshotMeta:
         """Empty the machine, and keep all other files; return the base of the log."""

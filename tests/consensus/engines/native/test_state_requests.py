@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -80,6 +81,25 @@ async def test_a_requested_state_replaces_the_machine_for_good(tmp_path: Path, l
         running.machine = other_code
         await running.start(name)
         await running.caught_up()
+
+
+async def test_a_start_repeats_an_interrupted_restore_without_other_members(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with group(tmp_path, machine=lambda name: Faulty()) as running:
+        name = await running.follower()
+        index = await diverge(running, name)
+        leader = await running.led()
+        await running.nodes[leader].read_index(PATIENCE_S)
+        commands = list(machine(running, leader).commands)
+        monkeypatch.setattr(machine(running, name), "restore_steps", Mock(side_effect=MemoryError))
+        running.engine(name).member.driver.request_state(index)
+        await asyncio.wait_for(running.nodes[name].wait_halted(), PATIENCE_S)
+        for each in NAMES:
+            await running.stop(each)
+        running.machine = other_code
+        await running.start(name)
+        assert machine(running, name).commands == commands
 
 
 async def test_a_member_votes_while_no_state_can_be_sent(tmp_path: Path) -> None:

@@ -163,7 +163,7 @@ def test_an_abort_interrupts_a_script_and_a_backup_does_not_wait(replica_group, 
     wait_until_sync((replica.directory / "trial.json").exists, WAIT_S)
     assert not replica.health().ready
     group.client().backup(tmp_path / "backup")
-    assert check_release(on_disk("v2", 2, convert="100"), tmp_path / "backup") == []
+    assert check_release(on_disk("v2", 2, convert="100")(), tmp_path / "backup") == []
     replica.abort_switch()
     wait_until_sync(lambda: THREAD_NAME not in {it.name for it in threading.enumerate()}, WAIT_S)
     group.restore(tmp_path / "backup", size=1, machines=(on_disk("v1", 1),))
@@ -195,15 +195,18 @@ def test_a_trial_that_has_ended_the_process_is_repeated_later(replica_group, mon
 
 
 def test_a_leader_whose_trial_has_failed_hands_over(replica_group):
-    def fail_in_trial():
-        if threading.current_thread().name == THREAD_NAME:
+    has_memory = threading.Event()
+
+    def convert():
+        if not has_memory.is_set():
             raise MemoryError
 
     group = begun(replica_group, with_sales("v1"))
     group.stop()
-    redeploy(group, with_sales("v2", convert=fail_in_trial), "a", "b")
+    redeploy(group, with_sales("v2", convert=convert), "a", "b")
     advice(group, "has failed on a, b")
-    redeploy(group, with_sales("v2", convert=lambda: None), "c")
+    has_memory.set()
+    redeploy(group, with_sales("v2", convert=convert), "c")
     assert_recovered(group, [1, 1])
 
 
@@ -241,7 +244,7 @@ def test_after_migrate_a_program_is_checked_and_deployed(replica_group, program,
     assert "activate" not in advice(group, "Switch to a corrected program with another").string
     assert group.replicas["a"].report().is_migrating
     corrected = program(label, 3, convert="100" if label == "v3" else None)
-    check_release(corrected, group.client_address("a"))
+    check_release(corrected(), group.client_address("a"))
     group._options["trial_timeout_s"] = WAIT_S
     group.switch(corrected)
     assert_recovered(group, [100 if label == "v3" else 1, 3])

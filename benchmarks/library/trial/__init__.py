@@ -1,0 +1,1 @@
+"""The cost of the trial of a migration."""
