@@ -63,7 +63,7 @@ def sources(tmp_path_factory):
     if EXTENSION is None:
         unavailable("`make dist` needs a C compiler")
     clone = tmp_path_factory.mktemp("clone")
-    run("git", "clone", ROOT, ".", cwd=clone)
+    run("git", "clone", "--config=core.symlinks=false", ROOT, ".", cwd=clone)
     output = run("make", "dist", f"VENV={sys.prefix}", f"--old-file={sys.prefix}/.dev", cwd=clone)
     assert output.count("PASSED") == 4
     return {
@@ -137,6 +137,7 @@ def test_each_installation_runs_its_programs(sources, source, tmp_path):
         run_the_first_command(scripts, tmp_path)
     if source.startswith("full"):
         run(scripts / "chaos", "--help", cwd=tmp_path)
+        run(scripts / "raftyard-chaos", "--help", cwd=tmp_path)
         with Cluster(Program("kvstore", (str(scripts / "kvstore"),)), tmp_path, size=1) as cluster:
             kvctl = (scripts / "kvctl", "--endpoints", cluster.endpoints[0])
             assert run(*kvctl, "put", "/config/title", "hello", cwd=tmp_path) == "OK\n"
@@ -159,10 +160,33 @@ def test_public_clients_of_etcd_work_on_the_fixtures_of_the_wheel(sources, tmp_p
     tests = (ROOT / "tests/kvstore/embed/public_clients.py").read_text()
     (tmp_path / "test_clients.py").write_text(tests)
     assert "3 passed" in run(scripts / "pytest", "test_clients.py", cwd=tmp_path)
+    run_unrelated_tests(scripts, tmp_path / "unrelated")
+
+
+def run_unrelated_tests(scripts, directory):
+    """A project has its own modules with the names of the four packages."""
+    (directory / "tests/chaos").mkdir(parents=True)
+    (directory / "tests/chaos/__init__.py").touch()
+    (directory / "tests/chaos/test_retry.py").write_text("def test_retry(): pass")
+    for name in "consensus", "kvstore", "statemachines":
+        (directory / f"{name}.py").write_text("raise SystemExit('imported')")
+    command = scripts / "python", "-m", "pytest"
+    assert "1 passed" in run(*command, cwd=directory)
+    fixtures = run(*command, "--fixtures", "-p", "no:raftyard_chaos", cwd=directory)
+    assert "replica_group" in fixtures and "chaos_cluster" not in fixtures
+
+
+@pytest.mark.parametrize("source", ["wheel", "full wheel"])
+def test_the_description_has_no_relative_links(sources, source):
+    (distribution,) = distributions(path=[str(sources[source])])
+    description = distribution.read_text("METADATA")
+    assert "class Counter" in description
+    assert not re.findall(r"\]\((?!https://).*", description)
 
 
 def test_the_extras_provide_the_command_and_the_other_engine(sources, tmp_path):
-    scripts = install(PYTHONS[-1], f"{sources['wheel']}[cli,pysyncobj]", tmp_path)
+    scripts = install(PYTHONS[-1], f"{sources['wheel']}[cli,pysyncobj]", tmp_path, "pytest")
+    run_unrelated_tests(scripts, tmp_path / "unrelated")
     run_the_first_command(scripts, tmp_path)
     client, peer = (f"http://127.0.0.1:{port}" for port in free_ports(2))
     serve = [scripts / "raftyard", "serve", "statemachines:Counter", "--engine=pysyncobj"]

@@ -69,3 +69,11 @@ def test_generated_modules_accept_older_runtimes():
     files = [file for name in PACKAGES for file in (ROOT / name).rglob("*_pb2.py")]
     assert files
     assert not [file for file in files if "runtime_version" in file.read_text()], "use `make proto`"
+
+
+def test_users_can_have_the_newest_pytest():
+    assert [bound.operator for bound in declared()["pytest"].specifier] == [">="]
+
+
+def test_both_distributions_have_the_same_license():
+    assert (ROOT / "library/LICENSE").read_text() == (ROOT / "LICENSE").read_text()

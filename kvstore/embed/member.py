@@ -19,6 +19,7 @@ class EmbeddedMember(Embedded):
 
     Without arguments it is a single member on free loopback ports, with temporary data. If an error
     halts the member, ``wait_stopped`` raises that error, or else the end of the block does.
+    A member that is stopped and started keeps its endpoint, unless another program has taken it.
 
     Args:
         *flags: the words of a ``kvstore`` command line, such as ``"--name=a"``.
@@ -98,7 +99,10 @@ class EmbeddedMember(Embedded):
             return self._last_run().wait_ended(timeout_s)
 
     def _launch(self, cleanup: ExitStack) -> None:
-        config = embedded_config(self._flags, self._settings, self._environment, cleanup)
+        former_url = self.endpoints[0] if self._thread else ""
+        config = embedded_config(
+            self._flags, self._settings, self._environment, cleanup, former_url
+        )
         self._thread = MemberThread(config)
         cleanup.callback(self._thread.stop)
 

@@ -14,7 +14,7 @@ from typing import Any, Final
 import attrs
 
 from consensus.errors import ConfigError, StorageError
-from consensus.launcher.ports import ReservedPorts
+from consensus.launcher.ports import ReservedPorts, is_in_use
 from kvstore.flags.definitions import FLAGS
 from kvstore.flags.golang import UsageError
 from kvstore.flags.sources import Settings, read_settings
@@ -44,8 +44,12 @@ def embedded_config(
     options: Mapping[str, Any],
     environment: Mapping[str, str],
     cleanup: ExitStack,
+    former_url: str = "",
 ) -> ServerConfig:
-    """Return the configuration; ``cleanup`` releases its free ports and temporary data."""
+    """Return the configuration; ``cleanup`` releases its free ports and temporary data.
+
+    ``former_url`` is the endpoint of the member's last run, to which its clients reconnect.
+    """
     arguments = list(flags)
     arguments += [_to_flag(name, value) for name, value in options.items() if value is not None]
     try:
@@ -56,7 +60,7 @@ def embedded_config(
         if settings[name] not in (FLAGS[name].default, "", "0"):
             refusal = ConfigError(f"an embedded member cannot use --{name}: {reason}")
             raise settings.with_origin(refusal)
-    values = {**_defaults(settings, cleanup), **settings.values, "workers": "0"}
+    values = {**_defaults(settings, cleanup, former_url), **settings.values, "workers": "0"}
     config = make_config(attrs.evolve(settings, values=values))
     if any(url.port == 0 and not url.is_unix for url in config.client_urls):
         raise ConfigError("--listen-client-urls has port 0; omit the setting to get a free port")
@@ -89,14 +93,15 @@ def free_url(cleanup: ExitStack, *, secure: bool = False) -> str:
     return f"{'https' if secure else 'http'}://{ports.reserve()}"
 
 
-def _defaults(settings: Settings, cleanup: ExitStack) -> dict[str, str]:
+def _defaults(settings: Settings, cleanup: ExitStack, former_url: str) -> dict[str, str]:
     """Return the defaults that differ from those of the command."""
     defaults: dict[str, str] = {}
     if settings.is_from_file:
         return defaults
     if "advertise-client-urls" not in settings:
         secure = bool(settings["cert-file"] or settings["auto-tls"])
-        urls = settings.values.get("listen-client-urls") or free_url(cleanup, secure=secure)
+        urls = settings.values.get("listen-client-urls")
+        urls = urls or _if_free(former_url) or free_url(cleanup, secure=secure)
         defaults["listen-client-urls"] = urls
         defaults["advertise-client-urls"] = urls
     if any(settings[name] for name in NAME_OTHER_MEMBERS):
@@ -111,6 +116,10 @@ def _defaults(settings: Settings, cleanup: ExitStack) -> dict[str, str]:
         if is_temporary:
             defaults["initial-advertise-peer-urls"] = defaults["listen-peer-urls"]
     return defaults
+
+
+def _if_free(url: str) -> str:
+    return url if url and not is_in_use(url.partition("://")[2]) else ""
 
 
 def _to_flag(keyword: str, value: Any) -> str:

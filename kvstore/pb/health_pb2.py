@@ -5,12 +5,10 @@
 # Protobuf Python Version: 7.35.1
 """Generated protocol buffer code."""
 from google.protobuf import descriptor as _descriptor
-from kvstore.pb.pool import POOL as _POOL
-from google.protobuf import symbol_database as _symbol_database
+from kvstore.pb.pool import POOL as _POOL, define_names as _define_names
 from google.protobuf.internal import builder as _builder
 # @@protoc_insertion_point(imports)
 
-_sym_db = _symbol_database.Default()
 
 
 
@@ -19,7 +17,7 @@ DESCRIPTOR = _POOL.AddSerializedFile(b'\n\x17kvstore/pb/health.proto\x12\x0egrpc
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
-_builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'kvstore.pb.health_pb2', _globals)
+_define_names(DESCRIPTOR, 'kvstore.pb.health_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_HEALTHCHECKREQUEST']._serialized_start=43

@@ -5,12 +5,10 @@
 # Protobuf Python Version: 7.35.1
 """Generated protocol buffer code."""
 from google.protobuf import descriptor as _descriptor
-from kvstore.pb.pool import POOL as _POOL
-from google.protobuf import symbol_database as _symbol_database
+from kvstore.pb.pool import POOL as _POOL, define_names as _define_names
 from google.protobuf.internal import builder as _builder
 # @@protoc_insertion_point(imports)
 
-_sym_db = _symbol_database.Default()
 
 
 from kvstore.pb import etcdserverpb_pb2 as kvstore_dot_pb_dot_etcdserverpb__pb2
@@ -21,7 +19,7 @@ DESCRIPTOR = _POOL.AddSerializedFile(b'\n\x1dkvstore/pb/v3electionpb.proto\x12\x
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
-_builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'kvstore.pb.v3electionpb_pb2', _globals)
+_define_names(DESCRIPTOR, 'kvstore.pb.v3electionpb_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_CAMPAIGNREQUEST']._serialized_start=103

@@ -15,12 +15,14 @@ from statemachines.sqlite.dbapi.options import url_options
 
 _LEVELS: Final = {
     "SERIALIZABLE": ("DEFERRED", dbapi.LEGACY_TRANSACTION_CONTROL),
+    "READ UNCOMMITTED": ("DEFERRED", dbapi.LEGACY_TRANSACTION_CONTROL),
     "IMMEDIATE": ("IMMEDIATE", False),
     "AUTOCOMMIT": (None, dbapi.LEGACY_TRANSACTION_CONTROL),
 }
 """The driver's ``isolation_level`` and ``autocommit`` for each level of the dialect.
 
 "IMMEDIATE" takes the lease before the first read in both of the driver's modes.
+"READ UNCOMMITTED" is serializable, as in SQLite without a shared cache.
 """
 
 

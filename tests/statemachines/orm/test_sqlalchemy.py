@@ -59,7 +59,7 @@ def test_a_url_names_endpoints_a_machine_and_a_secret(serve):
         select_one(url.set(database="Counter"))
 
 
-@pytest.mark.parametrize("level", ["IMMEDIATE", "AUTOCOMMIT"])
+@pytest.mark.parametrize("level", ["IMMEDIATE", "AUTOCOMMIT", "READ UNCOMMITTED"])
 def test_the_level_of_an_engine(address, level):
     assert select_one(f"sqlite+raftyard://{address}", isolation_level=level) == 1
 

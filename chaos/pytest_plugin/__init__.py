@@ -1,4 +1,8 @@
-"""The fixture ``chaos_cluster``. pytest always loads this module, so it imports little."""
+"""The fixture ``chaos_cluster``.
+
+This directory is also installed as ``_raftyard_chaos_plugin``, which every pytest session
+loads. So only a fixture may import ``chaos``: a project can have its own module of that name.
+"""
 
 from __future__ import annotations
 

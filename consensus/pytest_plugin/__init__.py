@@ -1,4 +1,8 @@
-"""The fixture ``replica_group``. pytest always loads this module, so it imports little."""
+"""The fixture ``replica_group``.
+
+This directory is also installed as ``_raftyard_consensus_plugin``, which every pytest session
+loads. So only a fixture may import ``consensus``: a project can have its own module of that name.
+"""
 
 from __future__ import annotations
 

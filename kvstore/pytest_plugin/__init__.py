@@ -1,4 +1,8 @@
-"""The fixtures of kvstore. pytest always loads this module, so it imports little."""
+"""The fixtures of kvstore.
+
+This directory is also installed as ``_raftyard_kvstore_plugin``, which every pytest session
+loads. So only a fixture may import ``kvstore``: a project can have its own module of that name.
+"""
 
 from __future__ import annotations
 
