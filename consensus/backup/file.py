@@ -21,6 +21,7 @@ import attrs
 
 from consensus.errors import DataDamaged, StorageError
 from consensus.machines.machine_record import FILE_NAME
+from consensus.runtime.system.files import replace_file
 from consensus.statemachine import SNAPSHOT_CHUNK_BYTES_MAX
 from consensus.storage.directory import stored_group
 from consensus.storage.durable import sync_directory, sync_file
@@ -184,9 +185,9 @@ class BackupWriter:
         return self
 
     def __exit__(self, *exc_info: object) -> None:
-        self._temporary.unlink(missing_ok=True)
         with contextlib.suppress(OSError):  # it repeats the error of a write
             self._file.close()
+        self._temporary.unlink(missing_ok=True)
 
     def write(self, data: bytes) -> None:
         """Append the next bytes of the backup to a temporary file, or raise ``StorageError``."""
@@ -199,7 +200,8 @@ class BackupWriter:
             self._file.flush()
             sync_file(self._file.fileno())
             info = BackupReader(self._file, "the received backup").info
-            self._temporary.replace(self._path)
+            self._file.close()
+            replace_file(self._temporary, self._path)
             sync_directory(self._path.parent)
         return info
 

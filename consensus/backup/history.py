@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-import fcntl
+import io
 import json
 import os
 import shutil
@@ -27,6 +27,7 @@ from consensus.group.failures.notes import Notes
 from consensus.group.failures.votes import PREFIX, Ballot, Verdict, Vote
 from consensus.group.switch.entries import without_program_headers
 from consensus.raft.configuration import Configuration
+from consensus.runtime.system.files import open_descriptor, pread, try_lock
 from consensus.runtime.threads import in_thread
 from consensus.storage.directory import IDENTITY
 from consensus.storage.files import File, FileSystem
@@ -133,7 +134,7 @@ class StoredHistory:
         """Return whether a member runs in the directory."""
         try:
             with (self.directory / "lock").open("rb") as lock:
-                fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
+                try_lock(lock.fileno(), shared=True)
         except OSError as error:
             return isinstance(error, BlockingIOError)
         return False
@@ -295,11 +296,11 @@ class _ReadOnlyFile(File):
     """Ignores the repair of an interrupted write, which reading the log includes."""
 
     def __init__(self, path: Path) -> None:
-        self._file = path.open("rb", buffering=0)
+        self._file = io.FileIO(path, opener=open_descriptor)
 
     def read(self, offset: int, size: int) -> bytes:
         _check_awaited()
-        return os.pread(self._file.fileno(), size, offset)
+        return pread(self._file.fileno(), size, offset)
 
     def size(self) -> int:
         return os.fstat(self._file.fileno()).st_size

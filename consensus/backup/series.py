@@ -141,7 +141,7 @@ class BackupSeries:
         # No cache answers this call. So a volume that hangs holds up the attempt here, before the
         # member takes a snapshot.
         with contextlib.suppress(OSError):
-            os.statvfs(directory)
+            shutil.disk_usage(directory)
 
     def check_space(self, size: int) -> None:
         """Raise ``StorageError`` if a backup that has reached ``size`` endangers the member's disk.

@@ -14,6 +14,7 @@ from consensus.console.development import DevelopmentGroup
 from consensus.console.operations import ConsoleOperations
 from consensus.console.server import serving
 from consensus.remote.client import Client
+from consensus.runtime.system.processes import on_stop
 from consensus.runtime.timeouts import PROPOSE_TIMEOUT_S
 
 _port = click.option(
@@ -75,7 +76,7 @@ def dev(
 
     async def run(group: DevelopmentGroup) -> None:
         if task := asyncio.current_task():
-            asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, task.cancel)
+            on_stop(task.cancel, [signal.SIGTERM])
         async with (
             Client(group.endpoints, operation_timeout_s=PROPOSE_TIMEOUT_S) as client,
             serving(ConsoleOperations(client, PROPOSE_TIMEOUT_S, group).routes, port) as address,

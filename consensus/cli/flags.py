@@ -239,7 +239,8 @@ def read_secret(path: Path | str | None) -> bytes | None:
     """Return the content of ``--secret-file``, or else of ``RAFTYARD_SECRET``."""
     if path is not None:
         return _read_file(Path(path), "--secret-file")
-    return os.environb.get(b"RAFTYARD_SECRET")
+    secret = os.environ.get("RAFTYARD_SECRET")
+    return None if secret is None else os.fsencode(secret)
 
 
 def read_accepted_secret(path: Path | str | None) -> bytes:

@@ -8,7 +8,6 @@ from typing import Any, Final, get_args
 
 import attrs
 import click
-import uvloop
 
 from consensus.cli.common import DEFAULT_CLIENT_URL, fail
 from consensus.cli.flags import (
@@ -31,6 +30,7 @@ from consensus.runtime import descriptors
 from consensus.runtime.credentials import context_of_client_port
 from consensus.runtime.logoutput import open_standard_streams
 from consensus.runtime.logs import LEVELS, log_to_stdout
+from consensus.runtime.system.loops import run_server
 from consensus.runtime.timeouts import TRIAL_TIMEOUT_S
 from consensus.settings import EngineName, data_directory
 
@@ -243,5 +243,5 @@ def serve(machine: str, data_dir: Path | None, **options: Any) -> None:
     open_standard_streams()
     log_to_stdout(flags["log-level"], flags["log-format"])
     descriptors.raise_fd_limit()
-    if reason := uvloop.run(run()):
+    if reason := run_server(run()):
         fail(f"stopped: {reason}")

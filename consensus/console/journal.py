@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from consensus.console.sources import Stamp
+from consensus.runtime.system.files import open_descriptor
 
 READ_BYTES: Final = 1024 * 1024
 
@@ -20,7 +21,7 @@ class JournalWriter:
     """Appends the records of one member."""
 
     def __init__(self, path: Path) -> None:
-        self._descriptor = os.open(path, os.O_WRONLY | os.O_APPEND)
+        self._descriptor = open_descriptor(path, os.O_WRONLY | os.O_APPEND)
 
     def add_source(self, path: str, stamp: Stamp) -> None:
         self._append(["source", path, stamp])

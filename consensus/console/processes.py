@@ -5,13 +5,13 @@ from __future__ import annotations
 import contextlib
 import os
 import subprocess
-import termios
 from collections.abc import Sequence
 from typing import IO
 
 from consensus.errors import ConfigError
 from consensus.launcher.guardian import Guardian
 from consensus.launcher.processes import stop_all
+from consensus.runtime.system.processes import restored_terminal
 
 
 class Children:
@@ -24,45 +24,31 @@ class Children:
 
     def spawn(self, command: Sequence[str], output: IO[bytes]) -> subprocess.Popen[bytes]:
         """Start a process without a terminal."""
-        process = subprocess.Popen(
+        process = self._guardian.start(
             command,
             stdin=subprocess.DEVNULL,
             stdout=output,
             stderr=output,
             env=_environment(),
-            process_group=self._guardian.process_group,
         )
         self._processes = [other for other in self._processes if other.poll() is None]
         self._processes.append(process)
         return process
 
     def spawn_application(self, command: Sequence[str], **variables: str) -> None:
-        """Start a process that can read the terminal, as ``breakpoint()`` does.
-
-        It gets a session of its own, because the kernel stops a background process group that reads
-        its controlling terminal. It is not reaped before ``close``, so its ID is not used again.
-        """
-        with contextlib.suppress(termios.error):  # there is no terminal
-            self._cleanup.callback(_restore_terminal, termios.tcgetattr(0))
+        """Start a process that can read the terminal, as ``breakpoint()`` does."""
+        self._cleanup.enter_context(restored_terminal())
         try:
             environment = _environment() | variables
-            process = subprocess.Popen(command, env=environment, start_new_session=True)
+            process = self._guardian.start_interactive(command, env=environment)
         except OSError as error:
             raise ConfigError(f"cannot run {command[0]}: {error.strerror}") from None
-        self._guardian.add_group(process.pid)
         self._cleanup.callback(stop_all, [process], timeout_s=2)
 
     def close(self) -> None:
         """Stop the application, and then the other processes."""
         self._cleanup.close()
         stop_all(self._processes, timeout_s=2)
-
-
-def _restore_terminal(attributes: list[int | list[bytes | int]]) -> None:
-    """Undo the settings of a debugger that was killed at its prompt."""
-    with contextlib.suppress(termios.error, OSError):
-        if termios.tcgetattr(0) != attributes and os.tcgetpgrp(0) == os.getpgrp():
-            termios.tcsetattr(0, termios.TCSANOW, attributes)
 
 
 def _environment() -> dict[str, str]:

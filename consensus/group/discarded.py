@@ -6,6 +6,7 @@ The directory ``machines/NAME`` becomes ``machines/NAME.discarded/N``, where ``N
 from __future__ import annotations
 
 import contextlib
+import os
 import shutil
 from pathlib import Path
 from typing import Final
@@ -13,7 +14,8 @@ from typing import Final
 from consensus.errors import DataDamaged, StorageError
 from consensus.machines.adapter import Adapter
 from consensus.runtime.logs import get_logger
-from consensus.storage.durable import make_directory, sync_directory, sync_file
+from consensus.runtime.system.files import sync_path
+from consensus.storage.durable import make_directory, sync_directory
 
 log = get_logger(__name__)
 
@@ -53,7 +55,9 @@ def set_aside(adapter: Adapter, directory: Path, *, is_open: bool = True) -> Non
     kept = parent / str(max((int(each.name) for each in _copies(parent)), default=0) + 1)
     try:
         make_directory(parent)
-        if directory.is_symlink() or directory.is_mount():  # the machine must stay on that disk
+        if directory.is_symlink() or os.path.ismount(
+            directory
+        ):  # the machine must stay on that disk
             _copy(directory, kept)
         else:
             directory.rename(kept)
@@ -100,5 +104,4 @@ def _copy(source: Path, target: Path) -> None:
         if path.is_dir():
             sync_directory(path)
         elif path.is_file():
-            with path.open("rb") as file:
-                sync_file(file.fileno())
+            sync_path(path)

@@ -29,6 +29,7 @@ from consensus.machines.errors import UncertainFailure
 from consensus.machines.frames import used_machines
 from consensus.machines.results import load_result
 from consensus.runtime.logs import get_logger
+from consensus.runtime.system.files import replace_file
 from consensus.runtime.threadpool import ThreadPool
 from consensus.statemachine import (
     StateSnapshot,
@@ -68,7 +69,7 @@ def write_checkpoint(directory: Path, checkpoint: Checkpoint) -> None:
         file.write(digest.digest())
         file.flush()
         sync_file(file.fileno())
-    temporary.replace(directory / CHECKPOINT_FILE)
+    replace_file(temporary, directory / CHECKPOINT_FILE)
     sync_directory(directory)
 
 

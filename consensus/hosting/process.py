@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import signal
 import ssl
 from collections.abc import Mapping, Sequence
 from types import MappingProxyType
@@ -16,6 +15,7 @@ from consensus.runtime.extras import needs_extra
 from consensus.runtime.logoutput import retry_outputs_forever
 from consensus.runtime.logs import get_logger, log_loop_error
 from consensus.runtime.supervisor import TaskSupervisor, Work
+from consensus.runtime.system.processes import on_stop
 from consensus.runtime.systemd import ServiceNotifier
 
 with needs_extra("server"):
@@ -33,8 +33,7 @@ async def run_process(runner: Runner, client_addresses: Sequence[str]) -> str:
     systemd = ServiceNotifier()
     loop = asyncio.get_running_loop()
     loop.set_exception_handler(log_loop_error)
-    for number in (signal.SIGTERM, signal.SIGINT):
-        loop.add_signal_handler(number, runner.begin_stop)
+    on_stop(runner.begin_stop)
     runner.background |= {"systemd notification": systemd.run, "log outputs": retry_outputs_forever}
     try:
         with contextlib.suppress(Stopped):

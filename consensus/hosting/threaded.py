@@ -41,7 +41,7 @@ class RunnerThread:
     """Starts and stops a runner from other threads. It takes no lock, for signal handlers."""
 
     def __init__(self, runner: Runner, name: str, switch_interval_s: float | None = None) -> None:
-        from consensus.runtime.gil import GilKeepingLoop  # it loads ctypes
+        from consensus.runtime.system.gil import GilKeepingLoop  # it loads ctypes
 
         self.runner = runner
         self.thread = LoopThread(name, GilKeepingLoop)

@@ -19,6 +19,7 @@ import attrs
 
 from consensus.launcher.ports import free_addresses
 from consensus.launcher.processes import STOP_TIMEOUT_S, log_tail, spawn, stop_all
+from consensus.runtime.system.processes import SIGKILL, send_stop
 
 READY_TIMEOUT_S: Final = 60.0
 POLL_S: Final = 0.02
@@ -193,10 +194,10 @@ class Cluster:
             raise
         return self
 
-    def kill(self, member: MemberProcess, how: signal.Signals = signal.SIGKILL) -> None:
+    def kill(self, member: MemberProcess, how: signal.Signals = SIGKILL) -> None:
         """Send ``how`` to one member and wait for its end."""
         if member.process is not None:
-            member.process.send_signal(how)
+            send_stop(member.process, how)
             member.process.wait(STOP_TIMEOUT_S)
             member.process = None
 

@@ -2,6 +2,9 @@
 
 The search binds without ``SO_REUSEADDR``, so it skips ports that another search has reserved.
 Servers set this option, and can listen on a reserved port.
+
+Only Linux allows that. On other systems, a search reserves a port by binding its *marker*, which is
+another port.
 """
 
 from __future__ import annotations
@@ -12,11 +15,15 @@ import socket
 from typing import Final
 
 from consensus.runtime.addresses import join_address, split_address
+from consensus.runtime.system.sockets import can_bind_twice
 
 HOST: Final = "127.0.0.1"
 PORTS: Final = range(24_000, 32_000)
 """Below the kernel's ephemeral ports: an outgoing connection could take one of those while its
 member is stopped."""
+
+MARKER_OFFSET: Final = 10_000
+"""Markers are also below the ephemeral ports of macOS and Windows."""
 
 PORT_ATTEMPTS_MAX: Final = 1000
 
@@ -25,11 +32,11 @@ def free_ports(count: int, host: str = HOST) -> list[int]:
     """Return different free ports. Other searches skip them for about a minute."""
     ports: list[int] = []
     while len(ports) < count:
-        with _bind_free_port(host) as server:
-            port = server.getsockname()[1]
+        port, server = _reserve(host)
+        with server:
             # The side that closes a connection first keeps its port in the state TIME_WAIT.
             server.listen()
-            with socket.create_connection((host, port)):
+            with socket.create_connection(server.getsockname()):
                 server.accept()[0].close()
         if port not in ports:
             ports.append(port)
@@ -49,8 +56,8 @@ class ReservedPorts:
 
     def reserve(self) -> str:
         """Reserve a free port, and return its "host:port"."""
-        holder = _bind_free_port(HOST)
-        address = join_address(*holder.getsockname())
+        port, holder = _reserve(HOST)
+        address = join_address(HOST, port)
         self._sockets[address] = holder
         return address
 
@@ -71,14 +78,21 @@ def is_in_use(address: str) -> bool:
     return False
 
 
-def _bind_free_port(host: str) -> socket.socket:
-    holder = socket.socket()
+def _reserve(host: str) -> tuple[int, socket.socket]:
+    """Return a free port, and the socket that reserves it."""
     for _ in range(PORT_ATTEMPTS_MAX):
+        port = secrets.choice(PORTS)
+        holder = socket.socket()
         try:
-            holder.bind((host, secrets.choice(PORTS)))
+            if can_bind_twice():
+                holder.bind((host, port))
+                holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            else:
+                holder.bind((host, port + MARKER_OFFSET))
+                with socket.socket() as probe:
+                    probe.bind((host, port))
         except OSError:
-            continue
-        holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        return holder
-    holder.close()
+            holder.close()
+        else:
+            return port, holder
     raise OSError(f"{host} has no free port between {PORTS[0]} and {PORTS[-1]}")

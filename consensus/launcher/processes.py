@@ -10,6 +10,8 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
+from consensus.runtime.system.processes import send_stop, start_process
+
 STOP_TIMEOUT_S: Final = 10.0
 LOG_TAIL_BYTES: Final = 4000
 
@@ -31,7 +33,7 @@ def spawn(
         own_session: signals of the terminal, such as Ctrl-C, do not reach it.
     """
     with log.open("ab") as output:
-        return subprocess.Popen(
+        return start_process(
             command,
             stdin=subprocess.DEVNULL,
             stdout=output,
@@ -49,8 +51,7 @@ def stop_all(
 ) -> None:
     """Send a signal to processes, paused ones included; kill those that do not end in time."""
     for process in processes:
-        process.send_signal(how)
-        process.send_signal(signal.SIGCONT)
+        send_stop(process, how)
     deadline = time.monotonic() + timeout_s
     for process in processes:
         try:

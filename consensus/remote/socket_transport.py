@@ -5,19 +5,18 @@ from __future__ import annotations
 import _socket  # gevent replaces the class in ``socket`` by one that belongs to a thread
 import asyncio
 import contextlib
-import select
 import socket
 import ssl
 from collections.abc import Callable
 from importlib import import_module
 from typing import Any, Final
 
+from consensus.runtime.system.sockets import socket_waiter
 from consensus.runtime.threads import switching_hub, unpatched
 
 RECEIVE_BYTES: Final = 64 << 10
 
-_new_poll: Final = unpatched("select", "poll") if hasattr(select, "poll") else None
-"""None on Windows, whose ``select`` has no limit for the number of a descriptor."""
+_wait_in_thread: Final = socket_waiter(unpatched)
 
 
 class _Socket(_socket.socket):
@@ -148,9 +147,4 @@ def _wait(descriptor: int, writes: bool, timeout_s: float) -> bool:
         except _WaitEnded:
             return False
         return True
-    if _new_poll is None:
-        writing = [descriptor] if writes else []
-        return any(unpatched("select", "select")([descriptor], writing, [], timeout_s))
-    poll = _new_poll()
-    poll.register(descriptor, select.POLLIN | select.POLLOUT if writes else select.POLLIN)
-    return bool(poll.poll(timeout_s * 1000))
+    return _wait_in_thread(descriptor, writes, timeout_s)

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import fcntl
-import termios
 from typing import Any, Final, cast
 
 from consensus.errors import QueueFull
@@ -13,6 +11,7 @@ from consensus.remote.frames import DEAD_HOST_S
 from consensus.runtime import request_limits
 from consensus.runtime.connections import reset, set_tcp_timeout
 from consensus.runtime.request_limits import request_memory
+from consensus.runtime.system.sockets import unacknowledged_bytes
 
 UNREAD_BYTES_MAX: Final = 64 << 20
 """Unread answers in one event loop above which large answers to queries are refused."""
@@ -58,7 +57,7 @@ class AnswerBuffer(asyncio.Protocol, asyncio.Transport):
         self._is_full = self._is_protocol_paused = self._is_closing = False
         self._timer: asyncio.TimerHandle | None = None
         self._stalled_s = 0.0
-        self._system_bytes = b""
+        self._system_bytes = -1
 
     # -- protocol of the transport ---------------------------------------------------------------
 
@@ -196,7 +195,7 @@ class AnswerBuffer(asyncio.Protocol, asyncio.Transport):
         # A socket accepts data only after megabytes were read. Linux also reports smaller steps.
         with contextlib.suppress(AttributeError, OSError, ValueError):
             descriptor, previous = self.get_extra_info("socket").fileno(), self._system_bytes
-            self._system_bytes = fcntl.ioctl(descriptor, termios.TIOCOUTQ, bytes(4))
+            self._system_bytes = unacknowledged_bytes(descriptor)
             if self._system_bytes != previous:
                 self._note_progress()
         if self._stalled_s >= request_limits.STALLED_S or (

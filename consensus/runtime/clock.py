@@ -35,12 +35,12 @@ from collections.abc import Callable
 from typing import Final, Protocol
 
 from consensus.errors import ConfigError
+from consensus.runtime.system.host import uptime_s
 
 CLOCK_FILE_VARIABLE: Final = "RAFTYARD_CLOCK_FILE"
 CLOCK_FILE: Final = struct.Struct("<qQ")
 
 _READINGS: Final = struct.Struct("<Q")
-_BOOTTIME: Final[int | None] = getattr(time, "CLOCK_BOOTTIME", None)
 
 SLEW: Final = 0.01
 
@@ -78,7 +78,7 @@ class SystemClock:
 
     def steady_s(self) -> float:
         """Return a monotonic clock in seconds, which includes suspended time where possible."""
-        return time.clock_gettime(_BOOTTIME) if _BOOTTIME is not None else time.monotonic()
+        return uptime_s()
 
 
 class SteadyClock:

@@ -11,6 +11,8 @@ from collections.abc import Callable, Coroutine, Sequence
 from functools import partial
 from typing import Any, Final, TypeVar
 
+from consensus.runtime.system.sockets import set_option
+
 T = TypeVar("T")
 
 ATTEMPT_DELAY_S: Final = 0.25
@@ -105,26 +107,26 @@ async def first_success(
 def set_tcp_timeout(transport: asyncio.BaseTransport, timeout_s: float) -> None:
     """Let the system close a connection, also an idle one, whose other host does not answer."""
     probe_s = math.ceil(timeout_s / 4)
-    _set_option(transport, socket.SOL_SOCKET, "SO_KEEPALIVE", 1)
+    connection = _socket_of(transport)
+    set_option(connection, socket.SOL_SOCKET, "SO_KEEPALIVE", 1)
     for name, value in (
         ("TCP_KEEPIDLE", probe_s),
         ("TCP_KEEPINTVL", probe_s),
         ("TCP_KEEPCNT", 3),
         ("TCP_USER_TIMEOUT", int(timeout_s * 1000)),
     ):
-        _set_option(transport, socket.IPPROTO_TCP, name, value)
+        set_option(connection, socket.IPPROTO_TCP, name, value)
 
 
 def reset(transport: asyncio.WriteTransport) -> None:
     """Close a connection and discard its unsent data, which could arrive minutes later."""
     if not transport.is_closing():
-        _set_option(transport, socket.SOL_SOCKET, "SO_LINGER", struct.pack("ii", 1, 0))
+        connection = _socket_of(transport)
+        set_option(connection, socket.SOL_SOCKET, "SO_LINGER", struct.pack("ii", 1, 0))
         transport.abort()
 
 
-def _set_option(
-    transport: asyncio.BaseTransport, level: int, name: str, value: int | bytes
-) -> None:
-    # Unix sockets, closed sockets and some systems lack the options.
-    with contextlib.suppress(AttributeError, OSError, ValueError):
-        transport.get_extra_info("socket").setsockopt(level, getattr(socket, name), value)
+def _socket_of(transport: asyncio.BaseTransport) -> object:
+    with contextlib.suppress(AttributeError, OSError, ValueError):  # it is closed
+        return transport.get_extra_info("socket")
+    return None

@@ -7,8 +7,6 @@ the reserved descriptors are free, as etcd does.
 from __future__ import annotations
 
 import asyncio
-import contextlib
-import resource
 import socket
 import ssl
 import time
@@ -17,6 +15,10 @@ from typing import Final
 
 from consensus.runtime import forksafety
 from consensus.runtime.logs import get_logger
+from consensus.runtime.system.host import descriptor_limit
+from consensus.runtime.system.host import raise_fd_limit as raise_fd_limit
+from consensus.runtime.system.loops import Readiness
+from consensus.runtime.system.sockets import descriptors_in_use
 from consensus.runtime.verification import report_connection
 
 log = get_logger(__name__)
@@ -35,22 +37,12 @@ WARNING_INTERVAL_S: Final = 60.0
 _next_warning_s = 0.0
 
 
-def raise_fd_limit() -> None:
-    """Raise the soft limit of this process to its hard limit."""
-    _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    with contextlib.suppress(OSError, ValueError):  # some systems refuse their own hard limit
-        resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
-
-
 def may_keep(descriptor: int, *, is_peer: bool = False) -> bool:
-    """Return whether a new connection leaves the reserved descriptors free; warn if it does not.
-
-    The system assigns the lowest free number, so all lower descriptors are in use.
-    """
+    """Return whether a new connection leaves the reserved descriptors free; warn if it does not."""
     global _next_warning_s
-    limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+    limit = descriptor_limit()
     reserved = min(RESERVED, limit // 3) // (2 if is_peer else 1)
-    if limit == resource.RLIM_INFINITY or descriptor < limit - reserved:
+    if descriptors_in_use(descriptor) < limit - reserved:
         return True
     if time.monotonic() >= _next_warning_s:
         _next_warning_s = time.monotonic() + WARNING_INTERVAL_S
@@ -94,6 +86,7 @@ class Acceptor:
         self._loop = asyncio.get_running_loop()
         self._starting: dict[asyncio.Task[None], None] = {}
         """Connections that have no protocol yet, the oldest first."""
+        self._readiness = Readiness(bound.fileno(), self._accept)
         bound.setblocking(False)
         forksafety.close_in_children(bound.fileno())
         self._resume()
@@ -101,7 +94,7 @@ class Acceptor:
     def close(self) -> None:
         """Close the listening socket, and end the unfinished handshakes."""
         if self._bound.fileno() >= 0:
-            self._loop.remove_reader(self._bound.fileno())
+            self._readiness.stop()
             self._bound.close()
             for task in self._starting:
                 self._loop.call_soon(self._end_handshake, task)  # once its transport has the socket
@@ -120,7 +113,7 @@ class Acceptor:
 
     def _resume(self) -> None:
         if self._bound.fileno() >= 0:
-            self._loop.add_reader(self._bound.fileno(), self._accept)
+            self._readiness.start()
 
     def _accept(self) -> None:
         for _ in range(ACCEPTS_MAX):
@@ -129,7 +122,7 @@ class Acceptor:
             except (BlockingIOError, ConnectionError):
                 return
             except OSError:  # the process or the system has no descriptors or buffers
-                self._loop.remove_reader(self._bound.fileno())
+                self._readiness.stop()
                 self._loop.call_later(ACCEPT_PAUSE_S, self._resume)
                 return
             descriptor = connection.fileno()

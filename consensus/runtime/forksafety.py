@@ -20,18 +20,12 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import errno
-import mmap
 import os
-import select
-import selectors
-import sys
 import weakref
 from collections.abc import Callable
 from typing import Any, Final, Protocol
 
-_CAN_FORK: Final = hasattr(os, "register_at_fork")
-"""False on Windows, where only clients run."""
-_MADV_WIPEONFORK: Final = 18
+from consensus.runtime.system.forks import CAN_FORK, after_fork, detach_loop, new_fork_mark
 
 
 class Forkable(Protocol):
@@ -41,23 +35,12 @@ class Forkable(Protocol):
         """Stop, without an effect outside of this process's memory."""
 
 
-def _new_fork_mark() -> mmap.mmap | bytes:
-    """Return memory that begins with 1 here and with 0 in children. Without Linux it is 0."""
-    if sys.platform == "linux":
-        with contextlib.suppress(OSError):
-            page = mmap.mmap(-1, mmap.PAGESIZE, flags=mmap.MAP_PRIVATE)
-            page.madvise(_MADV_WIPEONFORK)
-            page[0] = 1
-            return page
-    return b"\0"
-
-
 class _Registry:
     """What one process has registered."""
 
     def __init__(self) -> None:
         self.process = os.getpid()
-        self.mark = _new_fork_mark()
+        self.mark = new_fork_mark()
         self.descriptors: dict[int, tuple[int, int]] = {}
         """Device and inode of each, to recognize numbers that belong to another file now."""
         self.loops: weakref.WeakSet[asyncio.AbstractEventLoop] = weakref.WeakSet()
@@ -76,7 +59,7 @@ def process_id() -> int:
 
 def close_in_children(descriptor: int) -> int:
     """Close a descriptor in forked children; return it. Call ``forget`` before closing it."""
-    if _CAN_FORK and descriptor >= 0:
+    if CAN_FORK and descriptor >= 0:
         found = os.fstat(descriptor)
         notice_fork()
         _registry.descriptors[descriptor] = found.st_dev, found.st_ino
@@ -136,7 +119,7 @@ def notice_fork() -> None:
 
 
 def _detach(inherited: _Registry) -> None:
-    null = os.open(os.devnull, os.O_RDONLY | os.O_CLOEXEC)
+    null = os.open(os.devnull, os.O_RDONLY)
     for descriptor, identity in inherited.descriptors.items():
         with contextlib.suppress(OSError):
             found = os.fstat(descriptor)
@@ -144,23 +127,9 @@ def _detach(inherited: _Registry) -> None:
                 os.dup2(null, descriptor, inheritable=False)
     os.close(null)
     for loop in inherited.loops:
-        descriptor = -1 if loop.is_closed() else _epoll_of(loop)
-        if descriptor >= 0:
-            with select.epoll() as empty:
-                os.dup2(empty.fileno(), descriptor, inheritable=False)
+        detach_loop(loop)
     for member in tuple(inherited.objects):
         member.forked()
 
 
-def _epoll_of(loop: Any) -> int:
-    """Return the epoll descriptor of an event loop (asyncio or uvloop); -1 if it has none."""
-    if not hasattr(select, "epoll"):
-        return -1  # children do not inherit the kqueue of macOS
-    if hasattr(loop, "_get_backend_id"):
-        return int(loop._get_backend_id())
-    selector = getattr(loop, "_selector", None)
-    return int(selector.fileno()) if isinstance(selector, selectors.EpollSelector) else -1
-
-
-if _CAN_FORK:
-    os.register_at_fork(after_in_child=notice_fork)
+after_fork(notice_fork)

@@ -10,22 +10,17 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import errno
 import os
-import select
-import socket
-import stat
 import sys
 import threading
 from collections.abc import Callable
 from functools import partial
 from typing import Final, TextIO
-from weakref import WeakSet, finalize
+from weakref import WeakSet
+
+from consensus.runtime.system.outputs import Writer, descriptor_writer
 
 RETRY_S: Final = 5.0  # seconds between the retries of `retry_outputs_forever`
-
-Writer = Callable[[bytes], int]
-"""Writes without blocking and returns the number of accepted bytes; raises ``OSError``."""
 
 
 def loss_notice(lines: int) -> str:
@@ -130,48 +125,7 @@ def stream_output(
         descriptor = stream.fileno()
     except (OSError, ValueError):
         return stream
-    return LogOutput(partial(_descriptor_writer, descriptor), notice)
-
-
-def _descriptor_writer(descriptor: int) -> Writer:
-    """Return a writer for an inherited descriptor.
-
-    Its ``O_NONBLOCK`` must not be set: other processes may share it.
-    """
-    mode = os.fstat(descriptor).st_mode
-    if stat.S_ISSOCK(mode):
-        return partial(_send_to_socket, descriptor)
-    if stat.S_ISFIFO(mode) or os.isatty(descriptor):
-        flags = os.O_WRONLY | os.O_NONBLOCK | os.O_NOCTTY | os.O_CLOEXEC
-        try:
-            return owning_writer(os.open(f"/proc/self/fd/{descriptor}", flags))
-        except OSError:  # it belongs to another user, or there is no /proc
-            return partial(_write_if_ready, descriptor)
-    return partial(os.write, descriptor)
-
-
-def owning_writer(descriptor: int) -> Writer:
-    """Return a writer that closes the descriptor when it is released."""
-    writer = partial(os.write, descriptor)
-    finalize(writer, os.close, descriptor).atexit = False
-    return writer
-
-
-def _send_to_socket(descriptor: int, data: bytes) -> int:
-    connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM, fileno=descriptor)
-    try:
-        return connection.send(data, socket.MSG_DONTWAIT)
-    finally:
-        connection.detach()
-
-
-def _write_if_ready(descriptor: int, data: bytes) -> int:
-    """Write up to ``PIPE_BUF`` bytes, for which a pipe that is ready has space."""
-    poll = select.poll()
-    poll.register(descriptor, select.POLLOUT)
-    if not poll.poll(0):
-        raise BlockingIOError(errno.EAGAIN, os.strerror(errno.EAGAIN))
-    return os.write(descriptor, data[: select.PIPE_BUF])
+    return LogOutput(partial(descriptor_writer, descriptor), notice)
 
 
 def open_standard_streams() -> None:

@@ -24,6 +24,7 @@ from collections.abc import Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
 from consensus.errors import ConfigError
+from consensus.runtime.system.files import memory_file
 from consensus.runtime.verification import VerifyingContext
 
 HAS_CRYPTO: Final = importlib.util.find_spec("cryptography") is not None
@@ -211,11 +212,7 @@ def load_identity(context: VerifyingContext, seed: bytes, own: bytes, *, trusted
 def _as_file(data: bytes) -> Iterator[str]:
     """Yield the path of a file with ``data``. With ``memfd_create`` it needs no directory."""
     with contextlib.ExitStack() as opened:
-        path = ""
-        with contextlib.suppress(AttributeError, OSError):
-            memory = opened.enter_context(open(os.memfd_create("raftyard"), "wb", buffering=0))
-            memory.write(data)
-            path = f"/proc/self/fd/{memory.fileno()}"
+        path = memory_file(data, opened)
         if not os.access(path, os.R_OK):
             try:  # Windows cannot open a ``NamedTemporaryFile`` a second time
                 path = os.path.join(opened.enter_context(tempfile.TemporaryDirectory()), "key")

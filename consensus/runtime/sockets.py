@@ -11,6 +11,7 @@ import socket
 from typing import Final
 
 from consensus.runtime.logs import get_logger
+from consensus.runtime.system.sockets import set_option
 
 log = get_logger(__name__)
 
@@ -44,8 +45,7 @@ def listen(
     bound.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     bound.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     for name, value in KEEPALIVE.items():
-        if hasattr(socket, name):
-            bound.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
+        set_option(bound, socket.IPPROTO_TCP, name, value)
     return bound
 
 

@@ -16,6 +16,7 @@ from collections.abc import Callable
 from time import perf_counter, thread_time
 from typing import Any, Final, TypeVar
 
+from consensus.runtime.system.loops import is_standard_loop
 from consensus.runtime.threads import thread_id, under_gevent, unpatched
 
 T = TypeVar("T")
@@ -100,7 +101,7 @@ def new_lending_loop(turns: Turns, loop_class: LoopClass) -> asyncio.AbstractEve
         # greenlets of this thread run.
         return asyncio.SelectorEventLoop()
     chosen = asyncio.new_event_loop()
-    if type(chosen) is not asyncio.SelectorEventLoop:
+    if not is_standard_loop(chosen):
         return chosen
     chosen.close()
     return loop_class(LendingSelector(turns))

@@ -1,66 +1,21 @@
-"""Syncing on Linux and macOS, durable replacement of small files, and locks on files."""
+"""Durable directories, durable replacement of small files, and locks on files."""
 
 from __future__ import annotations
 
 import contextlib
-import errno
-import fcntl
 import os
 from pathlib import Path
 from typing import BinaryIO, Final
 
 from consensus.errors import StorageError
 from consensus.runtime import forksafety
-
-UNSUPPORTED: Final = frozenset({errno.EINVAL, errno.ENOTSUP})
-"""Errors of a file system that does not support an operation."""
+from consensus.runtime.system.files import open_descriptor, pread, pwrite, replace_file, try_lock
+from consensus.runtime.system.files import sync_data as sync_data
+from consensus.runtime.system.files import sync_directory as sync_directory
+from consensus.runtime.system.files import sync_file as sync_file
 
 _locked: Final[dict[int, os.stat_result]] = {}
 """The files that this process has locked, by descriptor. Process ids repeat across containers."""
-
-
-def sync_data(descriptor: int) -> None:
-    """Make the contents and the size of a file durable."""
-    if hasattr(os, "fdatasync") and not hasattr(fcntl, "F_FULLFSYNC"):
-        os.fdatasync(descriptor)
-    else:
-        sync_file(descriptor)
-
-
-def sync_file(descriptor: int) -> None:
-    """Make a file durable with its metadata. On macOS, ``fsync`` leaves it in the drive's cache."""
-    if hasattr(fcntl, "F_FULLFSYNC"):
-        try:
-            fcntl.fcntl(descriptor, fcntl.F_FULLFSYNC)
-            return
-        except OSError as error:
-            if error.errno not in (*UNSUPPORTED, errno.ENOTTY):  # as on network file systems
-                raise
-    os.fsync(descriptor)
-
-
-def preallocate(descriptor: int, size: int) -> None:
-    """Extend a file with zeros, and reserve its blocks if the system can."""
-    if hasattr(os, "posix_fallocate"):
-        try:
-            os.posix_fallocate(descriptor, 0, size)
-            return
-        except OSError as error:
-            if error.errno not in UNSUPPORTED:  # musl reports it; glibc writes zeros itself
-                raise
-    os.ftruncate(descriptor, size)
-
-
-def sync_directory(path: Path) -> None:
-    """Make new, renamed and removed names in a directory durable."""
-    descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        sync_file(descriptor)
-    except OSError as error:
-        if error.errno not in UNSUPPORTED:  # SMB cannot sync a directory
-            raise
-    finally:
-        os.close(descriptor)
 
 
 def make_directory(path: Path) -> None:
@@ -96,7 +51,7 @@ def replace_text(path: Path, text: str) -> None:
         file.write(text.encode())
         file.flush()
         sync_file(file.fileno())
-    temporary.replace(path)
+    replace_file(temporary, path)
     sync_directory(path.parent)
 
 
@@ -112,13 +67,13 @@ def lock_file(path: Path, *, subject: str, advice: str) -> int:
         StorageError: the lock is taken.
         OSError: the file cannot be used.
     """
-    descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+    descriptor = open_descriptor(path, os.O_RDWR | os.O_CREAT)
     try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        try_lock(descriptor)
         os.ftruncate(descriptor, 0)
-        os.pwrite(descriptor, f"{os.getpid()}\n".encode(), 0)
+        pwrite(descriptor, f"{os.getpid()}\n".encode(), 0)
     except BlockingIOError:
-        owner = os.pread(descriptor, 32, 0).decode("ascii", "replace").strip() or "unknown"
+        owner = pread(descriptor, 32, 0).decode("ascii", "replace").strip() or "unknown"
         file = os.fstat(descriptor)
         os.close(descriptor)
         if owner == str(os.getpid()) and any(

@@ -18,10 +18,19 @@ from typing import Final
 
 from consensus.runtime import forksafety
 from consensus.runtime.stats import Durations
+from consensus.runtime.system.files import (
+    drop_cache,
+    file_names,
+    open_descriptor,
+    pread,
+    preallocate,
+    pwrite,
+    remove_file,
+    replace_file,
+)
 from consensus.runtime.threads import start_thread
 from consensus.storage.durable import (
     make_directory,
-    preallocate,
     sync_data,
     sync_directory,
     sync_file,
@@ -106,7 +115,7 @@ def freed_in_thread(path: Path) -> Iterator[None]:
     descriptor = None
     with suppress(OSError):
         if path.stat().st_size >= LARGE_FILE_BYTES:
-            descriptor = os.open(path, os.O_RDONLY)
+            descriptor = open_descriptor(path, os.O_RDONLY)
     try:
         yield
     finally:
@@ -124,14 +133,14 @@ class RealFile(File):
     """
 
     def __init__(self, path: Path, syncs: Durations | None = None) -> None:
-        descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        descriptor = open_descriptor(path, os.O_RDWR | os.O_CREAT)
         self._fd = forksafety.close_in_children(descriptor)
         self._syncs = syncs
         self._reserved_from = self.size()
         """From this offset on the file has zeros, and blocks that may only be reserved."""
 
     def read(self, offset: int, size: int) -> bytes:
-        return os.pread(self._fd, size, offset)
+        return pread(self._fd, size, offset)
 
     def write(self, offset: int, data: bytes) -> None:
         self._write_all(offset, data)
@@ -140,14 +149,13 @@ class RealFile(File):
             ahead = max(0, min(WRITE_AHEAD_BYTES, self.size() - end))
             self._write_all(end, bytes(ahead))
             self._reserved_from = end + ahead
-            if ahead and offset and hasattr(os, "posix_fadvise"):
-                with suppress(OSError):
-                    os.posix_fadvise(self._fd, 0, offset, os.POSIX_FADV_DONTNEED)
+            if ahead and offset:
+                drop_cache(self._fd, offset)
 
     def _write_all(self, offset: int, data: bytes) -> None:
-        written = os.pwrite(self._fd, data, offset)
+        written = pwrite(self._fd, data, offset)
         while written < len(data):
-            written += os.pwrite(self._fd, memoryview(data)[written:], offset + written)
+            written += pwrite(self._fd, memoryview(data)[written:], offset + written)
 
     def sync(self) -> None:
         began = time.perf_counter()
@@ -191,16 +199,16 @@ class RealFileSystem(FileSystem):
         return RealFile(self.directory / name, self._syncs)
 
     def names(self) -> Sequence[str]:
-        return sorted(os.listdir(self.directory))
+        return file_names(self.directory)
 
     def rename(self, old: str, new: str) -> None:
         forksafety.check_process(self._process)
-        os.replace(self.directory / old, self.directory / new)
+        replace_file(self.directory / old, self.directory / new)
 
     def remove(self, name: str) -> None:
         forksafety.check_process(self._process)
         with freed_in_thread(self.directory / name):
-            os.unlink(self.directory / name)
+            remove_file(self.directory / name)
 
     def sync_names(self) -> None:
         sync_directory(self.directory)

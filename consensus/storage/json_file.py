@@ -9,6 +9,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 
 from consensus.errors import StorageError
 from consensus.runtime.logs import get_logger
+from consensus.runtime.system.files import replace_file
 from consensus.storage.durable import replace_text, write_private
 
 log = get_logger(__name__)
@@ -63,4 +64,4 @@ class JsonFile(NamedTuple):
             replace_text(path, text)
         else:
             write_private(temporary := path.with_name(f"{self.name}.tmp"), text)
-            temporary.replace(path)
+            replace_file(temporary, path)

@@ -19,6 +19,7 @@ import attrs
 
 from consensus.engines.native.startup.bootstrap import state_from_backup, write_data_directory
 from consensus.errors import ConsensusError
+from consensus.runtime.system import require_unix
 from consensus.storage.durable import sync_directory
 from consensus.syncobj.cluster.directory import CLUSTER, MEMBER, directory_for
 from consensus.syncobj.node import TCPNode
@@ -167,6 +168,7 @@ def main(args: Sequence[str] | None = None) -> int:
     parser = create_parser()
     options = parser.parse_args(args)
     try:
+        require_unix("the conversion")
         members = [_member_files(*words) for words in options.member]
         print("\n".join(convert(members, custom_serializer=options.custom_serializer)))
     except (ValueError, OSError, ConsensusError) as error:

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable
 from typing import Any, Final
 
 from consensus.runtime.logs import get_logger
+from consensus.runtime.system import require_unix
 from consensus.syncobj.cluster.admin import serve_command
 from consensus.syncobj.cluster.backend import Request, View
 from consensus.syncobj.cluster.replica import SyncObjHost
@@ -102,6 +103,7 @@ class SyncObj:
         transport: Transport | None = None,
         transportClass: Callable[..., Transport] = TCPTransport,
     ) -> None:
+        require_unix("consensus.syncobj")
         self.__conf = conf = conf or SyncObjConf()
         conf.validate()
         globalDnsResolver().setTimeouts(conf.dnsCacheTime, conf.dnsFailCacheTime)

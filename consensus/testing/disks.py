@@ -13,14 +13,15 @@ import errno
 import os
 import shutil
 import stat
-import sys
 import threading
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final, NamedTuple, Self
 from unittest import mock
 
-IS_SUPPORTED: Final = sys.platform == "linux"
+from consensus.runtime.system import IS_LINUX
+
+IS_SUPPORTED: Final = IS_LINUX
 
 _SQLITE_MAGIC: Final = b"SQLite format 3\0"
 

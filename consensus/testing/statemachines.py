@@ -13,7 +13,6 @@ import contextlib
 import copy
 import importlib
 import os
-import signal
 import subprocess
 import sys
 import time
@@ -29,6 +28,7 @@ from consensus.errors import InvalidCommand
 from consensus.group.node import Node
 from consensus.machines.adapter import Adapter, adapter_of
 from consensus.machines.state import get_state
+from consensus.runtime.system.processes import KILLED_STATUS, SIGKILL
 from consensus.statemachine import SNAPSHOT_CHUNK_BYTES_MAX, StateMachine, read_chunks, run_steps
 from consensus.types import Entry, Position, Proposal, ProposalId
 
@@ -406,7 +406,7 @@ class StateMachineContract(abc.ABC):
             timeout=CHILD_TIMEOUT_S,
             check=False,
         )
-        if done.returncode == -signal.SIGKILL:
+        if done.returncode == KILLED_STATUS:
             return "killed"
         assert done.returncode == 0, done.stderr
         return done.stdout.strip().splitlines()[-1]
@@ -492,6 +492,6 @@ def run_child(module: str, qualname: str, directory: str, kill_at: int | None) -
         position = position_of(entries_of(suite.commands())[-1])
         for number, step in enumerate(machine.restore_steps(chunks, position)):
             if number == kill_at:
-                os.kill(os.getpid(), signal.SIGKILL)
+                os.kill(os.getpid(), SIGKILL)
             run_steps([step])
     print("done")

@@ -12,17 +12,14 @@ the transport.
 from __future__ import annotations
 
 import asyncio
-import contextlib
-import fcntl
 import os
-import sys
-import termios
 import time
 from collections.abc import Callable
 from typing import Final
 
-from consensus.runtime.gil import write_with_gil
 from consensus.runtime.stats import PeerTraffic
+from consensus.runtime.system.gil import write_with_gil
+from consensus.runtime.system.sockets import file_descriptor, unacknowledged_bytes
 from consensus.transport import wire_pb2 as wire
 from consensus.transport.codec import PREFIX_BYTES, BadFrame, pack, unpack, unpack_prefix
 from consensus.types import NodeId
@@ -124,7 +121,7 @@ class SocketWriter:
         self._transport = transport
         self._descriptor = -1
         if transport.get_extra_info("ssl_object") is None:
-            self._descriptor = transport.get_extra_info("socket").fileno()
+            self._descriptor = file_descriptor(transport.get_extra_info("socket"))
 
     @property
     def waiting_bytes(self) -> int:
@@ -134,11 +131,9 @@ class SocketWriter:
     @property
     def unacknowledged_bytes(self) -> int:
         """Bytes that the other machine has not acknowledged, if the system knows."""
-        queued = bytearray(4)
-        if self._descriptor >= 0 and not self._transport.is_closing():
-            with contextlib.suppress(OSError):
-                fcntl.ioctl(self._descriptor, termios.TIOCOUTQ, queued)
-        return self.waiting_bytes + int.from_bytes(queued, sys.byteorder)
+        if self._descriptor < 0 or self._transport.is_closing():
+            return self.waiting_bytes
+        return self.waiting_bytes + unacknowledged_bytes(self._descriptor)
 
     def write(self, data: bytes) -> None:
         """Write data, and queue what cannot be written now. Ignored if the connection is lost."""

@@ -5,7 +5,6 @@ Ctrl-C stops them. Their data is kept for the next run.
 
 from __future__ import annotations
 
-import ctypes
 import json
 import queue
 import shutil
@@ -19,8 +18,10 @@ from typing import Any, Final
 import click
 
 from consensus.launcher.cluster import Cluster, MemberProcess
+from consensus.launcher.guardian import Guardian, guarded
 from consensus.launcher.ports import HOST, is_in_use
 from consensus.launcher.processes import stop_all
+from consensus.runtime.system import UnsupportedSystem, require_unix
 from kvstore.launcher import Program
 
 CLIENT_PORTS: Final = (2379, 22379, 32379)
@@ -30,7 +31,6 @@ COLORS: Final = ("cyan", "magenta", "yellow")
 LEVEL_COLORS: Final = {"warn": "yellow", "error": "red", "fatal": "red"}
 READY: Final = "ready to serve client requests"
 SIGNAL_CHECK_S: Final = 0.1
-PR_SET_PDEATHSIG: Final = 1
 QUIET_FIELDS: Final = frozenset(
     {"level", "ts", "caller", "msg"}
     | {"name", "data_dir", "pid", "flags", "cluster_id", "engine", "members"}
@@ -54,14 +54,12 @@ class LocalCluster(Cluster):
         for number, ports in enumerate(zip(CLIENT_PORTS, PEER_PORTS, strict=True), 1):
             self.new_member(f"node{number}", *(f"{HOST}:{port + offset}" for port in ports))
 
-    def launch(self, member: MemberProcess) -> None:
-        member.process = subprocess.Popen(
+    def launch_guarded(self, member: MemberProcess, guardian: Guardian) -> None:
+        member.process = guardian.start(
             self.command(member),
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
-            start_new_session=True,
-            preexec_fn=_stop_with_parent,
         )
 
     def follow(self, member: MemberProcess) -> None:
@@ -77,11 +75,6 @@ class LocalCluster(Cluster):
         """Print a line with a member's name."""
         name = click.style(member.name, fg=COLORS[self.members.index(member)])
         click.echo(f"{name} | {click.style(text, fg=color)}")
-
-
-def _stop_with_parent() -> None:
-    """Have the kernel stop this child process when its parent ends."""
-    ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGTERM)
 
 
 def short_form(line: str) -> tuple[str, str | None]:
@@ -109,9 +102,12 @@ In another terminal:
 
   kvctl put greeting hello
   kvctl get greeting
-  kvctl watch --prefix /config        # and in a third terminal:
-  kvctl put /config/name raftyard
   kvctl endpoint status -w table
+  kvctl watch --prefix /config
+
+The watch shows what you put in a third terminal:
+
+  kvctl put /config/name raftyard
 
 The same with etcd's client, or with curl:
 
@@ -124,15 +120,13 @@ Ctrl-C stops all three. Their data is kept in {cluster.directory}
 """
 
 
-def run(cluster: LocalCluster) -> int:
+def run(cluster: LocalCluster, guardian: Guardian) -> int:
     """Run the cluster until Ctrl-C; return the exit status."""
     signals: list[int] = []
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, lambda number, _: signals.append(number))
     for member in cluster.members:
-        cluster.launch(member)
-    # Threads start after the last process, because ``preexec_fn`` is not safe with threads.
-    for member in cluster.members:
+        cluster.launch_guarded(member, guardian)
         threading.Thread(target=cluster.follow, args=[member], daemon=True).start()
     starting = {member.name for member in cluster.members}
     running, stopping = len(starting), False
@@ -190,6 +184,10 @@ def main(data_dir: Path, fresh: bool, port_offset: int) -> None:
     Clients connect to 127.0.0.1, ports 2379, 22379 and 32379. The members use ports 2380, 22380 and
     32380.
     """
+    try:
+        require_unix("the server")
+    except UnsupportedSystem as error:
+        raise click.ClickException(str(error)) from None
     addresses = [f"{HOST}:{port + port_offset}" for port in sorted(CLIENT_PORTS + PEER_PORTS)]
     used = list(filter(is_in_use, addresses))
     if used:
@@ -208,7 +206,8 @@ def main(data_dir: Path, fresh: bool, port_offset: int) -> None:
         for member in cluster.members:
             shutil.rmtree(member.data, ignore_errors=True)
     click.echo(f"data: {cluster.directory}" + (" (fresh)" if fresh else ""))
-    sys.exit(run(cluster))
+    with guarded() as guardian:
+        sys.exit(run(cluster, guardian))
 
 
 if __name__ == "__main__":

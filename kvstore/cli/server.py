@@ -11,6 +11,7 @@ import attrs
 from consensus.errors import ConfigError, StorageError
 from consensus.runtime.imports import hidden_module, permanent_objects
 from consensus.runtime.logoutput import open_standard_streams
+from consensus.runtime.system import require_unix
 from kvstore.cli.server_exit import EXIT_FAILED, EXIT_USAGE, log_unraisable, print_failure
 from kvstore.cli.server_help import CONVERT_HELP, help_text
 from kvstore.flags.definitions import KNOWN
@@ -42,6 +43,7 @@ def run(arguments: Sequence[str]) -> int:
         if settings["help"] or settings["h"]:
             sys.stdout.write(help_text())
             return 0
+        require_unix("the server")
         # structlog imports rich for a format of tracebacks that the server does not use.
         with permanent_objects(), hidden_module("rich"):
             from kvstore.cli.serving import serve
@@ -67,6 +69,7 @@ def run_convert(arguments: Sequence[str]) -> int:
     from kvstore.server.conversion import convert
 
     try:
+        require_unix("convert")
         given, rest = parse_flags(arguments, {**KNOWN, "to": False})
         if not given.get("to"):
             print_failure("convert: name the engine: kvstore convert --to native")

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import contextlib
-import select
 import sys
 from typing import Any, Final
 
 from consensus.runtime.logoutput import stream_output
 from consensus.runtime.logs import get_logger
+from consensus.runtime.system.outputs import wait_writable
 
 log = get_logger(__name__)
 
@@ -22,9 +22,7 @@ def print_failure(text: str) -> None:
     if sys.stderr is None:
         return
     with contextlib.suppress(OSError, ValueError):
-        poll = select.poll()
-        poll.register(sys.stderr.fileno(), select.POLLOUT)
-        poll.poll(PRINT_TIMEOUT_S * 1000)
+        wait_writable(sys.stderr.fileno(), PRINT_TIMEOUT_S)
     stream_output(sys.stderr).write(f"kvstore: {text}\n")
 
 

@@ -7,12 +7,11 @@ import os
 import signal
 from functools import partial
 
-import uvloop
-
 from consensus.errors import ConfigError, ConsensusError, Removed, StorageError
 from consensus.runtime import descriptors
 from consensus.runtime.logs import get_logger, log_loop_error
 from consensus.runtime.supervisor import TaskSupervisor
+from consensus.runtime.system.loops import server_loop_class
 from consensus.runtime.systemd import ServiceNotifier
 from kvstore.cli.server_exit import EXIT_FAILED, print_failure
 from kvstore.flags.sources import Settings
@@ -39,7 +38,7 @@ def serve(config: ServerConfig, settings: Settings) -> int:
         flags=sorted(settings.values),
     )
     descriptors.raise_fd_limit()
-    with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
+    with asyncio.Runner(loop_factory=server_loop_class()) as runner:
         return runner.run(_serve(config))
 
 

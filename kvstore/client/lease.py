@@ -15,9 +15,9 @@ import asyncio
 import contextlib
 import os
 import secrets
-import time
 from typing import Final, Self
 
+from consensus.runtime.system.host import uptime_s
 from kvstore.client import rpcs
 from kvstore.client.connection import Connection
 from kvstore.client.errors import LeaseLost
@@ -32,12 +32,10 @@ RETRY_S: Final = 0.2
 REVOKE_TIMEOUT_S: Final = 1.0
 """How long it may take to revoke a lease that is lost already."""
 
-_CLOCK: Final = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
-
 
 def now() -> float:
     """Return the time of the clock for lease deadlines."""
-    return time.clock_gettime(_CLOCK)
+    return uptime_s()
 
 
 class LeaseCalls:

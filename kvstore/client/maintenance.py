@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import errno
 import hashlib
 import os
 from contextlib import aclosing
 from pathlib import Path
 from typing import Final, Self
 
+from consensus.runtime.system.files import open_descriptor, replace_file, sync_directory, sync_file
 from kvstore.client import rpcs
 from kvstore.client.connection import Connection
 from kvstore.client.errors import SnapshotDamaged
@@ -116,7 +116,7 @@ class SnapshotFile:
         self._part.unlink(missing_ok=True)
         # Only for the owner: it has all values and password hashes.
         self._file = os.fdopen(
-            os.open(self._part, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb"
+            open_descriptor(self._part, os.O_WRONLY | os.O_CREAT | os.O_EXCL), "wb"
         )
         self._hash = hashlib.sha256()
         self._tail = b""
@@ -148,14 +148,7 @@ class SnapshotFile:
                 f"with SHA-256 {digest.hex()}, but it says {self._tail.hex() or 'nothing'}"
             )
         self._file.flush()
-        os.fsync(self._file.fileno())
-        self._part.replace(self._path)
-        directory = os.open(self._path.parent, os.O_RDONLY)
-        try:
-            os.fsync(directory)
-        except OSError as error:
-            if error.errno not in (errno.EINVAL, errno.ENOTSUP):  # SMB cannot sync a directory
-                raise
-        finally:
-            os.close(directory)
+        sync_file(self._file.fileno())
+        replace_file(self._part, self._path)
+        sync_directory(self._path.parent)
         return SavedSnapshot(str(self._path), self._size, digest, self._version)

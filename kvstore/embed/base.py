@@ -11,6 +11,7 @@ from contextlib import ExitStack
 from typing import Any, Final, Self
 
 from consensus.errors import ConsensusError, Stopped
+from consensus.runtime.system import require_unix
 from consensus.runtime.threads import in_thread, open_in_thread
 from kvstore import client as clients  # Its names load gRPC only when they are used.
 
@@ -21,6 +22,7 @@ class Embedded(abc.ABC):
     """One or more members that run between ``start`` and ``stop``."""
 
     def __init__(self, client_options: Mapping[str, Any] | None) -> None:
+        require_unix("an embedded kvstore")
         self._client_options = dict(client_options or {})
         self._client: clients.Client | None = None
         self._async_client: clients.AsyncClient | None = None

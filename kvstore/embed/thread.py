@@ -7,11 +7,10 @@ import selectors
 import socket
 from typing import Any
 
-import uvloop
-
 from consensus.errors import Halted, Stopped
 from consensus.runtime.logs import get_logger, log_loop_error
 from consensus.runtime.loopthread import LoopThread
+from consensus.runtime.system.loops import server_loop_class
 from consensus.types import Role
 from kvstore.server.config import ServerConfig
 from kvstore.server.lifetime import run_member
@@ -112,7 +111,7 @@ class MemberThread:
         await self._ended.wait()
 
 
-class _GuestLoop(uvloop.Loop):
+class _GuestLoop(server_loop_class()):  # type: ignore[misc]
     """A loop that resolves addresses without the thread pool of libuv.
 
     The threads of that pool never end. A forked child joins them at its exit, although it does not

@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from typing import BinaryIO, Final, NamedTuple
 
 from consensus.errors import DataDamaged
+from consensus.runtime.system.files import pread
 
 MAGIC: Final = 0xED0CDAED
 VERSION: Final = 2
@@ -100,7 +101,7 @@ class Reader:
         return max(valid, key=lambda meta: meta.transaction)
 
     def _read_meta(self, offset: int) -> Meta | None:
-        stored = os.pread(self._descriptor, _META.size + 8, offset + PAGE_HEADER.size)
+        stored = pread(self._descriptor, _META.size + 8, offset + PAGE_HEADER.size)
         meta = Meta(*_META.unpack_from(stored.ljust(_META.size)))
         known = (meta.magic, meta.version) == (MAGIC, VERSION) and meta.page_bytes in _PAGE_SIZES
         return meta if known and meta.encode() == stored else None
@@ -146,12 +147,12 @@ class Reader:
         size, pages = self._meta.page_bytes, self._meta.pages
         if not META_PAGES <= page_id < pages:
             raise damaged(f"page {page_id} does not exist")
-        node = os.pread(self._descriptor, size, page_id * size)
+        node = pread(self._descriptor, size, page_id * size)
         stored_id, kind, _, overflow = PAGE_HEADER.unpack_from(node)
         if stored_id != page_id or page_id + overflow >= pages:
             raise damaged(f"page {page_id} has an invalid header")
         if overflow:
-            node += os.pread(self._descriptor, overflow * size, (page_id + 1) * size)
+            node += pread(self._descriptor, overflow * size, (page_id + 1) * size)
         return kind, node
 
 

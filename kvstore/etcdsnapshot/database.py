@@ -5,7 +5,6 @@ A snapshot is the database followed by its SHA-256.
 
 from __future__ import annotations
 
-import fcntl
 import hashlib
 import os
 from collections.abc import Iterator
@@ -17,6 +16,7 @@ from google.protobuf.message import DecodeError
 
 from consensus.errors import StorageError
 from consensus.runtime.checksums import extend_crc32c
+from consensus.runtime.system.files import try_lock
 from kvstore.etcdsnapshot import schema
 from kvstore.etcdsnapshot.bbolt import Reader, damaged
 from kvstore.mvcc.snapshot_file import BLOCK_BYTES, DIGEST_BYTES, PIECE_BYTES
@@ -41,7 +41,7 @@ def open_database(path: Path, *, skip_hash: bool = False) -> Iterator[Reader]:
     """
     with path.open("rb") as file:
         try:
-            fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+            try_lock(file.fileno(), shared=True)
         except BlockingIOError:
             raise StorageError(
                 "a running etcd uses the database: stop it, or use `snapshot save`"

@@ -13,7 +13,6 @@ reserved, and the file grows as pages are written. A commit syncs data pages but
 from __future__ import annotations
 
 import os
-import resource
 import weakref
 from collections import defaultdict
 from collections.abc import Iterator
@@ -25,6 +24,7 @@ from typing import Final
 import lmdb
 
 from consensus.errors import DataDamaged, StorageError
+from consensus.runtime.system.host import address_space_limit
 from consensus.storage.durable import sync_directory
 from kvstore.mvcc.committer import Committer
 from kvstore.mvcc.fileheader import read_header
@@ -66,9 +66,7 @@ AUTH_KEY: Final = b"auth"
 
 def map_size_bytes() -> int:
     """Return the size to which a database can grow in this process."""
-    limit, _ = resource.getrlimit(resource.RLIMIT_AS)
-    if limit == resource.RLIM_INFINITY:
-        return MAP_SIZE_BYTES
+    limit = address_space_limit()
     return min(MAP_SIZE_BYTES, limit // ADDRESS_SPACE_PARTS // 2**20 * 2**20)
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import resource
 import sys
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
@@ -13,6 +12,7 @@ from urllib.parse import parse_qs
 
 from consensus.errors import ConsensusError
 from consensus.runtime.supervisor import TaskSupervisor
+from consensus.runtime.system.host import descriptor_limit
 from consensus.types import Consistency
 from kvstore.errors import EtcdError
 from kvstore.pb import etcdserverpb_pb2 as pb
@@ -115,7 +115,7 @@ class HttpEndpoints:
         engine = status.engine
         return {
             "cmdline": sys.argv[:1],
-            "file_descriptor_limit": resource.getrlimit(resource.RLIMIT_NOFILE)[0],
+            "file_descriptor_limit": descriptor_limit(),
             "raft.status": {
                 "id": engine.node_id,
                 "term": engine.term,

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 from consensus.errors import ConfigError
+from consensus.runtime.system.host import allowed_cores
 
 CORES_PER_WORKER: Final = 4
 AUTO_WORKERS_MAX: Final = 2
@@ -20,8 +20,7 @@ CGROUP_ROOT: Final = Path("/sys/fs/cgroup")
 
 def usable_cores() -> int:
     """Return the number of cores, within the affinity mask and all CPU quotas."""
-    has_mask = hasattr(os, "sched_getaffinity")
-    cores = len(os.sched_getaffinity(0)) if has_mask else os.cpu_count() or 1
+    cores = allowed_cores()
     for group in _cgroups():
         for names in (["cpu.max"], ["cpu.cfs_quota_us", "cpu.cfs_period_us"]):  # v2, v1
             with suppress(OSError, ValueError):  # Without a limit, the quota is "max" or -1.

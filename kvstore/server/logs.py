@@ -14,8 +14,9 @@ from typing import Any, Final, TextIO
 import structlog
 
 from consensus.errors import ConfigError
-from consensus.runtime.logoutput import LogOutput, Writer, loss_notice, owning_writer, stream_output
+from consensus.runtime.logoutput import LogOutput, loss_notice, stream_output
 from consensus.runtime.logs import is_journal, with_priority
+from consensus.runtime.system.outputs import Writer, owning_writer
 from kvstore.server.logrotation import RotatingFile, Rotation
 
 LEVELS: Final = {

@@ -7,7 +7,6 @@ import contextlib
 import math
 import os
 import socket
-import time
 import uuid
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from typing import Any, Final, TypeVar
@@ -15,6 +14,7 @@ from typing import Any, Final, TypeVar
 from consensus.calls.proxies import Machine, channel_of, with_options
 from consensus.errors import ConsensusError, OutcomeUnknown, ProposalDropped, ReadFailed, Refused
 from consensus.runtime.portal import Portal
+from consensus.runtime.system.host import uptime_s as _now_s
 from consensus.runtime.threads import Flag
 from statemachines.checks import TTL_MS_MAX
 
@@ -158,15 +158,6 @@ class Lease:
 def is_committed(error: BaseException) -> bool:
     """Return whether the command that has raised ``error`` only waits to be applied."""
     return isinstance(error, OutcomeUnknown) and error.committed
-
-
-def _now_s() -> float:
-    """Return a monotonic time that includes a suspension of the host, where there is one."""
-    if hasattr(time, "CLOCK_BOOTTIME"):
-        return time.clock_gettime(time.CLOCK_BOOTTIME)
-    if hasattr(time, "CLOCK_MONOTONIC"):  # unlike ``monotonic``, it counts the sleep of macOS
-        return time.clock_gettime(time.CLOCK_MONOTONIC)
-    return time.monotonic()
 
 
 def answer_s(proxy: object, ttl_s: float) -> float:

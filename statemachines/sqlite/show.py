@@ -24,10 +24,11 @@ def database_json(start: bytes, chunks: Iterable[bytes]) -> Iterable[str] | None
 
 def _tables(chunks: Iterable[bytes]) -> Iterator[str]:
     try:
-        with tempfile.NamedTemporaryFile(prefix="raftyard-") as file:
-            file.writelines(chunks)
-            file.flush()
-            uri = f"{Path(file.name).as_uri()}?immutable=1"
+        with tempfile.TemporaryDirectory(prefix="raftyard-") as directory:
+            copy = Path(directory, "database")
+            with copy.open("wb") as file:
+                file.writelines(chunks)
+            uri = f"{copy.as_uri()}?immutable=1"
             with contextlib.closing(sqlite3.connect(uri, uri=True)) as database:
                 database.text_factory = lambda data: data.decode(errors="backslashreplace")
                 found = database.execute("SELECT name FROM sqlite_master WHERE type = 'table'")

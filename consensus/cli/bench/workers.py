@@ -6,19 +6,17 @@ import contextlib
 import multiprocessing
 import os
 import signal
-import tempfile
 import threading
 from collections.abc import Callable
 from multiprocessing.connection import Connection
 from typing import Any, Final
 
 from consensus.errors import ConsensusError
+from consensus.runtime.system.processes import start_method
 
 ANSWER_TIMEOUT_S: Final = 60.0
 
-# The fork server has a socket in the temporary directory, and a socket's path has about 100 bytes.
-_HAS_SHORT_PATH: Final = len(tempfile.gettempdirb()) < 64
-_CONTEXT: Final[Any] = multiprocessing.get_context("forkserver" if _HAS_SHORT_PATH else "spawn")
+_CONTEXT: Final[Any] = multiprocessing.get_context(start_method())
 
 
 class WorkerFailed(ConsensusError):

@@ -94,6 +94,7 @@ class PySyncObjDriver:
             snapshot, config, journal, delivery, self._pending, lambda: self.raft.raftLastApplied
         )
         self._poller = EpollPoller()
+        self._readiness = self._poller.readiness(self._tick)
         transport = partial(
             PeerTransport,
             config=config,
@@ -116,7 +117,7 @@ class PySyncObjDriver:
         )
         # A member without peers elects itself in the first tick.
         self.raft.reset_election_timer(config.election_max_s if config.peers else 0.0)
-        self._loop.add_reader(self._poller.fileno(), self._tick)
+        self._readiness.start()
         self._timer = self._loop.call_later(TICK_S, self._on_timer)
         self.tick_soon()
 
@@ -239,7 +240,7 @@ class PySyncObjDriver:
                 self._next_delivery = self._loop.call_soon(self._on_next_delivery)
         if self._delivery.waiting > DELIVER_QUEUE_MAX and not self._backlogged:
             self._backlogged = True
-            self._loop.remove_reader(self._poller.fileno())
+            self._readiness.stop()
 
     def _on_next_delivery(self) -> None:
         self._next_delivery = None
@@ -248,7 +249,7 @@ class PySyncObjDriver:
         self._deliver()
         if self._backlogged and self._delivery.waiting < DELIVER_QUEUE_MAX // 2:
             self._backlogged = False
-            self._loop.add_reader(self._poller.fileno(), self._tick)
+            self._readiness.start()
             self.tick_soon()
         if self._host.is_halted():
             self._close()
@@ -399,7 +400,7 @@ class PySyncObjDriver:
         for handle in (self._next_tick, self._next_delivery):
             if handle is not None:
                 handle.cancel()
-        self._loop.remove_reader(self._poller.fileno())
+        self._readiness.stop()
         with contextlib.suppress(OSError):
             self.raft.destroy()
         self._poller.close()

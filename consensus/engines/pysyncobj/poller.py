@@ -13,6 +13,7 @@ from collections.abc import Callable
 from pysyncobj.poller import POLL_EVENT_TYPE
 
 from consensus.runtime import forksafety
+from consensus.runtime.system.loops import Readiness, new_epoll
 from consensus.runtime.threads import unpatched
 
 Callback = Callable[[int, int], None]
@@ -22,22 +23,22 @@ class EpollPoller:
     """PySyncObj's poller interface over ``select.epoll``."""
 
     def __init__(self) -> None:
-        self._epoll = unpatched("select", "epoll")()  # gevent removes it
+        self._epoll = new_epoll(unpatched)  # gevent removes epoll
         forksafety.close_in_children(self._epoll.fileno())
         self._callbacks: dict[int, tuple[Callback, int]] = {}
         self.dispatched = 0  # number of events in the last `poll`
 
-    def fileno(self) -> int:
-        """Return the descriptor that is readable while any socket is ready."""
-        return int(self._epoll.fileno())
+    def readiness(self, callback: Callable[[], object]) -> Readiness:
+        """Return what calls ``callback`` in the running loop while any socket is ready."""
+        return Readiness(self._epoll.fileno(), callback, lambda: self._epoll.poll(0))
 
     def subscribe(self, descr: int, callback: Callback, eventMask: int) -> None:
         """Have ``poll`` call ``callback(descr, events)`` for the events in ``eventMask``."""
         events = 0
         if eventMask & POLL_EVENT_TYPE.READ:
-            events |= select.EPOLLIN
+            events |= select.POLLIN
         if eventMask & POLL_EVENT_TYPE.WRITE:
-            events |= select.EPOLLOUT
+            events |= select.POLLOUT
         known = self._callbacks.get(descr)
         self._callbacks[descr] = (callback, eventMask)
         if known is None:
@@ -74,11 +75,11 @@ class EpollPoller:
             if known is None or self._callbacks.get(descr) is not known:
                 continue  # an earlier callback has closed it
             mask = 0
-            if events & select.EPOLLIN:
+            if events & select.POLLIN:
                 mask |= POLL_EVENT_TYPE.READ
-            if events & select.EPOLLOUT:
+            if events & select.POLLOUT:
                 mask |= POLL_EVENT_TYPE.WRITE
-            if events & (select.EPOLLERR | select.EPOLLHUP):
+            if events & (select.POLLERR | select.POLLHUP | select.POLLNVAL):
                 mask |= POLL_EVENT_TYPE.ERROR
             known[0](descr, mask)
 

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -34,6 +33,7 @@ from consensus.engines.pysyncobj.snapshot_file import (
 from consensus.errors import OutcomeUnknown, SnapshotFailed, StorageError
 from consensus.runtime.logs import get_logger
 from consensus.runtime.steps import wait_steps
+from consensus.runtime.system.files import sync_data
 from consensus.statemachine import StateSnapshot
 from consensus.storage.durable import create_private
 
@@ -237,7 +237,7 @@ class Serializer:
         incoming.unsynced += len(piece)
         if incoming.unsynced >= SYNC_BYTES or is_last:
             incoming.file.flush()
-            os.fdatasync(incoming.file.fileno())
+            sync_data(incoming.file.fileno())
             incoming.unsynced = 0
         if not is_last:
             return False

@@ -12,7 +12,6 @@ long, and then renamed.
 from __future__ import annotations
 
 import json
-import os
 import struct
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
@@ -25,6 +24,7 @@ from consensus.engines.pysyncobj.config import GROUP_ID
 from consensus.engines.pysyncobj.journal import REMEDY, LogEntry, SegmentJournal
 from consensus.errors import StorageError
 from consensus.runtime.checksums import extend_crc32c
+from consensus.runtime.system.files import sync_data, sync_file
 from consensus.storage.durable import create_private, sync_directory
 from consensus.types import NodeId, Position
 
@@ -77,7 +77,7 @@ class DumpWriter:
         self._write(_END)
         self._file.write(_LENGTH.pack(self._checksum))
         self._file.flush()
-        os.fsync(self._file.fileno())
+        sync_file(self._file.fileno())
         self._file.close()
         replace_snapshot(self._path, target)
 
@@ -91,7 +91,7 @@ class DumpWriter:
         self._unsynced += len(data)
         if self._unsynced >= SYNC_BYTES:
             self._file.flush()
-            os.fdatasync(self._file.fileno())
+            sync_data(self._file.fileno())
             self._unsynced = 0
 
 

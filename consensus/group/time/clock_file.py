@@ -6,14 +6,11 @@ therefore tells the exact time. After a boot it tells a time that has certainly 
 
 from __future__ import annotations
 
-from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from consensus.storage.json_file import JsonFile
 
 FILE: Final = JsonFile("clock.json")
-
-_BOOT_ID: Final = Path("/proc/sys/kernel/random/boot_id")
 
 
 class SavedClock(NamedTuple):
@@ -23,14 +20,6 @@ class SavedClock(NamedTuple):
     clock_ms: int = 0
     steady_ms: int = 0
     boot: str = ""
-
-
-def boot_id() -> str:
-    """Return a text that changes when the host boots; "" if the system has none."""
-    try:
-        return _BOOT_ID.read_text().strip()
-    except OSError:
-        return ""
 
 
 def parse_clock(stored: dict[str, Any]) -> SavedClock:

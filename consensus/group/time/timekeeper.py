@@ -47,7 +47,7 @@ from consensus.errors import (
 )
 from consensus.group.checks.problems import Problems
 from consensus.group.service import CLOCK_REQUEST, AppliedState, Service
-from consensus.group.time.clock_file import FILE, SavedClock, boot_id, parse_clock
+from consensus.group.time.clock_file import FILE, SavedClock, parse_clock
 from consensus.group.time.readings import (
     Reading,
     Readings,
@@ -62,6 +62,7 @@ from consensus.problems import Code, Problem
 from consensus.runtime.clock import UNSET_BEFORE_MS
 from consensus.runtime.logs import get_logger
 from consensus.runtime.supervisor import TaskSupervisor
+from consensus.runtime.system.host import boot_id
 from consensus.runtime.threadpool import ThreadPool
 from consensus.statemachine import GroupTime
 from consensus.types import EngineStatus, NodeId

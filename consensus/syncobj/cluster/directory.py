@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import fcntl
 import os
 import shutil
 import tempfile
@@ -12,6 +11,7 @@ from typing import Final
 
 from consensus.engines.native.startup.bootstrap import LOG_FILES, directory_identity
 from consensus.runtime import forksafety
+from consensus.runtime.system.files import try_lock
 from consensus.storage.directory import DataDirectory
 from consensus.storage.durable import replace_text, sync_directory, unlock_file
 from consensus.syncobj.config import SyncObjConf
@@ -102,4 +102,4 @@ def _lock(directory: Path, resources: contextlib.ExitStack) -> None:
     """Lock the directory itself, which also keeps systemd-tmpfiles from cleaning it."""
     descriptor = forksafety.close_in_children(os.open(directory, os.O_RDONLY | os.O_DIRECTORY))
     resources.callback(unlock_file, descriptor)
-    fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    try_lock(descriptor)

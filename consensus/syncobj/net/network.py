@@ -22,6 +22,7 @@ from consensus.runtime.connections import open_socket
 from consensus.runtime.descriptors import Acceptor
 from consensus.runtime.resolver import resolve
 from consensus.runtime.sockets import listen
+from consensus.runtime.system.sockets import set_option
 from consensus.syncobj.config import SyncObjConf, election_timeout_s
 from consensus.syncobj.dns_resolver import globalDnsResolver
 from consensus.syncobj.errors import InvalidSetting
@@ -204,8 +205,7 @@ class Network:
             names = ("TCP_KEEPIDLE", "TCP_KEEPINTVL", "TCP_KEEPCNT")
             options.update(zip(names, self._conf.tcp_keepalive, strict=True))
         for name, value in options.items():
-            with contextlib.suppress(AttributeError, OSError):  # not all systems have them
-                connection.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
+            set_option(connection, socket.IPPROTO_TCP, name, value)
 
     def _accepted(self, transport: asyncio.Transport) -> None:
         self._register(transport)

@@ -20,6 +20,7 @@ from consensus.hosting.replica import Replica
 from consensus.machines.adapter import adapter_of
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.problems import Code, Problem
+from consensus.runtime.system.host import load_per_core
 from consensus.statemachine import StateMachine
 from consensus.testing import disks
 from consensus.testing.group import Machines, ReplicaGroup
@@ -504,7 +505,7 @@ class Run:
 
 def _raft_timing(given: dict[str, Any]) -> dict[str, int]:
     """Return longer timeouts on a busy host, where elections would otherwise never end."""
-    load = os.getloadavg()[0] / (os.cpu_count() or 1)
+    load = load_per_core()
     factor = min(1 + int(load / LOAD_PER_CORE_MAX), SLOWDOWN_MAX)
     timing = {name: each * factor for name, each in OPTIONS.items() if name.endswith("_ms")}
     return timing if given.keys().isdisjoint(timing) else {}

@@ -17,6 +17,7 @@ import click
 
 from consensus.errors import ConfigError, StorageError
 from consensus.runtime.checksums import extend_crc32c
+from consensus.runtime.system import require_unix
 from kvstore.apply.machine import DATABASE_NAME, KVStateMachine
 from kvstore.cli.kvctl.failures import Failure
 from kvstore.cli.kvctl.printers import SnapshotStatus
@@ -120,6 +121,7 @@ def restore(
             f"{path} is a copy of a member's store, which has no hash: add --skip-hash-check"
         )
     try:
+        require_unix("a data directory of kvstore")
         config = load_config(flags, {}, offline=True)
     except (ConfigError, UsageError) as error:
         raise Failure(str(error)) from None

@@ -5,12 +5,12 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-import signal
 from collections.abc import AsyncIterator
 from typing import TYPE_CHECKING
 
 import click
 
+from consensus.runtime.system.processes import on_stop
 from kvstore.cli.kvctl.failures import BadArguments, Failure
 from kvstore.cli.kvctl.settings import settings_of
 from kvstore.pb import etcdserverpb_pb2 as pb
@@ -37,14 +37,8 @@ Examples:
 async def _interruptible() -> AsyncIterator[asyncio.Event]:
     """Yield an event that SIGINT and SIGTERM set, so that the lock can be released."""
     interrupted = asyncio.Event()
-    loop = asyncio.get_running_loop()
-    for number in (signal.SIGINT, signal.SIGTERM):
-        loop.add_signal_handler(number, interrupted.set)
-    try:
+    with on_stop(interrupted.set):
         yield interrupted
-    finally:
-        for number in (signal.SIGINT, signal.SIGTERM):
-            loop.remove_signal_handler(number)
 
 
 async def _acquire(candidacy: Candidacy, interrupted: asyncio.Event) -> bool:

@@ -14,12 +14,11 @@ from collections.abc import MutableMapping
 from contextlib import suppress
 from typing import Any, Final, NoReturn
 
-import uvloop
-
 from consensus.errors import ConfigError
 from consensus.runtime.certificates import Certificates
 from consensus.runtime.imports import hidden_module
 from consensus.runtime.logs import get_logger, log_loop_error
+from consensus.runtime.system.loops import run_server
 from consensus.runtime.tls import TlsFiles
 from kvstore.http2.deferred_http1 import HTTP1_MODULES
 from kvstore.http2.listener import ALPN_PROTOCOLS
@@ -121,4 +120,4 @@ async def _serve_clients(relay: Relay, config: WorkerConfig, connections: socket
 if __name__ == "__main__":
     # A service manager signals all processes; the main process stops its workers in order.
     signal.signal(signal.SIGTERM, signal.SIG_IGN)
-    uvloop.run(serve(*(socket.socket(fileno=int(number)) for number in sys.argv[1:])))
+    run_server(serve(*(socket.socket(fileno=int(number)) for number in sys.argv[1:])))

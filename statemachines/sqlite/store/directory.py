@@ -19,6 +19,7 @@ from typing import Any, BinaryIO, Final
 
 from consensus import Position
 from consensus.plugins import Step, Steps, sync_data, sync_directory
+from consensus.runtime.system.files import remove_leftover
 from statemachines.sqlite.store import tables
 from statemachines.sqlite.store.errors import storage_errors
 from statemachines.sqlite.store.session import SessionSettings, connect
@@ -102,7 +103,7 @@ class Directory:
     def _remove(self, pattern: str) -> None:
         for file in self._path.glob(pattern):
             if not (file.name.startswith(self._current.name) and self._current.exists()):
-                file.unlink(missing_ok=True)
+                remove_leftover(file)
 
 
 def _finished(future: Future[Any]) -> Steps[None]:

@@ -15,6 +15,7 @@ from typing import Final
 
 from consensus.errors import SnapshotFailed
 from consensus.plugins import SNAPSHOT_CHUNK_BYTES_MAX, FileSnapshot
+from consensus.runtime.system.files import READ_AND_SYNC, open_descriptor, pread
 
 _WAL_HEADER_BYTES: Final = 32
 _FRAME_HEADER_BYTES: Final = 24
@@ -30,12 +31,12 @@ class Files:
 
     def __init__(self, path: Path) -> None:
         self.database, self.wal, self._index = (
-            os.open(f"{path}{suffix}", os.O_RDONLY) for suffix in ("", "-wal", "-shm")
+            open_descriptor(f"{path}{suffix}", READ_AND_SYNC) for suffix in ("", "-wal", "-shm")
         )
 
     def frames(self) -> range:
         """Return the committed frames of the write-ahead log that are not in the database file."""
-        committed, copied = _INDEX_HEADER.unpack(os.pread(self._index, _INDEX_HEADER.size, 0))
+        committed, copied = _INDEX_HEADER.unpack(pread(self._index, _INDEX_HEADER.size, 0))
         return range(copied, committed)
 
     def close(self) -> None:
@@ -96,6 +97,6 @@ class PageSnapshot(FileSnapshot):
         if self._end_transaction is None:
             raise SnapshotFailed("the snapshot of the database was released")
         try:
-            return os.pread(descriptor, size, offset)
+            return pread(descriptor, size, offset)
         except OSError as error:
             raise SnapshotFailed(f"cannot read the database: {error}") from error

@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 
 from consensus import Position
 from consensus.plugins import sync_directory, sync_file
+from consensus.runtime.system.files import replace_file
 from statemachines.sqlite.store.leases import Place, Queue
 
 FORMAT: Final = 1
@@ -41,7 +42,7 @@ def write(path: Path, stored_index: int, batches: Sequence[Batch], queue: Queue)
         json.dump(content, file)
         file.flush()
         sync_file(file.fileno())
-    part.replace(path)
+    replace_file(part, path)
     sync_directory(path.parent)
 
 

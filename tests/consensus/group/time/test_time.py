@@ -9,6 +9,7 @@ import pytest
 from consensus import MethodMachine, Replica, command, context, query
 from consensus.group.time import clock_file
 from consensus.group.time.readings import Reading, majority_range, passed_clock_ms, running_clock_ms
+from consensus.runtime.system.host import boot_id
 from statemachines import Locks
 from tests.consensus.group.failures.conftest import Members
 from tests.consensus.group.failures.machines import WEAK, Shelf, Strict
@@ -154,7 +155,7 @@ def test_a_restart_of_all_members_with_a_later_date_ends_no_duration(start, boot
     group.start()
     assert not group.acquire("b")
     wait_until_sync(lambda: group.proxies["c"].read()[0], 60)
-    jumps = boots or not clock_file.boot_id()
+    jumps = boots or not boot_id()
     assert group.days_ahead() == (3, 3 if jumps else 0)
     assert (group.proxies["c"].read()[0], group.acquire("c")) == (["date"], False)
 
