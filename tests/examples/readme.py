@@ -11,7 +11,7 @@ ROOT = Path(__file__).resolve().parents[2]
 
 def programs(readme: str) -> Sequence[str]:
     """Return the Python programs of a page."""
-    return re.findall(r"```python\n(.*?)```", (ROOT / readme).read_text(), re.DOTALL)
+    return re.findall(r"```python\n(.*?)```", (ROOT / readme).read_text("utf-8"), re.DOTALL)
 
 
 def save_programs(directory: Path, machine: str, program: str) -> None:

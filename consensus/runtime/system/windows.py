@@ -73,7 +73,7 @@ def try_lock(descriptor: int) -> None:
     with positioned(descriptor, LOCKED_BYTE):
         try:
             msvcrt.locking(descriptor, msvcrt.LK_NBLCK, 1)
-        except PermissionError:
+        except OSError:  # Wine gives no error number
             raise BlockingIOError(errno.EAGAIN, "the file is locked") from None
 
 
