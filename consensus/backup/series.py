@@ -31,6 +31,8 @@ log = get_logger(__name__)
 
 FILE_NAME: Final = "backups.json"
 NAME_CHARS_MAX: Final = 50
+MISSING_MAX: Final = 400
+"""The list keeps so many files that somebody else has removed: the oldest and the newest."""
 
 RESERVED_BYTES: Final = 2 * SEGMENT_BYTES
 """The space for its log that a backup leaves to a member on the same disk."""
@@ -96,17 +98,17 @@ class BackupSeries:
     def begin(self, now_ms: int) -> Path:
         """Remove what failed attempts have left, and return the path of the next file."""
         self._prepare_directory()
-        complete = []
-        for file in self._files:
-            if self._exists(file):
-                complete.append(file)
-            else:
-                for part in self._directory.glob(f"{glob.escape(file.name)}.*.part"):
-                    part.unlink()
+        missing = [file for file in self._files if not self._exists(file)]
+        for file in missing[-1:]:
+            for part in self._directory.glob(f"{glob.escape(file.name)}.*.part"):
+                part.unlink()
+        # A missing file can return with its volume. The oldest are from before the volume's loss.
+        forgotten = set(missing[MISSING_MAX // 2 : -MISSING_MAX // 2])
+        remembered = [file for file in self._files if file not in forgotten]
         member = re.sub(r"[^\w.-]", "_", self._member)[:NAME_CHARS_MAX]
         now = datetime.datetime.fromtimestamp(now_ms // 1000, datetime.UTC)
         name = f"{now:%Y%m%dT%H%M%SZ}-{member}-{secrets.token_hex(4)}.backup"
-        self._files = [*complete, SavedFile(name, now_ms)]
+        self._files = [*remembered, SavedFile(name, now_ms)]
         if self._data_directory is not None:
             record = {
                 "owner": self._owner,
@@ -159,8 +161,10 @@ class BackupSeries:
 
     def prune(self, keep: int) -> None:
         """Delete all but the latest ``keep`` files. The file of ``begin`` counts as one."""
-        for file in self._files[:-keep]:
+        present = [*filter(self._exists, self._files[:-1]), *self._files[-1:]]
+        for file in present[:-keep]:
             (self._directory / file.name).unlink(missing_ok=True)
+            self._files.remove(file)
 
     def _exists(self, file: SavedFile) -> bool:
         """Return whether a file is complete: it gets its name only after its verification."""
