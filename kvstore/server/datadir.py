@@ -224,6 +224,14 @@ def read_engine(directory: Path) -> str:
         ) from None
 
 
+def has_met_peers(directory: Path) -> bool:
+    """Return whether the engine in a directory has been connected to another member."""
+    try:
+        return bool(json.loads((directory / "identity.json").read_text()).get("releases"))
+    except (OSError, ValueError, AttributeError):
+        return False
+
+
 def read_distrust(directory: Path) -> str:
     """Return the reason for which an engine will rebuild the store at its next start, or ""."""
     try:

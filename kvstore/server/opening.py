@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import math
 from pathlib import Path
+from typing import Final
 
 from consensus.engine import Fault
 from consensus.errors import DataDamaged, StorageError
@@ -19,11 +20,20 @@ from kvstore.apply.machine import DATABASE_NAME, KVStateMachine
 from kvstore.mvcc.backend import map_size_bytes
 from kvstore.mvcc.snapshot import remove_database
 from kvstore.server.config import ServerConfig
-from kvstore.server.datadir import read_distrust
+from kvstore.server.datadir import has_met_peers, read_distrust
 from kvstore.server.engines import engine_capabilities
 from kvstore.server.previous_run import CHECKING, SERVING, PreviousRun
 
 log = get_logger(__name__)
+
+_RESTORE: Final = (
+    "No other member has its data: check the disk, and restore a snapshot into another --data-dir. "
+    "That loses all later writes"
+)
+_RESTORE_ALL: Final = (
+    "This engine repairs no store: stop the clients, save a snapshot from an intact member, and "
+    "restore it for all members"
+)
 
 
 async def open_machine(
@@ -97,12 +107,13 @@ def _possible_quota(quota_bytes: int) -> int:
 
 def _replace(config: ServerConfig, directory: Path, damage: str) -> KVStateMachine:
     """Rename a damaged store and open an empty one, if another member has the data."""
-    is_alone = len(config.initial_cluster) == 1 and config.discovery is None
+    # The settings name only the founders. If the peers have left since, the engine notices that.
+    is_only_founder = len(config.initial_cluster) == 1 and config.discovery is None
+    is_alone = is_only_founder and not has_met_peers(directory.with_name("engine"))
     if is_alone or Fault.DISK_CORRUPTION not in engine_capabilities(config).survives:
+        remedy = _RESTORE if is_alone else _RESTORE_ALL
         raise DataDamaged(
-            f"{damage.rstrip('.')}. No other member has its data: check the "
-            "disk, and restore a snapshot, or point --data-dir at another directory. The damaged "
-            f"file is {directory / DATABASE_NAME}"
+            f"{damage.rstrip('.')}. {remedy}. The damaged file is {directory / DATABASE_NAME}"
         )
     _keep_damaged(directory, damage)
     return _open(config, directory)

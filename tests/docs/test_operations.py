@@ -65,6 +65,7 @@ def test_every_section_with_commands_has_a_test() -> None:
     assert [title for title in SECTIONS if blocks(title) and f'("{title}")' not in source] == []
 
 
+@pytest.mark.drill("OPERATIONS.md#back-up-and-restore")
 def test_backups(shell: Shell, tmp_path: Path) -> None:
     before = start_cluster(shell)
     save, restore = blocks("Back up and restore")
@@ -134,6 +135,7 @@ def test_restores_of_deployments(shell: Shell, tmp_path: Path) -> None:
     assert "passed" in shell.run("kubernetes-validate --strict pod.yaml")
 
 
+@pytest.mark.drill("OPERATIONS.md#replace-a-member", "OPERATIONS.md#recover-from-a-lost-majority")
 def test_lost_members(shell: Shell) -> None:
     before = start_cluster(shell)
     old_ids = {member.ID for member in call(shell, "Cluster/MemberList").members}
@@ -158,7 +160,7 @@ def test_upgrade_and_restart(shell: Shell, tmp_path: Path) -> None:
         )
     shell.run("chmod +x old/*; PATH=$PWD/old:$PATH")
     before = start_cluster(shell, secure=False)
-    assert "Raftyard Version: 0.4.0" in shell.run("kvstore --version")
+    assert "Raftyard Version: 0.5.0" in shell.run("kvstore --version")
     shell.follow("Upgrade")
 
     def known_releases() -> list[str]:

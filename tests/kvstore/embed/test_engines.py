@@ -83,6 +83,7 @@ def test_the_command_runs_a_cluster_on_a_plugin(tmp_path):
 
 
 @pytest.mark.slow
+@pytest.mark.drill("OPERATIONS.md#change-the-engine")
 def test_a_snapshot_changes_the_engine_in_both_directions(tmp_path):
     restore = [sys.executable, "-m", "kvstore.cli.kvctl", "snapshot", "restore"]
     snapshot = tmp_path / "snapshot.db"

@@ -56,12 +56,14 @@ def test_several_urls_and_unix_sockets(members: Processes) -> None:
     assert_one_cluster(cluster)
 
 
+@pytest.mark.drill("CONFIGURATION.md#changing-a-running-cluster-to-tls")
 def test_a_cluster_changes_to_tls_member_by_member(members: Processes, tmp_path: Path) -> None:
     authority, cluster = Authority(tmp_path), members("a", "b", "c")
     initial = f"--initial-cluster={listed(cluster)}"
     for member in cluster:
         member.start(initial, *certificate(authority, member.name))
     assert_one_cluster(cluster)
+    command(cluster[0], "put", "before", "kept")
     rows = [
         line.split(", ")
         for line in command(cluster[0], "member", "list").stdout.decode().splitlines()
@@ -73,6 +75,7 @@ def test_a_cluster_changes_to_tls_member_by_member(members: Processes, tmp_path:
         assert_one_cluster(cluster)
         member.start(initial, *certificate(authority, member.name), "--peer-client-cert-auth")
         assert_one_cluster(cluster)
+        assert b"kept" in command(member, "get", "before").stdout
 
 
 def test_all_members_change_their_scheme_at_once(members: Processes) -> None:
