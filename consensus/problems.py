@@ -122,7 +122,7 @@ class Code(enum.StrEnum):
     REPLAY_DIFFERS = (
         "replay-differs",
         _ERROR,
-        "Start the member with the former program and stop it cleanly, or correct the command.",
+        "Use the former program, or correct the command. If commands have run since, rebuild.",
     )
     RULE_BROKEN = "rule-broken", _ERROR, "Correct the method that the checking mode has found."
 
@@ -160,7 +160,7 @@ class Code(enum.StrEnum):
     ATTRIBUTES_RENAMED = (
         "attributes-renamed",
         _WARNING,
-        "If an attribute was renamed, declare it in __renamed_fields__.",
+        "If an attribute was renamed, declare it in __renamed_fields__, and rebuild the member.",
     )
     SLOTS_MISSING = "slots-missing", _ERROR, "If the attributes are not new, restore their data."
     TYPE_NOT_RESTORED = "type-not-restored", _ERROR, "Convert the value in load_state."

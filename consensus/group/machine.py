@@ -324,6 +324,8 @@ class GroupMachine(StateMachine):
         if not (applied and applied[0] is result):
             is_skipped = self._resolver.is_skipped(entry.index)
             self.schedule.command_failed(entry.index, is_skipped=is_skipped)
+            if is_skipped:  # the hashes of the last run may include the command
+                self._replay.cancel()
         self._router.used.update(self._router.adapters.keys() & {name})  # also if it has not run
         return result
 

@@ -35,7 +35,7 @@ from consensus.group.checks.programs import (
     describe_program,
     unreadable_attributes,
 )
-from consensus.group.checks.replay import ReplayCheck
+from consensus.group.checks.replay import UNDO_REPLAY, ReplayCheck
 from consensus.group.checks.reports import REPORTED_HASHES, MemberReport, ReportTable, StateHashes
 from consensus.group.gate import Gate
 from consensus.group.service import AppliedState, Service
@@ -207,8 +207,7 @@ class Monitor(Service):
                         Code.REPLAYED_WITH_NEW_CODE,
                         f"the code of {machine}.{method} has changed, and its calls from index "
                         f"{entry.index} on were applied again with the new code. If its effect has "
-                        "changed, this member's state is wrong: start it with the former code and "
-                        "stop it cleanly",
+                        f"changed, {UNDO_REPLAY}",
                     )
                     self._report(machine, f"replay: {method}", problem)
 

@@ -19,6 +19,7 @@ from consensus.machines.signatures import Method
 from consensus.machines.state import lost_slots, renamed_attributes
 from consensus.problems import Code, Problem
 from consensus.runtime.logs import get_logger
+from consensus.runtime.releases import RELEASE_0_3
 from consensus.statemachine import Hashes, StateSnapshot, Step, Steps, digest_steps, snapshot_error
 
 log = get_logger("consensus.methods")
@@ -182,7 +183,9 @@ class MachineObserver(AdapterObserver):
             "Unless these attributes are new, their data are lost: releases before 0.2.0 did not "
             "store attributes in slots",
         )
-        self._report("lost slots", problem if lost else "")
+        # A snapshot with an activated release has all slots that its program had.
+        may_be_lost = self._context.group_time.release <= RELEASE_0_3
+        self._report("lost slots", problem if lost and may_be_lost else "")
         self.unused, missing = renamed_attributes(self._adapter.machine, state)
         unused = ", ".join(name for name in self.unused if name not in self._adapter.table.dropped)
         new = ", ".join(missing)
@@ -190,7 +193,7 @@ class MachineObserver(AdapterObserver):
             Code.ATTRIBUTES_RENAMED,
             f"the snapshot of {self._name} has {unused}, which the class does not use, "
             f"and lacks {new}, which now have their initial values. If an attribute was renamed, "
-            "declare it in __renamed_fields__",
+            "declare it in __renamed_fields__, and rebuild this member",
         )
         self._report("renamed attributes", problem if unused and new else "")
 
@@ -205,7 +208,7 @@ class MachineObserver(AdapterObserver):
                         Code.ATTRIBUTE_NOT_STORED,
                         f"{variable.label} has changed, but this class attribute is not stored, so "
                         "the next snapshot loses the change. Create it in __init__ and use it "
-                        "through self",
+                        "through self. Then restart each member twice",
                     ),
                 )
             elif variable.place == "instance":

@@ -19,6 +19,11 @@ from consensus.storage.json_file import JsonFile
 
 FILE: Final = JsonFile("hashes.json", is_synced=False)
 
+UNDO_REPLAY: Final = (
+    "restart this member with the former program. If commands have run since, also rebuild it"
+)
+"""A later command may have been acknowledged with the wrong state, so a clean stop saves that."""
+
 
 class ReplayCheck:
     """Compares the state with the hashes of the member's last run."""
@@ -57,7 +62,7 @@ class ReplayCheck:
             self.cancel()
 
     def cancel(self) -> None:
-        """Omit the comparison, because the state was replaced."""
+        """Omit the comparison, because the state was replaced or a command was skipped."""
         self.index = math.inf
 
     def forget_difference(self) -> None:
@@ -78,9 +83,8 @@ class ReplayCheck:
             self._has_differed = True
             text = (
                 f"the log was applied again, and at index {self.index} {', '.join(names)} is not "
-                "as before the restart. If the program has changed, stop this member before the "
-                "next command, start the former program and stop it cleanly. Otherwise find the "
-                "code that is not deterministic with checking=True"
+                f"as before the restart. If the program has changed, {UNDO_REPLAY}. Otherwise find "
+                "the code that is not deterministic with checking=True"
             )
             self._problems.report("replay", Problem(Code.REPLAY_DIFFERS, text, names))
         self.cancel()

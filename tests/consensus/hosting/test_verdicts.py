@@ -127,7 +127,7 @@ MIGRATION = """__dropped__ = ["Person.mail"]
 MODEL = "@dataclass\nclass Person:", "from pydantic import BaseModel\nclass Person(BaseModel):"
 
 
-@pytest.mark.drill("refusal: a field was split")
+@pytest.mark.drill("refusal: this program cannot use the data")
 @pytest.mark.parametrize("kind", [(), (MODEL,)], ids=["dataclass", "pydantic"])
 def test_a_migration_converts_a_dropped_field_as_the_refusal_says(member, release, kind):
     first = release(*kind)

@@ -102,6 +102,28 @@ def test_a_member_that_needs_a_snapshot_drops_its_request_to_skip(members):
 
 
 @slow
+@pytest.mark.drill("state-needed")
+@pytest.mark.parametrize(("remedy", "effect"), [("restart", [0]), ("skip", [])])
+def test_only_a_learner_has_applied_a_command(members, remedy, effect):
+    group = members(Shelf, names="a")
+    group.proxies["a"].add("before")
+    joined = group["a"].add_member("d", addresses("d")["d"], learner=True)
+    group.start("d", members=joined, join=True)
+    group["d"].wait_ready()
+    WEAK["a"] = 0
+    index = group.send("a", "add_many", 1)
+    group.wait_paused(index, f"restart this member. As a last resort, `raftyard skip {index}`", "a")
+    if remedy == "skip":
+        group["a"].skip_entry(index)
+    else:
+        WEAK.clear()
+        group.stop("a")
+        group.start("a")
+    group.proxies["a"].add("after")
+    assert group.states() == [["before", *effect, "after"]] * 2
+
+
+@slow
 def test_a_learner_takes_the_state_instead_of_skipping(members):
     group = members(Strict, names="a")
     WEAK["a"] = 0  # this member applies the command
@@ -114,6 +136,7 @@ def test_a_learner_takes_the_state_instead_of_skipping(members):
 
 
 @slow
+@pytest.mark.drill("skipped-command-applied")
 def test_members_keep_a_skipped_command_if_no_member_has_a_state_without_it(members):
     group = members(Shelf)
     group.stop("a")
@@ -263,6 +286,7 @@ with replica:
 
 
 @slow
+@pytest.mark.drill("FAILURES.md#find-a-command-that-hangs-or-ends-the-process")
 def test_a_command_that_kills_the_process_is_found_and_skipped(tmp_path):
     def run():
         command = [sys.executable, "-c", PROGRAM, address, tmp_path]

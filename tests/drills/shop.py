@@ -1,0 +1,190 @@
+"""A group of three with acknowledged data, the releases of its program, and its operator."""
+
+import contextlib
+import importlib.util
+import itertools
+import sys
+import time
+
+import pytest
+from click.testing import CliRunner
+
+from consensus import ConsensusError, with_options
+from consensus.cli import main
+from consensus.testing import ReplicaGroup
+from tests.waiting import wait_until_sync
+
+POLL_S = 0.2
+WAIT_S = 60
+TIMING = {"election_timeout_ms": 1000, "heartbeat_interval_ms": 100}
+
+IN_MEMORY = """
+import array, collections, datetime, threading, time, zoneinfo
+from consensus import *
+from consensus import context
+
+PRICE = 1
+
+class Shop(MethodMachine):
+    def __init__(self):
+        self.items = []
+        self.total = 0
+
+    @command
+    def add(self, item: str) -> None:
+        self.items.append(item)
+        self.total += PRICE
+        context.emit(item)
+
+    @query
+    def read(self) -> list:
+        return self.items
+
+    @query
+    def revenue(self):
+        return self.total
+"""
+ON_DISK = """
+from consensus import *
+from statemachines import Database
+
+class Shop(Database):
+    migrations = ["CREATE TABLE items (name)"]
+
+    @command
+    def add(self, item: str) -> None:
+        self.db.execute("INSERT INTO items (name) VALUES (?)", [item])
+
+    @query
+    def read(self) -> list:
+        return [name for (name,) in self.db.execute("SELECT name FROM items ORDER BY rowid")]
+"""
+_numbers = itertools.count()
+
+
+def adding(text):
+    """Return the change that puts these lines into the class."""
+    return "    @query\n", f"    {text.strip()}\n\n    @query\n"
+
+
+class Drill:
+    """The three steps of a drill are ``found``, ``advice`` and ``ends_well``."""
+
+    def __init__(self, directory, monkeypatch, cleanup):
+        self.directory = directory
+        self.acknowledged = []
+        self.options = {}
+        """Further arguments of the next start, by member."""
+        self._monkeypatch = monkeypatch
+        self._cleanup = cleanup
+
+    def release(self, *changes, source=IN_MEMORY):
+        """Import the shop with replacements of its text, and return the module."""
+        for old, new in changes:
+            assert old in source
+            source = source.replace(old, new, 1)
+        path = self.directory / f"drilled_shop_{next(_numbers)}.py"
+        path.write_text(source)
+        spec = importlib.util.spec_from_file_location(path.stem, path)
+        module = importlib.util.module_from_spec(spec)
+        self._monkeypatch.setitem(sys.modules, path.stem, module)
+        spec.loader.exec_module(module)
+        return module
+
+    def found(self, release, **options):
+        """Start a group, and store data on all members."""
+        defaults = {"checking": False, "timeout_s": WAIT_S, **TIMING}
+        self.machine = release.Shop
+        self.group = ReplicaGroup(
+            self.machine, ports=True, parent=self.directory, **defaults | options
+        )
+        self.group._options_of = lambda name: self.options.get(name, {})
+        if "clock" not in options:
+            self.group.clock.of_member = lambda name: None  # the clock of the host
+        self.group.__enter__()
+        self._cleanup.callback(self.group.__exit__, AssertionError)  # problems are expected
+        self.add()
+        self.group.settle()
+
+    def shop(self, member=""):
+        return self.group.proxy(self.machine, member=member)
+
+    def add(self):
+        item = f"item {next(_numbers)}"
+        self.shop().add(item)
+        self.acknowledged.append(item)
+
+    def send(self, member, method):
+        """Log a call that gets no answer, and return its index."""
+        replica = self.group.replicas[member]
+        replica.wait_ready()
+        index = replica.status().applied_index + 1
+        while replica.status().engine.commit_index < index:
+            with contextlib.suppress(ConsensusError):
+                shop = with_options(self.shop(member), timeout_s=2, idempotency_key=method)
+                getattr(shop, method)()
+        return index
+
+    def restart(self, names, release=None, crash=False, wait=True):
+        """Restart members one by one."""
+        for name in names:
+            self.group.stop(name, crash=crash)
+            self.group.start(name, machines=(release.Shop,) if release else (), wait=wait)
+
+    def invoke(self, *arguments, at=""):
+        endpoints = ",".join(map(self.group.client_address, at or self.group.names))
+        environment = {"RAFTYARD_ENDPOINTS": endpoints}
+        return CliRunner().invoke(main, [*map(str, arguments)], env=environment)
+
+    def raftyard(self, *arguments, at=""):
+        """Run a command against the group, and return its output."""
+        result = self.invoke(*arguments, "--timeout", WAIT_S, at=at)
+        assert result.exit_code == 0, result.output
+        return result.output
+
+    def advice(self, code, *phrases, at="a"):
+        """Wait until a member reports the problem with these phrases in its text or remedy."""
+        seen = []
+
+        def is_reported():
+            time.sleep(POLL_S)
+            seen[:] = self.group.replicas[at].health(0.5).problems
+            texts = [f"{each.text} {each.remedy}" for each in seen if each.code == code]
+            return any(all(phrase in text for phrase in phrases) for text in texts)
+
+        with _showing(seen):
+            wait_until_sync(is_reported, WAIT_S)
+
+    def ends_well(self):
+        """The group takes commands, has all acknowledged data, and passes the strict check."""
+        self.add()
+        for name in self.group.names:
+            assert self.shop(name).read() == self.acknowledged, name
+        outputs = []
+
+        def is_healthy():
+            time.sleep(POLL_S)
+            result = self.invoke("health", "--strict")
+            outputs[:] = [result.output]
+            return result.exit_code == 0
+
+        with _showing(outputs):
+            wait_until_sync(is_healthy, WAIT_S)
+        if len(self.group.names) > 1:
+            self.raftyard("diff")
+
+
+@contextlib.contextmanager
+def _showing(last):
+    try:
+        yield
+    except (AssertionError, TimeoutError):
+        raise AssertionError(f"last seen: {last}") from None
+
+
+@pytest.fixture
+def drill(tmp_path, monkeypatch):
+    monkeypatch.setattr("consensus.group.checks.hashing.INTERVAL_MS_MAX", 1024)
+    monkeypatch.setattr("consensus.group.checks.exchange.INTERVAL_S", 0.5)
+    with contextlib.ExitStack() as cleanup:
+        yield Drill(tmp_path, monkeypatch, cleanup)

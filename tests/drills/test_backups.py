@@ -1,0 +1,155 @@
+"""Drills for scheduled backups, and for the procedures that end with a restore."""
+
+import re
+
+import pytest
+
+from consensus import Replica
+from consensus.backup.series import BackupSeries
+from consensus.launcher.ports import free_addresses
+from tests.drills.shop import ON_DISK, WAIT_S, adding
+from tests.drills.shop import drill as drill
+from tests.waiting import wait_until_sync
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+
+
+def files_in(directory):
+    return set(directory.glob("*.backup"))
+
+
+@pytest.mark.drill("backup-failed", "backup-overdue")
+@pytest.mark.parametrize("remedy", ["mount", "create"])
+def test_the_directory_of_the_backups_is_gone(drill, tmp_path, monkeypatch, remedy):
+    monkeypatch.setattr("consensus.report.BACKUP_GRACE_S", 1)
+    share = tmp_path / "share"
+    drill.options["a"] = {"backup_directory": share, "backup_interval_s": 1}
+    drill.found(drill.release())
+    wait_until_sync(lambda: files_in(share), WAIT_S)
+    away = share.rename(tmp_path / "away")
+    drill.advice("backup-failed", "Mount its volume, or create the directory again")
+    drill.advice("backup-overdue", "`raftyard backup save`")
+    drill.raftyard("backup", "save", tmp_path / "meanwhile")
+    if remedy == "mount":
+        away.rename(share)
+    else:
+        share.mkdir()
+    drill.ends_well()
+
+
+@pytest.mark.drill("backup-misplaced")
+def test_the_directory_of_the_backups_is_a_url(drill, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    drill.options["a"] = {"backup_directory": "s3://bucket"}
+    drill.found(drill.release())
+    drill.advice("backup-misplaced", "absolute path")
+    drill.options["a"] = {"backup_directory": tmp_path / "share"}
+    drill.restart("a")
+    wait_until_sync(lambda: files_in(tmp_path / "share"), WAIT_S)
+    drill.ends_well()
+
+
+@pytest.mark.drill("BACKUP.md#erase-deleted-data")
+def test_deleted_data_are_erased(drill, tmp_path):
+    release = drill.release(adding("@command\n    def delete(self): return self.items.pop()"))
+    drill.found(release)
+    drill.shop().add("confidential")
+    drill.shop().delete()
+    full, clean = tmp_path / "shop.backup", tmp_path / "clean.backup"
+    drill.raftyard("backup", "save", full)
+    assert b"confidential" in full.read_bytes()
+    scrub = drill.invoke("backup", "scrub", full, clean, "--machine", f"{release.__name__}:Shop")
+    assert scrub.exit_code == 0
+    drill.group.restore(clean)
+    full.unlink()
+    drill.ends_well()
+    drill.group.stop()
+    files = [path for path in tmp_path.rglob("*") if path.is_file()]
+    assert not [path for path in files if b"confidential" in path.read_bytes()]
+
+
+@pytest.mark.drill("BACKUP.md#change-the-engine")
+def test_a_group_moves_to_the_native_engine(drill, tmp_path):
+    release = drill.release()
+    former = Replica("a", {"a": free_addresses(1)[0]}, tmp_path / "former", engine="pysyncobj")
+    shop = former.replicate(release.Shop())
+    with former:
+        former.wait_ready(WAIT_S)
+        shop.add("on PySyncObj")
+        drill.acknowledged.append("on PySyncObj")
+        former.backup(tmp_path / "backup")
+    drill.found(release, restore=tmp_path / "backup")
+    drill.ends_well()
+
+
+@pytest.mark.drill("state-discarded")
+@pytest.mark.parametrize("remedy", ["start an intact member", "force", "restore"])
+def test_the_databases_are_damaged(drill, tmp_path, remedy):
+    drill.found(drill.release(source=ON_DISK))
+    drill.raftyard("backup", "save", tmp_path / "backup")
+    group = drill.group
+    damaged = "ab" if remedy == "start an intact member" else "abc"
+    directories = [group.replicas[name].directory for name in damaged]
+    group.stop()
+    for directory in directories:
+        (database,) = directory.rglob("state-*.sqlite")
+        database.write_bytes(b"damaged" * 1000)
+    group.start(*damaged, wait=False)
+    drill.advice("state-discarded", "intact", "--force-new-cluster or restore a backup")
+    if remedy == "force":
+        group.stop()
+        group.forget("b")
+        group.forget("c")
+        drill.options["a"] = {"force_new_cluster": True}
+    elif remedy == "restore":
+        group.restore(tmp_path / "backup")
+    group.start()
+    drill.ends_well()
+
+
+@pytest.mark.drill("INSPECTION.md#repair-across-a-change-of-the-program")
+def test_a_wrong_command_precedes_a_switch(drill, tmp_path):
+    first = drill.release(("MethodMachine", "MethodMachine, label='v1'"))
+    second = drill.release(("MethodMachine", "MethodMachine, label='v2'"), ("= 1", "= 100"))
+    drill.found(first, size=1)
+    drill.shop().add("wrong")
+    wrong = drill.group.replicas["a"].status().applied_index
+    directory = drill.group.replicas["a"].directory
+    drill.add()
+    drill.group.switch(second.Shop)
+    drill.add()
+    drill.group.stop()
+
+    def extract(file, release, *options):
+        source = "--data-dir", directory, "--machine", f"{release.__name__}:Shop"
+        return drill.invoke("backup", "extract", tmp_path / file, *source, *options)
+
+    refusal = extract("whole", second, "--skip", wrong).output
+    index = re.search(r"up to index (\d+)\. Extract that index", refusal)
+    assert index, refusal
+    assert extract("first", first, "--skip", wrong, "--index", index[1]).exit_code == 0
+    assert extract("second", second, "--from-backup", tmp_path / "first").exit_code == 0
+    drill.group.restore(tmp_path / "second")
+    assert drill.shop().revenue() == 102
+    drill.ends_well()
+
+
+def test_backups_are_deleted_after_their_volume_has_returned(tmp_path):
+    share = tmp_path / "share"
+    (tmp_path / "data").mkdir()
+
+    def save(count):
+        series = BackupSeries(share, "a", tmp_path / "data", 0)
+        for _ in range(count):
+            series.begin(0).touch()
+            series.prune(2)
+        return files_in(share)
+
+    earlier = save(3)
+    volume = share.rename(tmp_path / "volume")
+    share.mkdir()
+    save(5)
+    share.rename(tmp_path / "mount point")
+    volume.rename(share)
+    assert len(save(1) & earlier) == 1
+    assert not save(1) & earlier

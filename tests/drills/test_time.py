@@ -1,0 +1,133 @@
+"""Drills for clocks, timers and consumers."""
+
+import json
+import time
+from zoneinfo import ZoneInfoNotFoundError
+
+import pytest
+
+from consensus.testing.clock import HostClocks
+from statemachines import subscribe
+from tests.drills.shop import WAIT_S, adding
+from tests.drills.shop import drill as drill
+from tests.waiting import wait_until_sync
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+
+
+class RunningClocks(HostClocks):
+    def now_ms(self):
+        return round(time.time() * 1000)
+
+    def steady_s(self):
+        return time.monotonic()
+
+
+@pytest.mark.drill("clock-differs")
+def test_one_clock_is_wrong(drill):
+    clocks = RunningClocks()
+    drill.found(drill.release(), clock=clocks)
+    clocks.ahead_s["a"] = 3600
+    drill.advice("clock-differs", "time synchronization")
+    clocks.ahead_s.clear()
+    drill.ends_well()
+
+
+@pytest.mark.drill("group-time-ahead", "TIME.md#correct-a-wrong-time")
+@pytest.mark.parametrize("remedy", ["set the clocks", "correct the time"])
+def test_the_clocks_were_set_back(drill, remedy):
+    clocks = RunningClocks()
+    drill.found(drill.release(), clock=clocks)
+    clocks.ahead_s.update(dict.fromkeys("abc", -3600))
+    drill.advice("group-time-ahead", "set them", "`raftyard correct-time`")
+    if remedy == "set the clocks":
+        clocks.ahead_s.clear()
+    else:
+        drill.raftyard("correct-time")
+    drill.ends_well()
+
+
+@pytest.mark.drill("timer-failing")
+@pytest.mark.parametrize("key", ["item", "None"])
+def test_a_failed_timer_is_set_again_after_a_switch(drill, key):
+    def release(label, variable):
+        commands = f"""
+    @command
+    def plan(self, item: str): context.schedule(self.deliver, item, after=0, key={key})
+    @command
+    def deliver(self, item: str): self.add({variable})"""
+        return drill.release(adding(commands), ("MethodMachine", f"MethodMachine, label={label!r}"))
+
+    drill.found(release("v1", "itme"))
+    drill.shop().plan("planned")
+    drill.acknowledged.append("planned")
+    drill.advice("timer-failing", "Correct the command", "set the timer again")
+    drill.group.switch(release("v2", "item").Shop)
+    assert '{"item": "planned"}' in drill.raftyard("timers")
+    (failed,) = json.loads(drill.raftyard("timers", "--json"))["failing"]
+    drill.shop().plan(**json.loads(failed["arguments"]))
+    wait_until_sync(lambda: "planned" in drill.shop().read(), WAIT_S)
+    drill.ends_well()
+
+
+@pytest.mark.drill("time-zone-unknown")
+def test_a_host_lacks_the_zone_of_a_timer(drill, monkeypatch):
+    daily = "context.daily(datetime.time(9), zoneinfo.ZoneInfo('Europe/Berlin'))"
+    commands = f"""
+    @command
+    def plan(self): context.schedule(self.wake, every={daily}, key="k")
+    @command
+    def wake(self): pass"""
+    drill.found(drill.release(adding(commands)), size=1)
+    drill.shop().plan()
+
+    def no_zone(name):
+        raise ZoneInfoNotFoundError(name)
+
+    with monkeypatch.context() as host:
+        host.setattr("consensus.machines.local_times.ZoneInfo", no_zone)
+        drill.restart("a")
+        drill.advice("time-zone-unknown", "tzdata", "restart this member")
+    drill.restart("a")
+    drill.ends_well()
+    assert "Shop.wake" in drill.raftyard("timers")
+
+
+def consume(drill, **options):
+    return [event.value for event in subscribe(drill.shop(), name="mail", idle_s=1, **options)]
+
+
+@pytest.mark.drill("consumer-stuck", "consumer-behind")
+@pytest.mark.parametrize("remedy", ["run", "move", "remove"])
+def test_a_consumer_does_not_run(drill, monkeypatch, remedy):
+    monkeypatch.setattr("consensus.group.events.history.EVENTS_MAX", 2)
+    monkeypatch.setattr("consensus.group.events.history.UNCONSUMED_MAX", 10)
+    drill.found(drill.release())
+    consume(drill)
+    for _ in range(8):
+        drill.add()
+    with monkeypatch.context() as impatient:
+        impatient.setattr("consensus.report.STUCK_CONSUMER_S", 0.5)
+        drill.advice("consumer-stuck", "Start the consumer", "skip an event or remove it")
+        drill.advice("consumer-behind", "Run the consumer, or remove it")
+        if remedy == "run":
+            assert consume(drill) == drill.acknowledged[1:]
+        elif remedy == "move":
+            drill.raftyard("consumer", "move", "mail", "--after", "now")
+        else:
+            drill.raftyard("consumer", "remove", "mail")
+        wait_until_sync(lambda: not drill.group.replicas["a"].report().problems, WAIT_S)
+    drill.ends_well()
+
+
+@pytest.mark.drill("consumer-missed-events")
+def test_a_consumer_has_missed_events(drill, monkeypatch):
+    monkeypatch.setattr("consensus.group.events.history.EVENTS_MAX", 2)
+    monkeypatch.setattr("consensus.group.events.history.UNCONSUMED_MAX", 10)
+    drill.found(drill.release())
+    consume(drill)
+    for _ in range(15):
+        drill.add()
+    drill.advice("consumer-missed-events", "skip_missed=True")
+    assert consume(drill, skip_missed=True)[-1] == drill.acknowledged[-1]
+    drill.ends_well()
