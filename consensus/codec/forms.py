@@ -12,6 +12,7 @@ import random
 import re
 from collections.abc import Callable
 from datetime import timezone
+from pathlib import Path, WindowsPath
 from typing import Any, Final, NamedTuple
 
 from consensus.codec import models, protocol, records
@@ -101,11 +102,13 @@ def _standard_form(kind: type) -> Form | None:
         return _THIRD_FORMS[kind]
     if is_fixed_zone(kind):
         return Form(*CONVERSIONS[timezone], "timezone")
+    if kind is WindowsPath:  # the reader of this tag creates the ``Path`` of its own system
+        return Form(WindowsPath.as_posix, Path, "PosixPath")
     if issubclass(kind, enum.Enum):
         return Form(operator.attrgetter("value"), kind, "class")
     if records.is_value_class(kind) and not issubclass(kind, BaseException):
         return record_form(kind, "class")
-    if models.is_wrapper(kind):
+    if models.is_wrapper(kind) or models.is_core_url(kind):
         return Form(models.unwrap, kind, "pydantic", kind.__name__)
     return None
 

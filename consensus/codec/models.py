@@ -12,6 +12,13 @@ PRIVATE: Final = "__private__"
 KEYS: Final = (GIVEN, _EXTRA, PRIVATE)
 """The keys of ``bookkeeping_of``."""
 _SECRETS: Final = ("SecretStr", "SecretBytes")
+_DSN_NAMES: Final = {
+    "postgres": "PostgresDsn",
+    "postgresql": "PostgresDsn",
+    "mongodb": "MongoDsn",
+    **dict.fromkeys(["nats", "tls", "ws", "wss"], "NatsDsn"),
+}
+"""By scheme, the URLs that can have several hosts."""
 
 
 def is_model(kind: type) -> bool:
@@ -135,9 +142,27 @@ def _is_wrapper_name(name: str) -> bool:
 
 def is_wrapper(kind: type) -> bool:
     """Return whether ``kind`` is one of pydantic's URLs or secrets."""
-    return kind.__module__ in ("pydantic.networks", "pydantic.types") and _is_wrapper_name(
-        kind.__name__
+    is_of_pydantic = kind.__module__ in ("pydantic.networks", "pydantic.types")
+    return is_of_pydantic and _is_wrapper_name(kind.__name__)
+
+
+def is_core_url(kind: type) -> bool:
+    """Return whether ``kind`` is one of the two classes that all URLs have before pydantic 2.10."""
+    is_url = kind.__name__ in ("Url", "MultiHostUrl") and kind.__module__.startswith(
+        "pydantic_core"
     )
+    if not is_url or "pydantic" not in sys.modules:
+        return False
+    return bool(sys.modules["pydantic"].AnyUrl is sys.modules["pydantic_core"].Url)
+
+
+def core_url_name(url: Any) -> str:
+    """Return a name by which ``wrap`` creates such a URL, also with a later pydantic."""
+    if type(url).__name__ == "Url":
+        return "AnyUrl"
+    if name := _DSN_NAMES.get(url.scheme.partition("+")[0]):
+        return name
+    raise TypeError("a MultiHostUrl with this scheme cannot be replicated; store its text")
 
 
 def unwrap(value: Any) -> Any:

@@ -25,7 +25,7 @@ from consensus.codec.errors import (
 from consensus.codec.interface import Codec
 from consensus.codec.levels import Level
 from consensus.codec.table.mapping import Table
-from consensus.runtime.releases import RELEASE_0_4, RELEASE_0_5
+from consensus.runtime.releases import RELEASE_0_4, RELEASE_0_5, RELEASE_0_6
 
 
 def split(codec: Codec, value: Any) -> tuple[str, Any]:
@@ -47,7 +47,12 @@ def _split(codec: Codec, value: Any, kind: type) -> tuple[str, Any]:
         elif factory:
             return "factory", [factory, dict(value)]
         kind = dict
-    if (form := codec.form_of(kind)) is None:
+    form = codec.form_of(kind)
+    if form and form.family == "pydantic" and models.is_core_url(kind):
+        # Earlier releases read these tags, but their commands fail when they store such a URL.
+        is_storable = release_of_values() >= RELEASE_0_6 or is_in_query()
+        form = form._replace(name=models.core_url_name(value)) if is_storable else None
+    if form is None:
         raise TypeError(
             f"an object of type {kind.__name__} cannot be replicated; use a built-in type or a "
             "class of the machine's module, or call register_type"

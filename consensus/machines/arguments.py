@@ -204,7 +204,8 @@ class Converter:
             return self._record(value, kind, place)
         if getattr(kind, "_is_protocol", False) or isinstance(value, kind):
             return value
-        if issubclass(kind, str | int | float | dict | list) or models.is_wrapper(kind):
+        is_wrapper = models.is_wrapper(kind) or models.is_core_url(kind)
+        if issubclass(kind, str | int | float | dict | list) or is_wrapper:
             return kind(value)
         raise TypeError("JSON cannot be converted to this class; call the method from Python")
 
