@@ -6,7 +6,6 @@ import json
 import math
 import signal
 import sys
-import tempfile
 from contextlib import ExitStack
 from functools import partial
 from typing import Any, Final
@@ -34,6 +33,11 @@ HTTP_WARNING: Final = (
 @click.argument("method")
 @ARGUMENTS
 @click.option("--machine", metavar="MODULE:MACHINE", help="Start three temporary members for it.")
+@click.option(
+    "--engine",
+    metavar="[native|pysyncobj|local|MODULE:NAME]",
+    help="The engine of the members of --machine; native by default. local has one member.",
+)
 @click.option("--clients", type=click.IntRange(1, 1000), default=8, help="Client processes.")
 @click.option("--duration", metavar="TIME", default="10s", help="Time of the measurement.")
 @click.option("--warmup", metavar="TIME", default="1s", help="Time of the calls before it.")
@@ -60,7 +64,8 @@ def bench(method: str, arguments: tuple[str, ...], machine: str | None, **flags:
     {text:N}    N random letters
     {uuid}      a random UUID
 
-    Exits with 1 if a call has failed.
+    Ctrl-C ends the measurement early, prints its figures and exits with 130. Otherwise the exit
+    code is 1 if a call has failed.
     """
     # The other commands start without multiprocessing and the launcher.
     from consensus.cli.bench.group import temporary_group
@@ -80,6 +85,8 @@ def bench(method: str, arguments: tuple[str, ...], machine: str | None, **flags:
     ):
         if value is not None and not 0 < value < math.inf:
             raise ConfigError(f"--{flag} must be a number above 0")
+    if flags["engine"] and machine is None:
+        raise ConfigError("--engine needs --machine: a running group keeps its engine")
     consistency = "serializable" if flags["serializable"] else "linearizable"
     options = CallOptions(consistency, min(flags["timeout"], wire.TIMEOUT_S_MAX))
     source = click.get_current_context().get_parameter_source("endpoints")
@@ -92,8 +99,8 @@ def bench(method: str, arguments: tuple[str, ...], machine: str | None, **flags:
         elif source is ParameterSource.COMMANDLINE:
             raise ConfigError("--machine starts a group of its own: pass it or --endpoints")
         else:
-            click.echo(f"Starting three members, with data in {tempfile.gettempdir()}.", err=True)
-            connect = partial(SyncClient, running.enter_context(temporary_group(machine)))
+            group = temporary_group(machine, flags["engine"] or "native")
+            connect = partial(SyncClient, running.enter_context(group))
         with connect() as client:
             description = find_method(client, method, options.timeout_s)
         workload = Workload(description, typed, options, flags["convert"])
@@ -105,11 +112,14 @@ def bench(method: str, arguments: tuple[str, ...], machine: str | None, **flags:
             _confirm(workload.method, flags["endpoints"])
         if workload.uses_http:
             _warn(HTTP_WARNING)
-        summary = summarize(workload, load, measure(connect, workload, load))
-    if flags["as_json"]:
-        click.echo(json.dumps(summary))
-    else:
-        print_summary(summary)
+        measured, calls = measure(connect, workload, load)
+        summary = summarize(workload, measured, calls)
+        if flags["as_json"]:
+            click.echo(json.dumps(summary))
+        else:
+            print_summary(summary)
+    if measured.seconds < load.seconds:
+        sys.exit(128 + signal.SIGINT)
     if summary["failed"]:
         sys.exit(EXIT_FAILED)
 

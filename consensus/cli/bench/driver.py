@@ -12,6 +12,8 @@ import attrs
 
 UNSENT_STEPS_MAX: Final = 1000
 """The unsent calls of a client are recorded with at most so many different times."""
+SLEEP_S_MAX: Final = 0.1
+"""A client that waits for its next planned call notices an early end within this time."""
 
 
 class LoadPlan(NamedTuple):
@@ -80,12 +82,16 @@ def merge(parts: Iterable[Calls]) -> Calls:
 
 
 def repeat(
-    call: Callable[[], object], schedule: LoadPlan, counted: tuple[type[Exception], ...] = ()
+    call: Callable[[], object],
+    schedule: LoadPlan,
+    counted: tuple[type[Exception], ...] = (),
+    early_end_s: Callable[[], float] = lambda: math.inf,
 ) -> Calls:
     """Make calls until the end of the schedule. Exceptions that are not ``counted`` end the load.
 
     A latency begins at the planned time. At a fixed rate, a pause of the server therefore counts
     for every call that it has delayed, and not only for the call that was pending.
+    ``early_end_s`` returns the time at which the user has ended the load, once that has happened.
     """
     calls = Calls()
     cpu_s = time.process_time()
@@ -93,8 +99,11 @@ def repeat(
     planned_s = schedule.first_call_s
     call_count = schedule.call_count()
     while planned_s < schedule.end_s and calls.total != call_count:
-        if planned_s > now_s:
-            time.sleep(planned_s - now_s)
+        while now_s < planned_s < early_end_s():
+            time.sleep(min(planned_s - now_s, SLEEP_S_MAX))
+            now_s = time.monotonic()
+        if planned_s >= early_end_s():
+            break
         calls.total += 1
         try:
             call()
@@ -106,13 +115,16 @@ def repeat(
             now_s = time.monotonic()
             if now_s >= schedule.begin_s:
                 calls.latencies_s[_rounded(now_s - planned_s)] += 1
-                calls.in_period += now_s < schedule.end_s
+                calls.in_period += now_s < min(schedule.end_s, early_end_s())
+        if early_end_s() < schedule.end_s:
+            schedule = schedule._replace(end_s=early_end_s())
+            call_count = schedule.call_count()
         if schedule.interval_s:
             planned_s = schedule.first_call_s + calls.total * schedule.interval_s
         else:
             planned_s = now_s
         if call_count is not None and now_s >= schedule.end_s:
-            calls.unsent = call_count - calls.total
+            calls.unsent = max(0, call_count - calls.total)
             calls.latencies_s += _waits_s(calls.unsent, now_s - planned_s, schedule.interval_s)
             break
     calls.cpu_s = time.process_time() - cpu_s

@@ -7,6 +7,8 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
 
+import click
+
 from consensus.console.processes import Children
 from consensus.errors import ConfigError
 from consensus.launcher.cluster import Cluster, Program, tail
@@ -15,11 +17,13 @@ from consensus.remote.client import SyncClient
 
 
 @contextmanager
-def temporary_group(machine: str) -> Iterator[list[str]]:
-    """Run three members, and yield their endpoints. The leader is first, so clients call it."""
+def temporary_group(machine: str, engine: str) -> Iterator[list[str]]:
+    """Run the members, and yield their endpoints. The leader is first, so clients call it."""
+    size, members_text = (1, "one member") if engine == "local" else (3, "three members")
+    click.echo(f"Starting {members_text} in {tempfile.gettempdir()}.", err=True)
     directory = Path(tempfile.mkdtemp(prefix="raftyard-bench-"))
     with guarded(directory) as guardian, closing(Children(guardian)) as children:
-        cluster = Cluster(Program.serve(machine), directory)
+        cluster = Cluster(Program.serve(machine), directory, size, [f"--engine={engine}"])
         for member in cluster.members:
             with member.log.open("ab") as log:
                 member.process = children.spawn(cluster.command(member), log)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ctypes
+import math
 import multiprocessing
 import sys
 import time
@@ -35,13 +36,13 @@ class Load(NamedTuple):
 
 
 class _Progress(ctypes.Structure):
-    """The counts of one client, in shared memory."""
+    """The counts of one client, and the time of a Ctrl-C, in shared memory."""
 
-    _fields_ = (("sent", ctypes.c_int64), ("failed", ctypes.c_int64))
+    _fields_ = (("sent", ctypes.c_int64), ("failed", ctypes.c_int64), ("end_s", ctypes.c_double))
 
 
 class _Session:
-    """One client. Only this client writes its place in ``progress``, so that needs no lock."""
+    """One client. Only this client writes its counts in ``progress``, so that needs no lock."""
 
     def __init__(
         self, connect: Callable[[], SyncClient], workload: Workload, place: int, progress: Any
@@ -53,6 +54,9 @@ class _Session:
         self._progress = progress[place]
         self._clients = len(progress)
 
+    def run(self, schedule: LoadPlan) -> Calls:
+        return repeat(self, schedule, (Exception,), lambda: self._progress.end_s or math.inf)
+
     def __call__(self) -> None:
         number = self._progress.sent * self._clients + self._place
         self._progress.sent += 1
@@ -63,8 +67,13 @@ class _Session:
             raise
 
 
-def measure(connect: Callable[[], SyncClient], workload: Workload, load: Load) -> Calls:
-    """Start the clients, and return their calls after the load has ended."""
+def measure(
+    connect: Callable[[], SyncClient], workload: Workload, load: Load
+) -> tuple[Load, Calls]:
+    """Run the clients; return the load that was measured, and its calls.
+
+    After the warm-up, the first Ctrl-C only shortens the load.
+    """
     raise_fd_limit()
     preload("consensus.cli.app", __name__)
     progress = multiprocessing.RawArray(_Progress, load.clients)
@@ -85,10 +94,19 @@ def measure(connect: Callable[[], SyncClient], workload: Workload, load: Load) -
         gap_s = 1 / load.rate if load.rate else 0
         for place, worker in enumerate(workers):
             schedule = LoadPlan(first_s + place * gap_s, begin_s, end_s, load.clients * gap_s)
-            worker.submit(partial(repeat, schedule=schedule, counted=(Exception,)))
-        _show_progress(progress, end_s)
+            worker.submit(partial(_Session.run, schedule=schedule))
+        try:
+            _show_progress(progress, end_s)
+        except KeyboardInterrupt:
+            end_s = min(end_s, time.monotonic())
+            load = load._replace(seconds=round(end_s - begin_s, 3))
+            if load.seconds <= 0:
+                raise
+            for client in progress:
+                client.end_s = end_s
+            click.echo("\nWaiting for the pending calls. Ctrl-C again drops the figures.", err=True)
         timeout_s = workload.options.timeout_s + ANSWER_TIMEOUT_S
-        return merge(worker.result(timeout_s) for worker in workers)
+        return load, merge(worker.result(timeout_s) for worker in workers)
 
 
 def _show_progress(progress: Any, end_s: float) -> None:

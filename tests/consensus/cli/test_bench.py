@@ -1,6 +1,7 @@
 """``raftyard bench`` sends the calls that it reports, and counts their times correctly."""
 
 import json
+import math
 import os
 import pty
 import re
@@ -70,9 +71,23 @@ def test_latency_counts_from_the_planned_time(
 @pytest.mark.parametrize("begin_s", [0.1, 15000.05, 16383.9])
 def test_each_planned_call_is_counted_once(monkeypatch, rate, begin_s):
     clock = Clock([0, 0, 5])
+    clock.now = begin_s - 0.05
     monkeypatch.setattr(driver, "time", clock)
     calls = driver.repeat(clock.call, driver.LoadPlan(begin_s, 0, begin_s + 3, 1 / rate))
     assert calls.total + calls.unsent == calls.latencies_s.total() == 3 * rate
+
+
+@pytest.mark.parametrize(
+    ("interval_s", "durations", "expected"),
+    [(0, [10, 10, 10], (3, 2, 0)), (500, [1], (1, 1, 0)), (10, [1, 50], (2, 1, 1))],
+)
+def test_calls_count_until_an_early_end(monkeypatch, interval_s, durations, expected):
+    clock = Clock(durations)
+    monkeypatch.setattr(driver, "time", clock)
+    schedule = driver.LoadPlan(0, 0, 1000, interval_s)
+    calls = driver.repeat(clock.call, schedule, (), lambda: 25 if clock.now >= 25 else math.inf)
+    assert (calls.total, calls.in_period, calls.unsent) == expected
+    assert clock.now < 100
 
 
 def test_placeholders_are_replaced_and_other_braces_stay():
@@ -171,6 +186,7 @@ def test_a_terminal_is_asked_before_a_command_is_sent(endpoint, shop, answer, or
         ("pay number=0 price=1 key={uuid}", "Add --yes"),
         ("--yes pay number=0 price=1 key=x", "'key' must be UUID"),
         ("--yes pay number=0", "needs the argument price"),
+        ("count --engine=local", "--engine needs --machine"),
         ("--yes buy", "Shop.pay"),
         ("count --machine=statemachines:Counter", "pass it or --endpoints"),
     ],
@@ -210,3 +226,34 @@ def test_a_temporary_group_is_measured_and_removed(endpoint, tmp_path, monkeypat
     done = bench("--machine=statemachines:Counter add amount={random:9}")
     assert re.search(r"p50 [\d.]+ ms.*failed +0 of", done.stdout, re.DOTALL), done.stderr
     assert not list(tmp_path.iterdir())
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("engine", ["local", "pysyncobj"])
+def test_ctrl_c_prints_the_figures_of_a_group_with_another_engine(engine):
+    words = [*BENCH, "--machine=statemachines:Counter", f"--engine={engine}", "--json"]
+    words += ["--warmup=0", "--rate=20", "--duration=5m", "add", "amount=1"]
+    screen, terminal = pty.openpty()
+    with subprocess.Popen(
+        words,
+        stdout=subprocess.PIPE,
+        stderr=terminal,
+        start_new_session=True,
+        # A test run in the background of a shell ignores the signal, and so would its children.
+        preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),
+    ) as process:
+        os.close(terminal)
+        with open(screen) as progress:
+            next(line for line in progress if "calls sent" in line)
+            os.killpg(process.pid, signal.SIGINT)
+            summary = json.loads(process.communicate(timeout=90)[0])
+    assert (process.returncode, summary["failed"]) == (130, 0)
+    assert 0 < summary["seconds"] < 300
+    assert summary["latency_ms"]["p50"] > 0
+
+
+@pytest.mark.slow
+def test_the_members_refuse_an_unknown_engine():
+    done = bench("--machine=statemachines:Counter --engine=steam add amount=1")
+    assert (done.returncode, "steam" in done.stderr) == (1, True)
+    assert "Traceback" not in done.stderr
