@@ -96,6 +96,7 @@ bench: bench-setup ## Measure kvstore next to etcd, and the library next to its 
 	$(BIN)/python -m benchmarks.report --large-store 10000000 --output .setup/performance
 	$(BIN)/python -m benchmarks.library
 	$(BIN)/python -m benchmarks.clients --output .setup/performance
+	$(BIN)/python -m benchmarks.scheduler --output .setup/performance
 	$(BIN)/python -m benchmarks.bulk
 	$(BIN)/python -m benchmarks.workers
 	$(BIN)/python -m benchmarks.startup

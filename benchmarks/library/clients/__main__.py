@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 from collections.abc import Generator, Sequence
 from pathlib import Path
 from typing import Final, TextIO
@@ -18,7 +17,7 @@ from benchmarks.common.slownet import restart_with_network_delay
 from benchmarks.library.clients.modes import MODES, NETWORK_DELAY_MS, SYNC_DELAY_MS
 from benchmarks.library.clients.results import chart, table
 from benchmarks.library.clients.rounds import START, Sample, run_rounds
-from benchmarks.library.clients.servers import SYSTEMS
+from benchmarks.library.clients.servers import SYSTEMS, forget_other_servers
 from consensus.cli.bench.workers import WorkerFailed
 
 CHART: Final = "docs/images/clients.svg"
@@ -65,9 +64,7 @@ def main(
                 raise
             click.echo(f"the mode usual is skipped: {error.message}", err=True)
     end_on_signals()
-    for name in list(os.environ):
-        if name.startswith(("PG", "RAFTYARD_SECRET")):  # PGHOSTADDR would select another server
-            del os.environ[name]
+    forget_other_servers()
     kinds = []
     for name in dict.fromkeys(systems):
         if SYSTEMS[name].is_installed():

@@ -58,16 +58,16 @@ class Row(NamedTuple):
     def cells(self) -> tuple[str, ...]:
         return (
             self.label,
-            self._pair("rate"),
+            self.pair("rate"),
             str(self.ratio() or NOTHING),
             _median(self.valkey, "rate"),
-            self._pair("p99_ms"),
-            self._pair("leader_us"),
-            self._pair("server_us"),
-            self._pair("client_us"),
+            self.pair("p99_ms"),
+            self.pair("leader_us"),
+            self.pair("server_us"),
+            self.pair("client_us"),
         )
 
-    def _pair(self, field: str) -> str:
+    def pair(self, field: str) -> str:
         return _median(self.ours, field) + BESIDE + _median(self.postgres, field)
 
 

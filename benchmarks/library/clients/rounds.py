@@ -17,7 +17,7 @@ from benchmarks.common.processes import GroupFailed, run_to_exit
 from benchmarks.library.clients.data import ACCOUNTS, BALANCE
 from benchmarks.library.clients.modes import Mode
 from benchmarks.library.clients.servers import Servers
-from benchmarks.library.clients.sessions import READS, WRITES, Session
+from benchmarks.library.clients.sessions import READS, WRITES, Endpoint
 from consensus.cli.bench.driver import Calls, LoadPlan, merge, repeat
 from consensus.cli.bench.workers import Worker, preload
 
@@ -48,35 +48,44 @@ class Sample(NamedTuple):
     leader_us: float = 0
 
 
-class System:
-    """Servers with their accounts and clients, which run until ``running`` is closed."""
+class Clients:
+    """Servers and their client processes, which run until ``running`` is closed."""
 
-    def __init__(self, kind: type[Servers], clients: int, running: ExitStack, mode: Mode) -> None:
+    def __init__(
+        self,
+        kind: type[Servers],
+        connect: Callable[[Endpoint], object],
+        clients: int,
+        running: ExitStack,
+        mode: Mode,
+    ) -> None:
         directory = running.enter_context(tempfile.TemporaryDirectory(prefix="raftyard-bench-"))
         self._servers = kind(Path(directory), mode)
         running.callback(self._servers.stop)
         self._servers.start()
         self._workers: list[Worker] = []
         for _ in range(clients):
-            self._workers.append(Worker(partial(kind.session, self._servers.endpoint)))
+            self._workers.append(Worker(partial(connect, self._servers.endpoint)))
             running.callback(self._workers[-1].stop)
-        self.loads = [load for load in (*READS, *WRITES) if hasattr(kind.session, load)]
-        self._acknowledged = 0
-        self._run(methodcaller("fill"), 1)
-        for load in self.loads:  # opens all connections
-            self._run(methodcaller(load), clients)
-            self._count(load, clients)
 
-    def measure(self, load: str, clients: int, seconds: float) -> Sample:
+    def run(self, task: Callable[[Any], object], clients: int, seconds: float = 0) -> list[Any]:
+        for worker in self._workers[:clients]:
+            worker.submit(task)
+        time.sleep(seconds)
+        return [worker.result() for worker in self._workers[:clients]]
+
+    def sample(
+        self, load: str, call: Callable[[Any], object], clients: int, seconds: float
+    ) -> tuple[Sample, int]:
+        """Repeat a call with each client's session; return the figures and the number of calls."""
         self._servers.restore_leader()
         before_s = self._servers.cpu_s()
         warmup_s = time.monotonic() + SUBMIT_S
         begin_s = warmup_s + WARMUP_SHARE * seconds
         schedule = LoadPlan(warmup_s, begin_s, begin_s + seconds)
-        calls = merge(self._run(partial(_repeat, load, schedule), clients, seconds))
+        calls = merge(self.run(partial(_repeat, call, schedule), clients, seconds))
         after_s = self._servers.cpu_s()
-        self._count(load, calls.total)
-        return Sample(
+        sample = Sample(
             self._servers.name,
             load,
             clients,
@@ -86,6 +95,25 @@ class System:
             rate=calls.in_period / seconds,
             p99_ms=calls.percentile_ms(99) or 0,
         )
+        return sample, calls.total
+
+
+class System(Clients):
+    """Servers with their accounts and clients."""
+
+    def __init__(self, kind: type[Servers], clients: int, running: ExitStack, mode: Mode) -> None:
+        super().__init__(kind, kind.session, clients, running, mode)
+        self.loads = [load for load in (*READS, *WRITES) if hasattr(kind.session, load)]
+        self._acknowledged = 0
+        self.run(methodcaller("fill"), 1)
+        for load in self.loads:  # opens all connections
+            self.run(methodcaller(load), clients)
+            self._count(load, clients)
+
+    def measure(self, load: str, clients: int, seconds: float) -> Sample:
+        sample, calls = self.sample(load, methodcaller(load), clients, seconds)
+        self._count(load, calls)
+        return sample
 
     def measure_start(self) -> Sample:
         """Measure a client from the start of Python to its first result."""
@@ -99,7 +127,7 @@ class System:
 
     def verify(self) -> None:
         """Raise ``GroupFailed`` unless the stored totals agree with the acknowledged writes."""
-        [stored] = self._run(methodcaller("totals"), 1)
+        [stored] = self.run(methodcaller("totals"), 1)
         expected = ACCOUNTS * BALANCE, self._acknowledged
         if stored != expected:
             raise GroupFailed(
@@ -110,17 +138,9 @@ class System:
         if load in WRITES:
             self._acknowledged += calls
 
-    def _run(
-        self, task: Callable[[Session], object], clients: int, seconds: float = 0
-    ) -> list[Any]:
-        for worker in self._workers[:clients]:
-            worker.submit(task)
-        time.sleep(seconds)
-        return [worker.result() for worker in self._workers[:clients]]
 
-
-def _repeat(load: str, schedule: LoadPlan, session: Session) -> Calls:
-    return repeat(getattr(session, load), schedule)
+def _repeat(call: Callable[[Any], object], schedule: LoadPlan, session: object) -> Calls:
+    return repeat(partial(call, session), schedule)
 
 
 def run_rounds(

@@ -48,6 +48,13 @@ SEARCH_PATH: Final = os.pathsep.join(
 T = TypeVar("T")
 
 
+def forget_other_servers() -> None:
+    """Remove the variables of the environment that are meant for the user's own servers."""
+    for name in list(os.environ):
+        if name.startswith(("PG", "RAFTYARD_SECRET")):  # PGHOSTADDR would select another server
+            del os.environ[name]
+
+
 class Servers(abc.ABC):
     """Three servers with their data in one directory. The first is the leader or primary.
 

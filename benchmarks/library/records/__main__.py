@@ -11,15 +11,14 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from itertools import product
-from operator import truediv
 from pathlib import Path
-from statistics import median
 from typing import Final
 
 import click
 
 from benchmarks.common.interrupts import end_on_signals
 from benchmarks.common.machine import ROOT
+from benchmarks.common.releases import RATIO_NOTE, against_option, with_ratio
 from benchmarks.common.tables import Sheet
 from benchmarks.library.scheduler.machine import KINDS, PAGE_ROWS
 from consensus.launcher.ports import free_addresses
@@ -101,27 +100,17 @@ def measure(subjects: Sequence[Subject], turns: int) -> None:
         subjects = subjects[::-1]
 
 
-def _cell(ours: list[float], theirs: Sequence[float] = ()) -> str:
-    ratio = f" ({median(map(truediv, ours, theirs)):.2f})" if theirs else ""
-    return f"{median(ours):,.0f}{ratio}"
-
-
 @click.command(context_settings={"help_option_names": ["-h", "--help"], "show_default": True})
 @click.option("--kind", "kinds", type=click.Choice(KINDS), multiple=True, default=KINDS)
 @click.option("--rows", type=click.IntRange(min=PAGE_ROWS), default=5000, help="Rows of the table.")
 @click.option("--turns", type=click.IntRange(min=1), default=15)
-@click.option(
-    "--against",
-    type=click.Path(exists=True, file_okay=False, path_type=Path),
-    help="A directory with the packages of another release.",
-)
+@against_option
 @click.option("--markdown", is_flag=True, help="Print Markdown.")
-def main(kinds: Sequence[str], rows: int, turns: int, against: Path | None, markdown: bool) -> None:
+def main(
+    kinds: Sequence[str], rows: int, turns: int, trees: Sequence[Path], markdown: bool
+) -> None:
     """Measure the CPU time of a job scheduler whose nested records are in a Table."""
-    if against and not (against / "consensus").is_dir():
-        raise click.BadParameter(f"{against} has no package consensus", param_hint="--against")
     end_on_signals()
-    trees = [ROOT, against] if against else [ROOT]
     columns = []
     for kind in kinds:
         with tempfile.TemporaryDirectory(prefix="raftyard-bench-") as directory:
@@ -130,10 +119,10 @@ def main(kinds: Sequence[str], rows: int, turns: int, against: Path | None, mark
                 for place, tree in enumerate(trees)
             ]
             measure(subjects, turns)
-        columns.append([_cell(*(subject.samples[load] for subject in subjects)) for load in LOADS])
+        by_load = ([subject.samples[load] for subject in subjects] for load in LOADS)
+        columns.append([with_ratio("{:,.0f}", *samples) for samples in by_load])
     about = f"CPU µs with {rows:,} rows; medians of {turns} turns"
-    if against:
-        about += ". In parentheses: this release ÷ the other release, so lower is better"
+    about += RATIO_NOTE if len(trees) > 1 else ""
     lines = tuple(zip(LOADS.values(), *columns, strict=True))
     Sheet(("load", *kinds), lines, 1).show(about, markdown=markdown)
 

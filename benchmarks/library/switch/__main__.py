@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-import statistics
 import tempfile
 import threading
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
 from functools import partial
+from itertools import product
 from pathlib import Path
 from typing import Final
 
@@ -17,6 +18,8 @@ import click
 
 from benchmarks.common.counts import counts
 from benchmarks.common.interrupts import end_on_signals
+from benchmarks.common.machine import ROOT
+from benchmarks.common.releases import RATIO_NOTE, against_option, with_ratio
 from benchmarks.common.tables import Sheet
 from benchmarks.library.switch.shop import Shop
 from consensus import SyncClient, proxy
@@ -83,15 +86,17 @@ class Deployment:
         for process in processes:
             process.wait(TIMEOUT_S)
         environment = {"SHOP_LABEL": self._label, "SHOP_FURTHER_FIELDS": str(self._further_fields)}
+        environment = {**cluster.program.environment, **environment}
         cluster.program = attrs.evolve(cluster.program, environment=environment)
         for member in cluster.members:
             cluster.launch(member)
 
 
-def measure(rows: int, rounds: int) -> dict[str, float]:
-    """Return the median wait of each kind of restart, for a group with so many rows."""
-    program = attrs.evolve(Program.serve(f"{Shop.__module__}:Shop"), ready_path="/readyz")
-    waits_s: dict[str, list[float]] = {kind: [] for kind in KINDS}
+@contextmanager
+def deployed(tree: Path, rows: int) -> Iterator[Deployment]:
+    """Run a group with so many rows, with the packages in a directory."""
+    program = Program.serve(f"{Shop.__module__}:Shop", tree)
+    program = attrs.evolve(program, ready_path="/readyz", environment={"PYTHONPATH": str(ROOT)})
     with (
         tempfile.TemporaryDirectory(prefix="raftyard-") as directory,
         Cluster(program, Path(directory)) as cluster,
@@ -100,10 +105,19 @@ def measure(rows: int, rounds: int) -> dict[str, float]:
         deployment = Deployment(cluster, client)
         for first in range(0, rows, FILL_ROWS):
             deployment.shop.fill(first, min(first + FILL_ROWS, rows))
-        for kind in KINDS * rounds:
-            waits_s[kind].append(deployment.measure(kind))
-            click.echo(f"{rows:,} rows, {kind}: {waits_s[kind][-1]:.2f} s", err=True)
-    return {kind: statistics.median(waits_s[kind]) for kind in KINDS}
+        yield deployment
+
+
+def measure(trees: Sequence[Path], kinds: Sequence[str], rows: int, rounds: int) -> list[str]:
+    """Return the median wait of each kind of restart. The groups of the releases take turns."""
+    waits_s: dict[str, list[list[float]]] = {kind: [[] for _ in trees] for kind in kinds}
+    with ExitStack() as running:
+        deployments = [running.enter_context(deployed(tree, rows)) for tree in trees]
+        for _, kind, (place, deployment) in product(range(rounds), kinds, enumerate(deployments)):
+            wait_s = deployment.measure(kind)
+            waits_s[kind][place].append(wait_s)
+            click.echo(f"{trees[place].name}, {rows:,} rows, {kind}: {wait_s:.2f} s", err=True)
+    return [with_ratio("{:.1f} s", *waits_s[kind]) for kind in kinds]
 
 
 @click.command(context_settings={"help_option_names": ["-h", "--help"], "show_default": True})
@@ -114,16 +128,18 @@ def measure(rows: int, rounds: int) -> dict[str, float]:
     help="Rows of the table.",
 )
 @click.option("--rounds", type=click.IntRange(min=1), default=3)
+@click.option("--kind", "kinds", type=click.Choice(KINDS), multiple=True, default=KINDS)
+@against_option
 @click.option("--markdown", is_flag=True, help="Print Markdown.")
-def main(rows: Sequence[int], rounds: int, markdown: bool) -> None:
+def main(
+    rows: Sequence[int], rounds: int, kinds: Sequence[str], trees: Sequence[Path], markdown: bool
+) -> None:
     """Measure how long commands wait during a switch, and during a clean stop and start."""
     end_on_signals()
-    lines = []
-    for count in rows:
-        waits_s = measure(count, rounds)
-        lines.append((f"{count:,}", *(f"{waits_s[kind]:.1f} s" for kind in KINDS)))
+    lines = [(f"{count:,}", *measure(trees, kinds, count, rounds)) for count in rows]
     about = f"The longest wait of a command; medians of {rounds} rounds with three members"
-    Sheet(("rows", *KINDS), tuple(lines), 1).show(about, markdown=markdown)
+    about += RATIO_NOTE if len(trees) > 1 else ""
+    Sheet(("rows", *kinds), tuple(lines), 1).show(about, markdown=markdown)
 
 
 if __name__ == "__main__":
