@@ -348,6 +348,12 @@ class Engine(abc.ABC):
     def set_machine_stalled(self, stalled: bool) -> None:
         """Report whether the machine's own disk is stalled, so that another member should lead."""
 
+    def elect_early(self) -> None:
+        """Wait for no election timeout after this start, because the other members restart too.
+
+        This is a hint for a member that starts during a switch. It may be repeated or late.
+        """
+
     def distrust(self, reason: str) -> None:
         """Record on disk that the machine's state is damaged.
 

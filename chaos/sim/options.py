@@ -49,6 +49,7 @@ class Options:
         reusable_ids, fixed_members, quorum_timeout_ticks: the rules of ``consensus.syncobj``.
         sends_state: whether members without a state receive a snapshot; otherwise they receive
             the log, as from a leader of release 0.2.0.
+        switch_restarts: probability that a member starts as during a switch, and elects early.
     """
 
     nodes: int = 3
@@ -99,6 +100,7 @@ class Options:
     data_loss_every_s: float = 0.0
     sends_state: bool = False
     rebuild_every_s: float = 0.0
+    switch_restarts: float = 0.0
 
     @classmethod
     def draw(cls, prng: random.Random) -> Options:
@@ -160,7 +162,12 @@ class Options:
             return options
         # Unchecked changes of members, or damage, could remove the last member with a state.
         rebuilds = 0.0 if flips or changes else sometimes(0.8, 0.5, 4)
-        return attrs.evolve(options, sends_state=True, rebuild_every_s=rebuilds)
+        return attrs.evolve(
+            options,
+            sends_state=True,
+            rebuild_every_s=rebuilds,
+            switch_restarts=sometimes(0.5, 0.3, 1),
+        )
 
     def _with_syncobj_rules(self, prng: random.Random) -> Options:
         """Let removed members return, or members of a fixed group return without their data."""

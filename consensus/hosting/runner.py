@@ -455,6 +455,7 @@ class Runner:
             if self._supervising is not None:
                 await self._supervising
                 await transfer_before_stop(self.node)
+                self.node.group.admission.end_switch_waits()  # the ports wait for their calls
 
     async def _stop_ports(self) -> None:
         stops = [port.stop() for port in self.ports]

@@ -17,7 +17,8 @@ class CoreConfig:
         election_timeout_ticks: the least election timeout. Each is random, up to twice as long.
         heartbeat_ticks: the time between two heartbeats.
         pre_vote: ask for pre-votes before raising the term (section 9.6).
-        early_elections: campaign and vote once the connection to the leader ends.
+        early_elections: campaign and vote once the connection to the leader ends, and after
+            ``elect_early``.
         message_bytes_max: data in one AppendEntries; a single larger entry is sent alone.
         inflight_messages_max: AppendEntries in flight to one member.
         inflight_bytes_max: data in flight to one member; also of this member's own proposals.

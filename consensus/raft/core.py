@@ -49,6 +49,7 @@ class Core(RaftState):
     read_index = reads.read_index
     transfer_leadership = leader.transfer_leadership
     campaign = election.campaign
+    elect_early = election.elect_early
 
     # Events on the connections to other members.
     reconnected = leader.reconnected

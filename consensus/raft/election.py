@@ -101,7 +101,7 @@ def has_live_leader(state: RaftState) -> bool:
     and may have received one before.
     """
     timeout = state.config.election_timeout_ticks
-    if state.restarted and state.now_ticks < timeout:
+    if _has_just_restarted(state):
         return True
     return state.leader is not None and state.election_elapsed < timeout
 
@@ -206,6 +206,24 @@ def leader_disconnected(state: RaftState, peer: NodeId) -> bool:
         return False
     state.leader = None
     return True
+
+
+def elect_early(state: RaftState) -> None:
+    """Campaign and vote at once after a restart, because the other members restart too.
+
+    Otherwise the member would assume a live leader for one election timeout. Members that hear a
+    leader still refuse their pre-votes. The call has no effect the second time, or after that
+    timeout.
+    """
+    if not (state.config.early_elections and state.config.pre_vote and _has_just_restarted(state)):
+        return
+    state.restarted = False
+    if state.role is Role.FOLLOWER and state.leader is None:
+        campaign(state)
+
+
+def _has_just_restarted(state: RaftState) -> bool:
+    return state.restarted and state.now_ticks < state.config.election_timeout_ticks
 
 
 def bytes_received(state: RaftState, peer: NodeId) -> None:

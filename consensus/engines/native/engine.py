@@ -232,6 +232,11 @@ class NativeEngine(Engine):
         if self._member is not None:
             self._member.driver.core.machine_stalled = stalled
 
+    def elect_early(self) -> None:
+        if self._member is not None and not self._member.driver.closed:
+            self._member.driver.core.elect_early()
+            self._member.wake()
+
     def redirect(self, addresses: Mapping[NodeId, str]) -> None:
         """Connect to these members at other addresses than the stored ones."""
         self._running().peers.redirect(addresses)

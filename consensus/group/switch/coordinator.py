@@ -161,6 +161,8 @@ class Coordinator(Service):
             if gate.is_settled:
                 await gate.wait_changed()
                 continue
+            if gate.state.value.is_open:
+                self._engine.elect_early()
             if time.monotonic() >= exchanged_s + EXCHANGE_S:
                 exchanged_s = time.monotonic()
                 self._exchange.request()

@@ -45,7 +45,7 @@ from consensus.problems import Code, Problem
 RETRY_S: Final = 0.05
 SWITCH_S: Final = 0.25
 """During a switch, a command returns to its caller after this time, who sends it again. A command
-that waited here for longer would delay the member's stop, and make its connection look dead."""
+that waited here for longer would make its connection look dead."""
 START_S: Final = 3.0
 """For so long after its start, a member waits for the others' reports before it refuses a call."""
 REPORTS_S: Final = 1.0
@@ -77,6 +77,7 @@ class Admission:
         self._setup_wanted = asyncio.Event()
         self._setup_progress = asyncio.Event()
         self._is_closed = False
+        self._switch_waits: set[asyncio.Timeout] = set()
 
     def open(self) -> None:
         """Follow the reports of the other members from now on."""
@@ -85,6 +86,12 @@ class Admission:
         self._gate.listeners.append(self._update)
         self._update()
         self._awaits_founders = True
+
+    def end_switch_waits(self) -> None:
+        """Return the commands that wait for a switch to their callers, so that no stop waits."""
+        for wait in self._switch_waits:
+            if not wait.expired():
+                wait.reschedule(0)
 
     def close(self) -> None:
         """Let no call wait for setup commands any more."""
@@ -145,9 +152,13 @@ class Admission:
         """Wait briefly until the member is settled, and return the time that is left."""
         began_s = time.monotonic()
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(min(timeout_s, SWITCH_S)):
-                while not (self._gate.is_settled or self._is_closed):
-                    await self._gate.wait_changed()
+            async with asyncio.timeout(min(timeout_s, SWITCH_S)) as wait:
+                self._switch_waits.add(wait)
+                try:
+                    while not (self._gate.is_settled or self._is_closed):
+                        await self._gate.wait_changed()
+                finally:
+                    self._switch_waits.remove(wait)
         return max(0.0, timeout_s - (time.monotonic() - began_s))
 
     def _refusals(self, commands: Sequence[bytes]) -> dict[int, ConsensusError]:

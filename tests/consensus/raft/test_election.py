@@ -501,3 +501,25 @@ def test_a_disconnect_changes_nothing_without_early_elections() -> None:
     group = group_with_leader()
     assert not group["b"].leader_disconnected("a")
     assert group["b"].leader == "a"
+
+
+@pytest.mark.parametrize(("early", "has_leader"), [("ab", True), ("a", False)])
+def test_an_early_election_needs_a_majority_that_expects_it(early: str, has_leader: bool) -> None:
+    group = group_with_leader("abc", settings={"early_elections": True})
+    for name in "abc":
+        group.restart(name)
+    for name in early:
+        group[name].elect_early()
+        group.stabilize()
+    assert any(group[name].is_leader for name in "abc") == has_leader
+
+
+def test_an_early_election_does_not_depose_a_live_leader() -> None:
+    group = group_with_leader("abc", settings={"early_elections": True})
+    group.restart("b")
+    for name in "abc":
+        group[name].elect_early()
+    assert group["b"].role is Role.PRE_CANDIDATE
+    group.stabilize()
+    group.beat("a")
+    assert {(group[name].term, group[name].leader) for name in "abc"} == {(1, "a")}
