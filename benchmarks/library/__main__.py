@@ -123,6 +123,7 @@ def main(
                     failures.append(f"{system} failed in one round: {str(error)[-200:]}")
     about = (
         f"Medians and ranges of {rounds} rounds of {seconds:g} s; CPU of all members per command"
+        ". Ratios are Raftyard ÷ the other: higher is better for rates, and lower for times"
     )
     tabulate(figures, systems, failures).show(about, markdown=markdown)
 
