@@ -454,7 +454,8 @@ class Runner:
             cleanup.push_async_callback(self._stop_ports)
             if self._supervising is not None:
                 await self._supervising
-                await transfer_before_stop(self.node)
+                if not self.node.group.gate.state.value.is_open:  # in a switch, all members stop
+                    await transfer_before_stop(self.node)
                 self.node.group.admission.end_switch_waits()  # the ports wait for their calls
 
     async def _stop_ports(self) -> None:
