@@ -10,7 +10,16 @@ import attrs
 from chaos.checkers.achieved import achieved_faults, achieved_load
 from chaos.checkers.verdict import CheckResult, Findings, Kind, Verdict
 from chaos.history.counts import count_methods
-from chaos.history.format import HEAL, INTERRUPTED, LISTED, REMOVED, History, Outcome
+from chaos.history.format import (
+    HEAL,
+    INTERRUPTED,
+    LISTED,
+    REMOVED,
+    UNANSWERED,
+    UNRECOVERED,
+    History,
+    Outcome,
+)
 
 CHECKER: Final = "assumptions"
 
@@ -43,6 +52,8 @@ def check_assumptions(history: History, floor: LoadFloor) -> CheckResult:
         if fault.phase == "effect" and not fault.effective:
             text = f"{fault.kind} of {', '.join(fault.target)}: {fault.evidence or 'no effect'}"
             findings.add(Kind.FAULT_WITHOUT_EFFECT, text)
+        elif fault.kind == UNANSWERED:
+            findings.note(Kind.UNANSWERED, f"{', '.join(fault.target)} {fault.evidence}")
     started = any(fault.phase == "start" for fault in history.faults)
     if history.header.get("faults_expected", False) and not started:
         findings.add(Kind.FAULT_WITHOUT_EFFECT, "the run ended before any fault started")
@@ -55,6 +66,9 @@ def check_assumptions(history: History, floor: LoadFloor) -> CheckResult:
 def check_recovery(history: History) -> CheckResult:
     """Check that every member and the clients' operations worked again after the faults ended."""
     findings = Findings()
+    for fault in history.faults:
+        if fault.kind in (HEAL, UNRECOVERED) and not fault.effective:
+            findings.add(Kind.NOT_RECOVERED, f"{', '.join(fault.target)}: {fault.evidence}")
     heals = [fault for fault in history.faults if fault.kind == HEAL]
     healed = max((fault.t for fault in heals), default=None)
     if healed is None:
@@ -68,9 +82,6 @@ def check_recovery(history: History) -> CheckResult:
     # Calls that have never succeeded, even before the faults, say nothing about the recovery.
     if starts and not has_recovered and not (was_interrupted and not history.footer):
         findings.add(Kind.NOT_RECOVERED, "no operation succeeded that started after the faults")
-    for fault in heals:
-        if not fault.effective:
-            findings.add(Kind.NOT_RECOVERED, f"{', '.join(fault.target)}: {fault.evidence}")
     return findings.decided_if("recovery", has_recovered, "no operation shows that members serve")
 
 

@@ -9,7 +9,7 @@ from typing import Any, Final, Protocol
 import attrs
 
 from chaos.checkers.answers import RecordedCall
-from chaos.checkers.verdict import CheckResult, Finding, Kind, Verdict, mistake
+from chaos.checkers.verdict import CheckResult, mistake
 from chaos.checkers.wgl import STEPS_MAX, check_wgl
 from chaos.history.format import History, Operation, Outcome
 from chaos.history.values import MachineTypes, as_json, as_python
@@ -81,10 +81,7 @@ def check_against(history: History, model: SequentialModel, machine: str = "") -
         result = check_wgl(operations, (initial,), step, per_key, STEPS_MAX, describe)
     except _ModelMistake as error:
         return mistake(CHECKER, str(error))
-    findings = list(result.findings)
-    if result.verdict is Verdict.UNKNOWN:
-        findings.append(Finding(Kind.UNDECIDED, "the search for an order exceeded its limit"))
-    return attrs.evolve(result, checker=CHECKER, findings=tuple(findings))
+    return attrs.evolve(result, checker=CHECKER)
 
 
 def _run_model(

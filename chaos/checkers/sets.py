@@ -17,6 +17,7 @@ from chaos.checkers.verdict import CheckResult, Findings, Kind
 from chaos.history.format import History, Operation, Outcome
 
 CHECKER: Final = "set"
+FINAL_READS: Final = "final-reads"
 
 Element = Any
 
@@ -49,6 +50,27 @@ def check_set(history: History) -> CheckResult:
         reason = f"no later read covers {never_read} acknowledged elements"
         return findings.undecided(CHECKER, reason)
     return findings.decided_if(CHECKER, reads, "no read of the set succeeded")
+
+
+def check_final_reads(history: History) -> CheckResult:
+    """Check that each acknowledged element is in some member's final read. Reads may be stale."""
+    findings = Findings()
+    adds = {op.input: op for op in history.operations if op.f == "add"}
+    reads = [op for op in history.operations if op.f == "read" and op.outcome is Outcome.OK]
+    _check_reads(adds, reads, {}, findings)
+    acknowledged = [add for add in adds.values() if add.outcome is Outcome.OK]
+    last_write = max((add.last_time for add in acknowledged), default=0)
+    final_reads = {read.node: read for read in reads if read.start > last_write}
+    kept = {element for read in final_reads.values() for element in read.output}
+    lost = [add for add in acknowledged if add.input not in kept]
+    unread = sorted({read.node for read in reads} - final_reads.keys())
+    if not final_reads or (lost and unread):
+        reason = f"there is no final read of {', '.join(unread) or 'any member'}"
+        return findings.undecided(FINAL_READS, reason)
+    for add in lost:
+        text = f"{add.input!r} was acknowledged by {add.node}, and no member's final read has it"
+        findings.add(Kind.LOST_ELEMENT, text, (add.id, *(read.id for read in final_reads.values())))
+    return findings.result(FINAL_READS)
 
 
 def _check_reads(

@@ -52,6 +52,12 @@ REMOVED: Final = "member.removed"
 LISTED: Final = "member.listed"
 """Kind of the fault event that says whether a member lists the expected members."""
 
+UNANSWERED: Final = "calls.unanswered"
+"""Kind of the fault event that names a method whose error path or recovery was not tested."""
+
+UNRECOVERED: Final = "calls.unrecovered"
+"""Kind of the fault event that names a method that a member no longer answers after a fault."""
+
 
 class Outcome(enum.Enum):
     """Outcome of an operation. The values are the types of its last line."""

@@ -72,6 +72,13 @@ class PlannedFault:
     def wants(self) -> frozenset[Feature]:
         return FAULT_TYPES[self.kind].wants_for(self.options)
 
+    @property
+    def isolates(self) -> bool:
+        """Whether no message passes between its targets and the other members."""
+        shape = self.options.get("shape", "isolate")
+        direction = self.options.get("direction", "both")
+        return self.kind.endswith(".partition") and shape == "isolate" and direction == "both"
+
     def overlaps(self, other: PlannedFault) -> bool:
         """Whether both are planned to be active at the same time."""
         return self.at_s < other.at_s + other.for_s and other.at_s < self.at_s + self.for_s

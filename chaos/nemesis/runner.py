@@ -20,6 +20,7 @@ from chaos.nemesis.injectors import INJECTORS
 from chaos.nemesis.injectors.base import Injector
 from chaos.nemesis.packages import PAUSE_S
 from chaos.nemesis.plan import Plan, PlanError, PlannedFault
+from chaos.workloads.error_paths import ErrorPaths
 
 POLL_S: Final = 0.05
 LEADER_TIMEOUT_S: Final = 10.0
@@ -38,6 +39,7 @@ class Nemesis:
             one would not end in time, it and all later ones are skipped, except for the first.
             None: no fault is skipped.
         availability: checks the members during and after each fault, which may prolong it.
+        error_paths: prolongs the first isolation that overlaps no other fault.
     """
 
     def __init__(
@@ -47,12 +49,16 @@ class Nemesis:
         recorder: Recorder,
         seconds: float | None,
         availability: AvailabilityMonitor | None = None,
+        error_paths: ErrorPaths | None = None,
     ) -> None:
         self._cluster = cluster
         self._plan = plan
         self._recorder = recorder
         self._seconds = seconds
         self._availability = availability
+        self._error_paths = error_paths
+        self._prolonged_s = 0.0
+        """The time of the long isolation, which does not count towards ``seconds``."""
         self.active: list[PlannedFault] = []
 
     async def run(self) -> None:
@@ -78,7 +84,7 @@ class Nemesis:
                             await self._cluster.wait_serving(SERVING_TIMEOUT_S)
                         start = max(start, time.monotonic() + PAUSE_S[0])
                     delay_s = start - began - fault.at_s
-                    ends = start + fault.for_s
+                    ends = start + fault.for_s - self._prolonged_s
                     if number > 1 and self._seconds and ends > began + self._seconds:
                         break
                 await _sleep_until(start, tasks)
@@ -102,6 +108,7 @@ class Nemesis:
                 record(fault.kind, "effect", [fault.target], str(error)[:200], False, number)
                 return
             injector = INJECTORS[fault.kind](self._cluster, fault, targets, rng, self._recorder)
+            paths = self._take_error_paths(number, fault)
             began = time.monotonic()
             record(fault.kind, "start", targets, fault.label, number=number)
             try:
@@ -111,6 +118,9 @@ class Nemesis:
                 record(fault.kind, "effect", targets, text, bool(evidence), number)
                 if self._availability is not None:
                     await self._availability.check_during(fault, targets)
+                if paths is not None and evidence:
+                    smaller_side = min(targets, injector.others, key=len)
+                    await paths.hold_isolation(smaller_side or targets)
                 await asyncio.sleep(max(0.0, began + fault.for_s - time.monotonic()))
                 await injector.stop()
             finally:
@@ -120,6 +130,21 @@ class Nemesis:
             self.active.remove(fault)
         if self._availability is not None and not self.active:
             await self._availability.check_after(fault)
+        if paths is not None:
+            # A later fault could restart the member, and so repair what its error paths have left.
+            processes = self._cluster.processes
+            running = [member for member in self._cluster.members if processes[member].running]
+            await paths.check_recovery(running, fault.label)
+            self._prolonged_s = time.monotonic() - began - fault.for_s
+
+    def _take_error_paths(self, number: int, fault: PlannedFault) -> ErrorPaths | None:
+        """Return the waits for the first isolation that can last longer without an overlap."""
+        following = self._plan.faults[number : number + 1]
+        is_alone = len(self.active) == 1 and all(later.when_serving for later in following)
+        if not (fault.isolates and is_alone):
+            return None
+        paths, self._error_paths = self._error_paths, None
+        return paths
 
     async def _choose_targets(self, fault: PlannedFault, rng: Random) -> list[str]:
         members = list(self._cluster.members)

@@ -35,6 +35,8 @@ from chaos.report.checks import Report, check_history
 from chaos.report.page import write_report
 from chaos.runner.origin import Origin, origin_of
 from chaos.workloads.base import Setting, Workload, WorkloadFailed, WorkloadOptions, workload_errors
+from chaos.workloads.error_paths import ANSWER_WITHIN_S, RECOVER_WITHIN_S
+from chaos.workloads.program import error_paths_of
 from chaos.workloads.register import RegisterWorkload
 from chaos.workloads.registry import find_workload
 
@@ -74,6 +76,10 @@ class CellOptions:
         available_within_s: time in which members must serve during and after a fault; 0: unchecked.
         script: injects the faults instead of a plan. ``check_cell`` runs a scenario with it.
         tested_before: the methods that had a result in an earlier cell of the same run.
+        answer_within_s: how long a request of an ``OwnApiWorkload`` stays open. One isolation lasts
+            until a call of each method was answered at the isolated member, or was open so long.
+        recover_within_s: time after the faults in which each member must again answer each method
+            of an ``OwnApiWorkload``; 0: unchecked.
     """
 
     target: Target
@@ -91,6 +97,8 @@ class CellOptions:
     available_within_s: float = AVAILABLE_WITHIN_S
     script: Callable[[Cluster, Recorder], Awaitable[None]] | None = None
     tested_before: frozenset[str] = frozenset()
+    answer_within_s: float = ANSWER_WITHIN_S
+    recover_within_s: float = RECOVER_WITHIN_S
     origin: Origin = attrs.field(init=False, eq=False)
     """What another process needs to test the same program."""
 
@@ -190,8 +198,12 @@ def run_command(options: CellOptions, faults: str) -> str:
     load = options.load or find_workload(options.workload).defaults
     model = f"--model {options.model} " if options.model else ""
     share = "" if options.min_share == MIN_SHARE else f" --min-share {options.min_share:g}"
-    limit_s = options.available_within_s
-    limit = "" if limit_s == AVAILABLE_WITHIN_S else f" --available-within {limit_s:g}"
+    limits = (
+        ("--available-within", options.available_within_s, AVAILABLE_WITHIN_S),
+        ("--answer-within", options.answer_within_s, ANSWER_WITHIN_S),
+        ("--recover-within", options.recover_within_s, RECOVER_WITHIN_S),
+    )
+    limit = "".join(f" {flag} {value:g}" for flag, value, default in limits if value != default)
     proxy = "toxid" if options.cluster.proxy_program is None else "toxiproxy"
     return (
         f"{origin.shell_prefix}chaos run {target} --workload {options.workload} {model}{faults} "
@@ -314,6 +326,8 @@ async def _record(
             "target_api": options.target.api.value,
             "origin": attrs.asdict(options.origin),
             "available_within_s": options.available_within_s,
+            "answer_within_s": options.answer_within_s,
+            "recover_within_s": options.recover_within_s,
             "engine": options.target.engine,
             "machine": options.target.machine,
             "proxies": "toxid" if cluster.is_toxid else "toxiproxy",
@@ -379,7 +393,10 @@ async def _run_load(
     """Run the clients, inject the faults, and wait for the recovery."""
     recorder = workload.setting.recorder
     complete = options.given_plan is not None
-    nemesis = Nemesis(cluster, plan, recorder, None if complete else options.seconds, monitor)
+    paths = error_paths_of(workload)
+    nemesis = Nemesis(
+        cluster, plan, recorder, None if complete else options.seconds, monitor, paths
+    )
     clients = asyncio.create_task(_guarded(workload.run))
     observer = asyncio.create_task(observe_members(cluster, recorder))
     tasks: list[asyncio.Future[Any]] = [clients, observer]
@@ -389,6 +406,8 @@ async def _run_load(
             await _continue_until(
                 lambda: recorder.writes > SNAPSHOT_COUNT_MAX, clients, WARM_UP_TIMEOUT_S
             )
+        if paths is not None and not options.is_control:
+            await _continue_during(paths.warm_up(cluster.members, WARM_UP_TIMEOUT_S), clients)
         script = options.script
         faults = asyncio.ensure_future(script(cluster, recorder) if script else nemesis.run())
         tasks.append(faults)
@@ -404,7 +423,10 @@ async def _run_load(
                 await asyncio.sleep(min(0.25, ends - time.monotonic()))
         await faults
         progress("waiting until every member serves")
-        await _recover(cluster, recorder)
+        all_serve = await _recover(cluster, recorder)
+        if paths is not None and all_serve and not options.is_control:
+            progress("waiting until every member answers each method")
+            await _continue_during(paths.check_recovery(cluster.members, "the last fault"), clients)
         await _wait_for_progress(workload, clients)
         await check_removed_members(cluster, recorder)
         await asyncio.sleep(SETTLE_TIME_S)
@@ -420,17 +442,18 @@ async def _run_load(
         await asyncio.gather(*tasks, return_exceptions=True)
 
 
-async def _recover(cluster: Cluster, recorder: Recorder) -> None:
-    """End all faults, and record whether all members serve again."""
+async def _recover(cluster: Cluster, recorder: Recorder) -> bool:
+    """End all faults. Record and return whether all members serve again."""
     await cluster.recover()
     began = time.monotonic()
     try:
         await cluster.wait_serving(RECOVERY_TIMEOUT_S)
     except (ClusterFailed, ProcessFailed) as error:
         recorder.fault(HEAL, "end", cluster.members, str(error), effective=False)
-    else:
-        took_s = time.monotonic() - began
-        recorder.fault(HEAL, "end", cluster.members, f"all serve after {took_s:.2f} s")
+        return False
+    took_s = time.monotonic() - began
+    recorder.fault(HEAL, "end", cluster.members, f"all serve after {took_s:.2f} s")
+    return True
 
 
 async def _wait_for_progress(workload: Workload[Any], clients: asyncio.Task[None]) -> None:
@@ -441,6 +464,17 @@ async def _wait_for_progress(workload: Workload[Any], clients: asyncio.Task[None
     outcomes = workload.setting.recorder.outcomes
     enough = outcomes[Outcome.OK] + workload.options.clients + 1
     await _continue_until(lambda: outcomes[Outcome.OK] >= enough, clients, LIVENESS_TIMEOUT_S)
+
+
+async def _continue_during(wait: Awaitable[None], clients: asyncio.Task[None]) -> None:
+    """Let the clients work until a wait ends. If they fail before, raise their error."""
+    waiting = asyncio.ensure_future(wait)
+    try:
+        done, _ = await asyncio.wait({waiting, clients}, return_when=asyncio.FIRST_COMPLETED)
+        await done.pop()
+    finally:
+        waiting.cancel()
+        await asyncio.gather(waiting, return_exceptions=True)
 
 
 async def _continue_until(

@@ -34,6 +34,8 @@ from chaos.runner.cell import CellOptions, CellResult, NoNamespaces, run_cell, r
 from chaos.runner.console import Console
 from chaos.runner.origin import load_target
 from chaos.workloads.base import Workload, WorkloadFailed
+from chaos.workloads.error_paths import ANSWER_WITHIN_S, RECOVER_WITHIN_S
+from chaos.workloads.open_requests import enlarge_thread_pool
 from chaos.workloads.registry import WORKLOADS, find_workload
 
 EXIT_CODES: Final = {Verdict.OK: 0, Verdict.VIOLATED: 1, Verdict.UNKNOWN: 2, Verdict.INVALID: 2}
@@ -218,6 +220,20 @@ def _proxy_program(choice: str) -> str | None:
     help="Time in which members must serve during and after a fault; 0 turns the check off.",
 )
 @click.option(
+    "--answer-within",
+    type=click.FloatRange(min=0, min_open=True),
+    default=ANSWER_WITHIN_S,
+    metavar="SECONDS",
+    help="How long a request to a program's own API stays open. One isolation waits that long.",
+)
+@click.option(
+    "--recover-within",
+    type=click.FloatRange(min=0),
+    default=RECOVER_WITHIN_S,
+    metavar="SECONDS",
+    help="Time in which a program's own API must answer after the faults; 0 turns the check off.",
+)
+@click.option(
     "--proxy",
     type=click.Choice(["auto", "toxid", "toxiproxy"]),
     default="toxid",
@@ -249,6 +265,8 @@ def run(
     rate: float | None,
     min_share: float,
     available_within: float,
+    answer_within: float,
+    recover_within: float,
     proxy: str,
     out: Path | None,
     as_json: bool,
@@ -305,6 +323,8 @@ def run(
         model,
         min_share=min_share,
         available_within_s=available_within,
+        answer_within_s=answer_within,
+        recover_within_s=recover_within,
     )
     cells = [
         attrs.evolve(
@@ -370,6 +390,7 @@ def _possible_cells(cells: list[CellOptions]) -> tuple[list[CellOptions], list[s
 
 async def _run_cells(cells: list[CellOptions], out: Path, console: Console) -> list[CellResult]:
     """Run the cells in order; stop if the control cell, which comes first, fails."""
+    enlarge_thread_pool()
     results = []
     tested: frozenset[str] = frozenset()
     for cell in cells:

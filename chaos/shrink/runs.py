@@ -31,6 +31,7 @@ from chaos.runner.origin import recorded_target
 from chaos.shrink.ddmin import ddmin
 from chaos.shrink.seeds import DoesNotFail
 from chaos.workloads.base import WorkloadOptions
+from chaos.workloads.error_paths import ANSWER_WITHIN_S, RECOVER_WITHIN_S
 
 RUN_TIME_LIMIT_S: Final = 600.0
 REPEATS: Final = 2
@@ -90,6 +91,8 @@ def failed_run(path: Path) -> FailedRun:
             floor=LoadFloor(**header["floor"]),
             given_plan=plan,
             available_within_s=header.get("available_within_s", 0.0),
+            answer_within_s=header.get("answer_within_s", ANSWER_WITHIN_S),
+            recover_within_s=header.get("recover_within_s", RECOVER_WITHIN_S),
         )
     except (KeyError, TypeError, ValueError) as error:
         raise HistoryError(

@@ -27,6 +27,7 @@ from chaos.testing.arguments import as_name, as_target, cluster_options
 from chaos.testing.loop import background_loop, result_of
 from chaos.testing.scenario import Scenario
 from chaos.workloads.base import WorkloadFailed
+from chaos.workloads.error_paths import ANSWER_WITHIN_S, RECOVER_WITHIN_S
 from chaos.workloads.registry import find_workload
 
 DEFAULT_FAULTS: Final = "partition+kill"
@@ -57,6 +58,8 @@ def check_cell(
     nodes: int = 3,
     proxy: str = "toxid",
     out: Path | str = "runs",
+    answer_within_s: float = ANSWER_WITHIN_S,
+    recover_within_s: float = RECOVER_WITHIN_S,
 ) -> CellResult:
     """Run a workload on new members under faults, and fail unless the verdict is "ok".
 
@@ -71,6 +74,10 @@ def check_cell(
         nodes: the number of members.
         proxy: "toxid", "toxiproxy" for ``toxiproxy-server`` from PATH, or that program's path.
         out: each call creates a directory here, for the history, the logs and the report.
+        answer_within_s: how long a request of an ``OwnApiWorkload`` stays open. One isolation lasts
+            until a call of each method was answered at the isolated member, or was open so long.
+        recover_within_s: time after the faults in which each member must again answer each method
+            of an ``OwnApiWorkload``; 0: unchecked.
 
     Raises:
         CellFailed: its text has the violated guarantee and the path of the report.
@@ -79,6 +86,8 @@ def check_cell(
         WorkloadFailed: the workload has a mistake, or got status 500 before the first fault.
     """
     __tracebackhide__ = True
+    if not (answer_within_s > 0 and recover_within_s >= 0):
+        raise ValueError("answer_within_s must be above 0, and recover_within_s at least 0")
     seed = secrets.randbelow(2**31) if seed is None else seed
     options = CellOptions(
         target=as_target(target),
@@ -88,6 +97,8 @@ def check_cell(
         cluster=cluster_options(nodes, seed, proxy),
         workload=as_name(workload),
         model=as_name(model),
+        answer_within_s=answer_within_s,
+        recover_within_s=recover_within_s,
     )
     find_workload(options.workload)
     if callable(faults):

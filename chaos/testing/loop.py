@@ -12,6 +12,7 @@ from typing import TypeVar
 from chaos.cluster.cluster import ClusterFailed
 from chaos.cluster.process import ProcessFailed
 from chaos.workloads.base import WorkloadFailed
+from chaos.workloads.open_requests import enlarge_thread_pool
 
 T = TypeVar("T")
 
@@ -32,6 +33,7 @@ def background_loop() -> Iterator[asyncio.AbstractEventLoop]:
     ending = asyncio.Event()
 
     async def serve() -> None:
+        enlarge_thread_pool()
         started.set_result(asyncio.get_running_loop())
         await ending.wait()
 

@@ -30,7 +30,7 @@ import attrs
 from chaos.checkers.assumptions import LoadFloor
 from chaos.checkers.verdict import CheckResult
 from chaos.cluster.targets.base import Api, Feature
-from chaos.history.format import INTERRUPTED, READS, History, Operation, Outcome
+from chaos.history.format import INTERRUPTED, History, Operation, Outcome
 from chaos.history.recorder import Recorder
 from chaos.history.values import MachineTypes
 from chaos.mistakes import describe_error
@@ -64,6 +64,12 @@ def workload_errors() -> Iterator[None]:
 class NotApplied(Exception):
     """Raised by ``send`` functions if the system refused a request, which had no effect."""
 
+
+class NoAnswer(Exception):
+    """A request has failed in a way that faults explain. It may have been applied."""
+
+
+Send = Callable[[Operation], Awaitable[None]]
 
 C = TypeVar("C")
 """Class of the client library."""
@@ -185,6 +191,15 @@ class Process(Generic[C]):
         self.ensure_member()
         operation = recorder.invoke(self.number, f, key, value, expected, input)
         operation.node = self.member
+        await self._complete(operation, send)
+        self.failed = operation.outcome is not Outcome.OK
+        if operation.outcome is Outcome.UNKNOWN:
+            self.number, self._written = self._workload.new_process(), itertools.count(1)
+        return operation
+
+    async def _complete(self, operation: Operation, send: Send) -> None:
+        """Send a request, and record its outcome."""
+        recorder = self._workload.setting.recorder
         try:
             await send(operation)
         except asyncio.CancelledError:
@@ -192,21 +207,24 @@ class Process(Generic[C]):
             recorder.complete(operation, Outcome.UNKNOWN)
             raise
         except Exception as error:
-            refused = isinstance(error, NotApplied)
-            outcome = Outcome.FAIL if refused else self._workload.outcome_of(error)
+            outcome = self._outcome_of(error)
             if outcome is None:
                 operation.error = f"{type(error).__name__}: {error}"
                 recorder.complete(operation, Outcome.UNKNOWN)
                 raise
             operation.error = str(error)
             operation.refused = outcome is Outcome.FAIL and self._workload.is_refusal(error)
-            recorder.complete(operation, Outcome.FAIL if f in READS else outcome)
+            recorder.complete(operation, outcome if operation.may_write else Outcome.FAIL)
         else:
             recorder.complete(operation, Outcome.OK)
-        self.failed = operation.outcome is not Outcome.OK
-        if operation.outcome is Outcome.UNKNOWN:
-            self.number, self._written = self._workload.new_process(), itertools.count(1)
-        return operation
+
+    def _outcome_of(self, error: Exception) -> Outcome | None:
+        if isinstance(error, NotApplied):
+            return Outcome.FAIL
+        outcome = self._workload.outcome_of(error)
+        if outcome is None and isinstance(error, NoAnswer):
+            return Outcome.UNKNOWN
+        return outcome
 
     async def close(self) -> None:
         """Close the connections to all members. The workload calls it when the client ends."""
@@ -330,18 +348,20 @@ class Workload(abc.ABC, Generic[C]):
         async with asyncio.TaskGroup() as group:
             for slot, seed in enumerate(self._seeds):
                 rng = Random(seed)
-                process = Process(self, slot, rng, rng.choice(members), self.options.timeout_s)
+                process = self._create_process(
+                    slot, rng, rng.choice(members), self.options.timeout_s
+                )
                 group.create_task(self._run_client(process))
             for number, helper in enumerate(self.helpers()):
                 rng = Random(f"{self._seeds}/{number}")
                 member = members[number % len(members)]
-                process = Process(self, number, rng, member, self.options.timeout_s)
+                process = self._create_process(number, rng, member, self.options.timeout_s)
                 group.create_task(self._run_helper(helper, process))
 
     async def final_reads(self) -> None:
         """Call ``final_read`` for each member, after ``run``."""
         for slot, member in enumerate(sorted(self.setting.addresses)):
-            process = Process(self, slot, Random(slot), member, FINAL_TIMEOUT_S)
+            process = self._create_process(slot, Random(slot), member, FINAL_TIMEOUT_S)
             await self._run_helper(self.final_read, process)
 
     async def close(self) -> None:
@@ -357,6 +377,9 @@ class Workload(abc.ABC, Generic[C]):
                 await self.stopping.wait()
         except TimeoutError:
             return
+
+    def _create_process(self, slot: int, rng: Random, member: str, timeout_s: float) -> Process[C]:
+        return Process(self, slot, rng, member, timeout_s)
 
     async def _run_client(self, process: Process[C]) -> None:
         pause_s = self.options.clients / self.options.rate

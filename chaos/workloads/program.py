@@ -4,22 +4,26 @@ from __future__ import annotations
 
 import abc
 import asyncio
+import contextlib
 import inspect
 import time
 from collections import deque
 from collections.abc import Awaitable, Iterable, Sequence
 from contextvars import ContextVar
+from random import Random
 from typing import Any, ClassVar, Final, TypeVar
 
 import httpx
 
 from chaos.checkers.assumptions import LoadFloor
-from chaos.checkers.sets import check_set
+from chaos.checkers.sets import check_final_reads, check_set
 from chaos.cluster.targets.base import Api
 from chaos.history.format import Operation, Outcome
 from chaos.workloads.base import (
+    FINAL_TIMEOUT_S,
     Check,
     Helper,
+    NoAnswer,
     NotApplied,
     Process,
     Setting,
@@ -27,13 +31,15 @@ from chaos.workloads.base import (
     WorkloadFailed,
     WorkloadOptions,
 )
+from chaos.workloads.error_paths import ANSWER_WITHIN_S, RECOVER_WITHIN_S, ErrorPaths
 from chaos.workloads.machine import collect_states
 from chaos.workloads.modelled import model_check
+from chaos.workloads.open_requests import OwnApiProcess
 from chaos.workloads.recording import Call, record_call
 
 WRITE_PAUSE_S: Final = 2.0
-"""After an unknown outcome, a member gets only reads for so long. Each unknown outcome can double
-the search for an order, and a dead member would cause dozens of them in a second."""
+"""After an unknown outcome, a member does not get that method for so long. Each such outcome can
+double the search for an order, and a dead member would cause dozens of them in a second."""
 
 READ_INTERVAL_S: Final = 0.08
 RECENT_READS_MAX: Final = 20
@@ -46,8 +52,8 @@ _responses: Final[ContextVar[list[httpx.Response]]] = ContextVar("responses")
 """The responses that the running call has received. Tasks that the call starts share the list."""
 
 
-class _NoAnswer(Exception):
-    """A request has failed in a way that faults explain. It may have been applied."""
+class _NotConnected(NotApplied):
+    """A request was not sent, so the system has not refused it."""
 
 
 class OwnApiWorkload(Workload[Any]):
@@ -62,11 +68,27 @@ class OwnApiWorkload(Workload[Any]):
     """The client's exceptions after which a call may have been applied or not. ``OSError`` and the
     network errors of httpx always count. Any other exception is a mistake of the workload."""
 
-    refusals: ClassVar[tuple[type[Exception], ...]] = ()
-    """The client's exceptions after which a call was certainly not applied."""
+    refusals: ClassVar[tuple[type[Exception] | int, ...]] = ()
+    """The client's exceptions, and the HTTP statuses, after which a call was certainly not applied.
+    A member may refuse a method for ever, as a standby does, if another member answers it."""
+
+    def __init__(self, setting: Setting) -> None:
+        super().__init__(setting)
+        self._error_paths = ErrorPaths(
+            setting.recorder,
+            setting.header.get("answer_within_s", ANSWER_WITHIN_S),
+            setting.header.get("recover_within_s", RECOVER_WITHIN_S),
+        )
+        self._refusal_types = tuple(kind for kind in self.refusals if not isinstance(kind, int))
+        self._error_types: tuple[type[Exception], ...]
+        self._error_types = (OSError, httpx.TransportError, *self.errors)
 
     def connect(self, address: str, timeout_s: float) -> Any:
-        """Return an asynchronous client of the member at "host:port", which repeats no request."""
+        """Return an asynchronous client of the member at "host:port", which repeats no request.
+
+        The client must wait ``timeout_s`` for an answer. With ``async def``, a client is replaced
+        after each error.
+        """
         return httpx.AsyncClient(
             base_url=f"http://{address}",
             timeout=timeout_s,
@@ -78,37 +100,69 @@ class OwnApiWorkload(Workload[Any]):
     async def disconnect(self, client: Any) -> None:
         """Call the client's ``aclose`` or ``close``, if it has one."""
         close = getattr(client, "aclose", None) or getattr(client, "close", None)
-        closing = close() if close else None
-        if inspect.isawaitable(closing):
-            await closing
+        with contextlib.suppress(*self._error_types):  # A fault may have broken the connection.
+            closing = close() if close else None
+            if inspect.isawaitable(closing):
+                await asyncio.wait_for(closing, FINAL_TIMEOUT_S)
 
     def outcome_of(self, error: Exception) -> Outcome | None:
-        return Outcome.UNKNOWN if isinstance(error, _NoAnswer) else None
+        return Outcome.UNKNOWN if isinstance(error, NoAnswer) else None
+
+    def is_refusal(self, error: Exception) -> bool:
+        return isinstance(error, NotApplied) and not isinstance(error, _NotConnected)
 
     async def collect(self) -> None:
         if self.setting.header.get("target_api") == Api.MACHINE.value:
             await collect_states(self.setting.direct, self.setting.recorder)
 
-    async def _answer(self, request: Awaitable[T], timeout_s: float) -> T:
-        refusals: tuple[type[Exception], ...] = (httpx.ConnectError, *self.refusals)
-        errors: tuple[type[Exception], ...] = (OSError, httpx.TransportError, *self.errors)
+    def _create_process(
+        self, slot: int, rng: Random, member: str, timeout_s: float
+    ) -> Process[Any]:
+        return OwnApiProcess(
+            self, slot, rng, member, timeout_s, paths=self._error_paths, connect=self._new_client
+        )
+
+    async def _new_client(self, address: str, timeout_s: float) -> Any:
+        expected = self._error_types + self._refusal_types
+        try:
+            client = self.connect(address, timeout_s)
+            # Some clients are awaitable themselves, and connect at their first request.
+            return await client if inspect.iscoroutine(client) else client
+        except expected as error:
+            raise _NotConnected(repr(error)) from error
+
+    def _direct_call(self, process: Process[Any], method: str, reads: bool) -> bool:
+        """Choose the member for a call. Return False if the call must be left out."""
+        process.member = self._error_paths.choose_member(process.member, method, reads)
+        if self._error_paths.admits(process.member, method, reads):
+            return True
+        process.switch_member()
+        return False
+
+    async def _answer(self, request: Awaitable[T]) -> T:
         responses: list[httpx.Response] = []
         token = _responses.set(responses)
         try:
-            async with asyncio.timeout(timeout_s):
-                return await request
-        except refusals as error:
-            if responses and isinstance(error, httpx.ConnectError):
+            return await request
+        except httpx.ConnectError as error:
+            if responses:
                 # An earlier request of this call, as before a redirect, may have been applied.
-                raise _NoAnswer(repr(error)) from error
+                raise NoAnswer(repr(error)) from error
+            raise _NotConnected(repr(error)) from error
+        except self._refusal_types as error:
             raise NotApplied(repr(error)) from error
-        except errors as error:
-            raise _NoAnswer(repr(error)) from error
+        except self._error_types as error:
+            raise NoAnswer(repr(error)) from error
         finally:
             _responses.reset(token)
 
     async def _check_response(self, response: httpx.Response) -> None:
-        _responses.get([]).append(response)
+        responses = _responses.get([])
+        responses.append(response)
+        if response.status_code in self.refusals:
+            await response.aread()
+            text = f"status {response.status_code}: {response.text[:200]}"
+            raise NotApplied(text) if len(responses) == 1 else NoAnswer(text)
         if not response.is_server_error:
             return
         await response.aread()
@@ -120,7 +174,12 @@ class OwnApiWorkload(Workload[Any]):
                 f"before any fault: {response.text[:200]!r}. Look for an exception in the members' "
                 "logs; if the program was only unavailable, answer with status 503"
             )
-        raise _NoAnswer(f"status {response.status_code}: {response.text[:200]}")
+        raise NoAnswer(f"status {response.status_code}: {response.text[:200]}")
+
+
+def error_paths_of(workload: Workload[Any]) -> ErrorPaths | None:
+    """Return the waits of a workload on a program's own API."""
+    return workload._error_paths if isinstance(workload, OwnApiWorkload) else None
 
 
 class ProgramWorkload(OwnApiWorkload):
@@ -137,7 +196,7 @@ class ProgramWorkload(OwnApiWorkload):
         super().__init__(setting)
         if not inspect.iscoroutinefunction(self.send):
             raise WorkloadFailed(f"define {type(self).__name__}.send with async def")
-        self._writes_resume_s: dict[str, float] = {}
+        self._writes_resume_s: dict[tuple[str, str], float] = {}
         self._recent_reads: deque[Call] = deque(maxlen=RECENT_READS_MAX)
 
     @abc.abstractmethod
@@ -162,7 +221,9 @@ class ProgramWorkload(OwnApiWorkload):
             raise WorkloadFailed(f"{type(self).__name__}.draw must return a Call, not {call!r}")
         if call.reads:
             self._recent_reads.append(call)
-        elif time.monotonic() < self._writes_resume_s.get(process.member, 0.0):
+        if not self._direct_call(process, call.method, call.reads):
+            return
+        if time.monotonic() < self._writes_resume_s.get((process.member, call.method), 0.0):
             process.switch_member()
             return
         await self._make(process, call)
@@ -173,7 +234,9 @@ class ProgramWorkload(OwnApiWorkload):
     async def _repeat_reads(self, process: Process[Any]) -> None:
         while not self.stopping.is_set():
             if self._recent_reads:
-                await self._make(process, process.rng.choice(self._recent_reads))
+                call = process.rng.choice(self._recent_reads)
+                if self._error_paths.admits(process.member, call.method, reads=True):
+                    await self._make(process, call)
             await asyncio.sleep(READ_INTERVAL_S)
 
     async def final_read(self, process: Process[Any]) -> None:
@@ -181,15 +244,23 @@ class ProgramWorkload(OwnApiWorkload):
             await self._make(process, call)
 
     async def _make(self, process: Process[Any], call: Call) -> None:
-        operation = await record_call(
-            process, call, lambda: self._answer(self.send(process.client, call), process.timeout_s)
-        )
-        if operation.outcome is Outcome.UNKNOWN:
-            self._writes_resume_s[process.member] = time.monotonic() + WRITE_PAUSE_S
+        async def send() -> Any:
+            try:
+                return await self._answer(self.send(process.client, call))
+            except NoAnswer:
+                if not call.reads:
+                    self._writes_resume_s[member, call.method] = time.monotonic() + WRITE_PAUSE_S
+                raise
+
+        member = process.member
+        await record_call(process, call, send)
 
 
 class ElementsWorkload(OwnApiWorkload):
     """Clients that add unique strings to one set. The check finds stale reads and lost writes."""
+
+    allow_stale_reads: ClassVar[bool] = False
+    """If true, each acknowledged element must only be in the final read of some member."""
 
     def __init__(self, setting: Setting) -> None:
         super().__init__(setting)
@@ -205,22 +276,25 @@ class ElementsWorkload(OwnApiWorkload):
 
     @classmethod
     def checks(cls) -> Sequence[Check]:
-        return (check_set,)
+        return (check_final_reads if cls.allow_stale_reads else check_set,)
 
     async def step(self, process: Process[Any]) -> None:
-        if process.rng.random() < 0.5:
+        reads = process.rng.random() < 0.5
+        if not self._direct_call(process, "read" if reads else "add", reads):
+            return
+        if reads:
             await self.final_read(process)
             return
         element = process.unique()
 
         async def send(_: Operation) -> None:
-            await self._answer(self.add(process.client, element), process.timeout_s)
+            await self._answer(self.add(process.client, element))
 
         await process.attempt("add", "", send, input=element)
 
     async def final_read(self, process: Process[Any]) -> None:
         async def send(operation: Operation) -> None:
-            elements = await self._answer(self.read(process.client), process.timeout_s)
+            elements = await self._answer(self.read(process.client))
             operation.output = [
                 element.decode(errors="replace") if isinstance(element, bytes) else element
                 for element in elements

@@ -1,10 +1,12 @@
 """The programs of the oracle, and the verdict that each must get."""
 
+import asyncio
 from pathlib import Path
 
 import attrs
 
 from chaos.api import (
+    CellFailed,
     CellOptions,
     LoadFloor,
     MachineTarget,
@@ -12,8 +14,11 @@ from chaos.api import (
     Report,
     Verdict,
     WorkloadOptions,
+    check_cell,
     run_cell,
 )
+from examples.faults import test_visits as guide
+from tests.chaos.oracle import services
 
 MACHINES = "tests.chaos.oracle.machines"
 DEFECTS = "tests.chaos.oracle.defects"
@@ -31,18 +36,19 @@ class Program:
     verdict: Verdict = Verdict.OK
     needs_restart: bool = False
 
-    async def run(self, seed: int, directory: Path) -> Report:
+    async def run(self, seed: int, directory: Path, seconds: float = 0.0) -> Report:
         """Run one short cell. Odd seeds use a ``Replica``, and even seeds ``raftyard serve``.
 
         A defect gets no fault unless it needs one, because a run begins with such a cell.
+        With ``seconds``, all faults alternate for that time.
         """
         faults = ("kill",) if self.needs_restart else ()
         if self.verdict is Verdict.OK:
             faults = (FAULTS[seed % len(FAULTS)],)
         options = CellOptions(
             ReplicaTarget(self.machine) if seed % 2 else MachineTarget(self.machine),
-            faults,
-            seconds=2.0,
+            FAULTS if seconds else faults,
+            seconds=seconds or 2.0,
             seed=seed,
             workload=self.workload,
             load=WorkloadOptions(clients=3, rate=40.0, timeout_s=2.0),
@@ -52,11 +58,39 @@ class Program:
         return (await run_cell(options, directory, lambda step: None)).report
 
 
+@attrs.frozen
+class Service:
+    """A program with its own API, which is tested with the defaults of ``check_cell``."""
+
+    command: str
+    verdict: Verdict = Verdict.OK
+    workload: str | type = f"{WORKLOADS}:Adding"
+    model: str | type = ""
+
+    async def run(self, seed: int, directory: Path, seconds: float = 0.0, **options) -> Report:
+        if seconds:
+            options["seconds"] = seconds
+        arguments = (self.command, self.workload, self.model)
+        try:
+            result = await asyncio.to_thread(
+                check_cell, *arguments, seed=seed, out=directory, **options
+            )
+        except CellFailed as failure:
+            result = failure.result
+        return result.report
+
+
+def service(handlers: type, verdict: Verdict) -> Service:
+    arguments = "{address} {members} {directory} {port}"
+    return Service(f"python -m {services.__name__} {handlers.__name__} {arguments}", verdict)
+
+
 def faulty(machine: str, workload: str, *, needs_restart: bool = False) -> Program:
     return Program(machine, workload, Verdict.VIOLATED, needs_restart)
 
 
 PROGRAMS = {
+    "guide": Service(guide.COMMAND, Verdict.OK, guide.Visitors, guide.Model),
     "inventory": Program(f"{INVENTORY}:Inventory", CUSTOMERS),
     "counter": Program("examples.counter:Counter", COUNTING),
     "bank": Program("examples.bank:Bank", f"{WORKLOADS}:Banking"),
@@ -97,3 +131,6 @@ PROGRAMS = {
     "missing-constraint": faulty(f"{DEFECTS}:MissingConstraint", f"{WORKLOADS}:Banking"),
     "replaced-account": faulty(f"{DEFECTS}:ReplacedAccount", f"{WORKLOADS}:Banking"),
 }
+for name, handlers in services.DEFECTS.items():
+    PROGRAMS[name] = service(handlers, Verdict.VIOLATED)
+    PROGRAMS[f"{name}-twin"] = service(handlers.__base__, Verdict.OK)

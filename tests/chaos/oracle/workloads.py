@@ -8,7 +8,7 @@ from pathlib import Path
 from unittest.mock import ANY
 from uuid import UUID
 
-from chaos.api import Call, ModelWorkload
+from chaos.api import Call, ModelWorkload, ProgramWorkload, WorkloadOptions
 from consensus import Refused
 from examples.market import PRICES, Order
 from examples.shop.machine import Line
@@ -307,3 +307,30 @@ class Visiting(Calls):
 
         def total(self, days, page):
             return days, len(days)
+
+
+class Adding(ProgramWorkload):
+    """The clients of ``services.py``."""
+
+    model = f"{__name__}:Adding.Expected"
+    defaults = WorkloadOptions(clients=4, rate=30.0)
+    refusals = (409,)
+
+    def draw(self, process):
+        name = process.rng.choice("abc")
+        if process.rng.random() < 0.4:
+            return Call("read", {"name": name}, name, reads=True)
+        return Call("add", {"name": name, "amount": process.rng.randint(1, 1000)}, name)
+
+    async def send(self, client, call):
+        response = await client.post(f"/{call.method}", json=call.arguments)
+        return response.raise_for_status().json()
+
+    class Expected(Model):
+        per_key = True
+
+        def add(self, total, name, amount):
+            return total + amount, None
+
+        def read(self, total, name):
+            return total, total

@@ -1,0 +1,244 @@
+"""Directs calls so that a program's error paths run, and observes whether the program recovers.
+
+A cell waits three times for an answer of each method at certain members:
+
+================== ================= ==========================================================
+wait               members           what counts
+================== ================= ==========================================================
+``warm_up``        all               any end of a call
+``hold_isolation`` the isolated ones any end of a call that was sent during the isolation
+``check_recovery`` the remaining     a result; or a refusal, if another member has a result
+================== ================= ==========================================================
+
+Meanwhile ``choose_member`` sends each drawn call to a member where its method is still awaited.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import time
+from collections.abc import Callable, Sequence
+from typing import Final, NamedTuple
+
+import attrs
+
+from chaos.history.format import UNANSWERED, UNRECOVERED, Operation, Outcome
+from chaos.history.recorder import Recorder
+
+ANSWER_WITHIN_S: Final = 45.0
+"""How long a request stays open. The library's proxies give up after 30 s."""
+
+RECOVER_WITHIN_S: Final = 60.0
+
+OPEN_WRITES_MAX: Final = 2
+"""At an isolated or slow member. Each open write can double the search for an order."""
+
+OPEN_READS_MAX: Final = 3
+"""Of each method. More could occupy all threads of a server."""
+
+MISSED_WRITES: Final = 20
+MISSED_WRITES_TIMEOUT_S: Final = 10.0
+"""A read at an isolated member can be stale only if it begins after writes at other members."""
+
+REDIRECT_INTERVAL_S: Final = 0.25
+POLL_S: Final = 0.05
+
+
+class _Route(NamedTuple):
+    member: str
+    method: str
+
+
+@attrs.define
+class _Request:
+    """A request that has not ended.
+
+    Args:
+        counts: whether it was sent at the right time for the present wait.
+        is_late: whether its client has stopped waiting for it.
+    """
+
+    operation: Operation
+    counts: bool
+    is_late: bool = False
+
+    @property
+    def route(self) -> _Route:
+        return _Route(self.operation.node, self.operation.method)
+
+
+class ErrorPaths:
+    """Follows the requests of one workload."""
+
+    def __init__(self, recorder: Recorder, answer_within_s: float, recover_within_s: float) -> None:
+        self.answer_within_s = answer_within_s
+        self._recover_within_s = recover_within_s
+        self._recorder = recorder
+        self._open: dict[int, _Request] = {}
+        self._may_write: dict[str, bool] = {}
+        """Has each method that was called."""
+        self._sent_s: dict[_Route, float] = {}
+        self._ever_succeeded: set[_Route] = set()
+        self._has_recovered = True
+
+        # The present wait.
+        self._awaited: set[_Route] = set()
+        self._reads_count = True
+        self._last_ended: dict[_Route, Operation] = {}
+        self._answered: set[_Route] = set()
+        self._succeeded: set[_Route] = set()
+        self._refused: set[_Route] = set()
+
+    def sent(self, operation: Operation) -> None:
+        request = _Request(operation, counts=operation.may_write or self._reads_count)
+        self._open[operation.id] = request
+        self._may_write[operation.method] = operation.may_write
+        self._sent_s[request.route] = time.monotonic()
+
+    def left_open(self, operation: Operation) -> None:
+        if request := self._open.get(operation.id):
+            request.is_late = True
+
+    def ended(self, operation: Operation, *, has_expired: bool) -> None:
+        request = self._open.pop(operation.id)
+        route = request.route
+        if operation.outcome is Outcome.OK:
+            self._ever_succeeded.add(route)
+        if not self._counts(request):
+            return
+        self._last_ended[route] = operation
+        if not has_expired:
+            self._answered.add(route)
+        if operation.outcome is Outcome.OK:
+            self._succeeded.add(route)
+        elif operation.refused:
+            self._refused.add(route)
+
+    def choose_member(self, member: str, method: str, reads: bool) -> str:
+        """Return a member at which an answer of this method is awaited, or else ``member``."""
+        for route in sorted(self._awaited):
+            idle_s = time.monotonic() - self._sent_s.get(route, -math.inf)
+            is_due = route.method == method and idle_s > REDIRECT_INTERVAL_S
+            if is_due and self.admits(route.member, method, reads):
+                return route.member
+        return member
+
+    def admits(self, member: str, method: str, reads: bool) -> bool:
+        """Return whether a member may get a further call beside its open requests."""
+        since, is_isolated = self._last_change(member)
+        # Requests from before may hang for good, and must not keep new calls away.
+        requests = [
+            request
+            for request in self._open.values()
+            if request.operation.node == member and request.operation.start > since
+        ]
+        if not is_isolated and not any(request.is_late for request in requests):
+            return True
+        if reads:
+            similar = [request for request in requests if request.operation.method == method]
+            return sum(request.counts == self._reads_count for request in similar) < OPEN_READS_MAX
+        writes = [request.route for request in requests if request.operation.may_write]
+        unsent = {
+            route.method
+            for route in self._awaited.difference(writes)
+            if route.member == member and self._may_write[route.method]
+        }
+        reserved = 1 if unsent and method not in unsent else 0
+        return len(writes) + reserved < OPEN_WRITES_MAX
+
+    async def warm_up(self, members: Sequence[str], timeout_s: float) -> None:
+        """Wait until it is known which methods each member answers without faults."""
+        deadline = time.monotonic() + timeout_s
+        while self._recorder.writes < MISSED_WRITES and time.monotonic() < deadline:
+            await asyncio.sleep(POLL_S)
+        await self._wait(lambda: self._without_end(members), deadline - time.monotonic())
+
+    async def hold_isolation(self, members: Sequence[str]) -> None:
+        """Wait until a call of each method has ended at these isolated members."""
+        self._begin_wait()
+        self._reads_count = False
+        enough_writes = self._recorder.writes + MISSED_WRITES
+        await self._wait(
+            lambda: self._without_end(members) if self._recorder.writes < enough_writes else set(),
+            min(MISSED_WRITES_TIMEOUT_S, self.answer_within_s),
+        )
+        self._reads_count = True
+        # Only two writes are open at a time, so many methods need several rounds.
+        while missing := await self._wait(lambda: self._without_end(members), self.answer_within_s):
+            if missing.isdisjoint(request.route for request in self._open.values()):
+                break  # The workload no longer draws these methods.
+        for route in sorted(self._routes(members) - self._answered):
+            text = f"got no call of {route.method} while it was isolated"
+            if route in self._last_ended:
+                text = (
+                    f"did not answer {route.method} within {self.answer_within_s:g} s "
+                    "while it was isolated"
+                )
+            self._record(UNANSWERED, route, text)
+
+    async def check_recovery(self, members: Sequence[str], fault: str) -> None:
+        """Wait until these members answer the methods that they answered before a fault."""
+        if not self._has_recovered or not self._recover_within_s:
+            return
+        self._begin_wait()
+        required = self._routes(members) & self._ever_succeeded
+
+        def without_result() -> set[_Route]:
+            served = {route.method for route in self._succeeded}
+            excused = {route for route in self._refused if route.method in served}
+            return required - self._succeeded - excused
+
+        missing = await self._wait(without_result, self._recover_within_s)
+        hanging = {request.route for request in self._open.values() if request.is_late}
+        period = f"within {self._recover_within_s:g} s after {fault}"
+        for route in sorted(missing):
+            last = self._last_ended.get(route)
+            if last is None and route not in hanging:
+                self._record(UNANSWERED, route, f"got no call of {route.method} {period}")
+                continue
+            self._has_recovered = False
+            error = last.error if last else "no answer"
+            self._record(UNRECOVERED, route, f"{route.method} had no result {period} ({error})")
+
+    def _begin_wait(self) -> None:
+        for request in self._open.values():
+            request.counts = False
+        for routes in (self._last_ended, self._answered, self._succeeded, self._refused):
+            routes.clear()
+
+    async def _wait(self, missing: Callable[[], set[_Route]], timeout_s: float) -> set[_Route]:
+        """Direct calls to the missing routes. Return those that are missing after the timeout."""
+        deadline = time.monotonic() + timeout_s
+        try:
+            while (routes := missing()) and time.monotonic() < deadline:
+                self._awaited = routes
+                await asyncio.sleep(POLL_S)
+        finally:
+            self._awaited = set()
+        return routes
+
+    def _counts(self, request: _Request) -> bool:
+        if request.counts:
+            return True
+        # A write can precede the wait, because an isolation begins before its effect is seen.
+        # A quick answer may then be from before the links were cut.
+        operation = request.operation
+        since, is_isolated = self._last_change(operation.node)
+        return is_isolated and operation.may_write and request.is_late and operation.start > since
+
+    def _last_change(self, member: str) -> tuple[int, bool]:
+        """Return when a fault of a member last began or ended, and whether a partition began."""
+        for event in reversed(self._recorder.fault_events):
+            if member in event.target and event.phase != "effect" and event.effective:
+                return event.t, event.phase == "start" and event.kind.endswith(".partition")
+        return 0, False
+
+    def _routes(self, members: Sequence[str]) -> set[_Route]:
+        return {_Route(member, method) for member in members for method in self._may_write}
+
+    def _without_end(self, members: Sequence[str]) -> set[_Route]:
+        return self._routes(members).difference(self._last_ended)
+
+    def _record(self, kind: str, route: _Route, text: str) -> None:
+        self._recorder.fault(kind, "end", [route.member], text, effective=False)
