@@ -20,7 +20,14 @@ from chaos.checkers.modelled import SequentialModel, check_against
 from chaos.checkers.verdict import CheckResult, Finding, Findings, Kind, Verdict
 from chaos.cluster.cluster import ClusterFailed
 from chaos.cluster.control import Control, MemberStatus
-from chaos.cluster.targets.base import Launch, Layout, MemberAddresses, Target, TargetUnavailable
+from chaos.cluster.targets.base import (
+    Api,
+    Launch,
+    Layout,
+    MemberAddresses,
+    Target,
+    TargetUnavailable,
+)
 from chaos.cluster.targets.kvstore import KvstoreTarget
 from chaos.cluster.targets.machine import MachineTarget, ReplicaTarget
 from chaos.cluster.targets.program import ProgramTarget
@@ -45,6 +52,7 @@ from chaos.workloads.modelled import Call, ModelWorkload
 from chaos.workloads.program import ElementsWorkload, OwnApiWorkload, ProgramWorkload
 
 __all__ = [
+    "Api",
     "Call",
     "CellFailed",
     "CellOptions",

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from chaos.checkers.verdict import CheckResult, Findings, Kind
-from chaos.history.format import History, Service
+from chaos.history.format import History, Service, is_other_system
 
 _FAILURES: Final = {
     Service.READ: (Kind.UNAVAILABLE, "answered no linearizable read"),
@@ -21,6 +21,8 @@ def check_availability(history: History) -> CheckResult:
     for event in history.availability:
         for member, (service, error) in event.missing.items():
             kind, what = _FAILURES[service]
+            if is_other_system(history):
+                what = "did not answer the probe"
             findings.add(
                 kind,
                 f"{event.when}: {member} {what} for {event.seconds:.1f} s, with a limit of "

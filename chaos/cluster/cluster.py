@@ -36,6 +36,7 @@ from chaos.cluster.rpc import CallFailed
 from chaos.cluster.sockets import accepts_connections
 from chaos.cluster.targets.base import Control, Feature, Layout, MemberAddresses, Target
 from chaos.toxid.registry import LinkState
+from consensus.hosting.fault_test import replaced_directories
 from consensus.launcher.ports import ReservedPorts, is_in_use
 from consensus.runtime.clock import CLOCK_FILE, CLOCK_FILE_VARIABLE
 
@@ -209,11 +210,20 @@ class Cluster:
             dial[source, target] = self.proxies.create(link, peer, listen)
             self.link_addresses[link] = dial[source, target]
         for member in self._names:
-            link = client_link(member)
-            own = addresses[member]
-            upstream = own.api if self._uses_api_port else own.client
-            self.link_addresses[link] = self.proxies.create(link, upstream, reserve())
+            self._create_client_link(client_link(member), addresses[member])
         return attrs.evolve(self._layout, members=addresses, dial=dial)
+
+    def add_client_links(self, client: str) -> list[str]:
+        """Give a client program its own link to each member, and return their addresses."""
+        return [
+            self._create_client_link(peer_link(client, member), self._layout.members[member])
+            for member in self.members
+        ]
+
+    def _create_client_link(self, link: str, member: MemberAddresses) -> str:
+        upstream = member.api if self._uses_api_port else member.client
+        self.link_addresses[link] = self.proxies.create(link, upstream, self._ports.reserve())
+        return self.link_addresses[link]
 
     async def _launch(self, member: str, layout: Layout) -> None:
         self.data_directory(member).mkdir(0o700, parents=True, exist_ok=True)
@@ -357,12 +367,23 @@ class Cluster:
                     )
                 obstacle = await self._why_not_ready(member)
                 if not obstacle:
+                    self._check_directory(member)
                     break
                 if time.monotonic() > deadline:
                     raise ClusterFailed(
                         f"after {timeout_s:g} s, {member} {obstacle}:\n{process.log_tail()}"
                     )
                 await asyncio.sleep(POLL_S)
+
+    def _check_directory(self, member: str) -> None:
+        """Fail if a program has kept its data only because the test has replaced its directory."""
+        paths = replaced_directories(self.data_directory(member))
+        if len(paths) > 1:
+            raise ClusterFailed(
+                f"{member} chose the data directory {paths[0]}, and {paths[1]} after a restart. "
+                "Outside this test, the restart would lose its data. Give the Replica the same "
+                "directory at each start"
+            )
 
     async def _why_not_ready(self, member: str) -> str:
         try:

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import contextlib
-import os
+import secrets
 import signal
 import subprocess
+import threading
 import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -14,6 +14,7 @@ from typing import Final
 import attrs
 
 from chaos import guardian
+from chaos.cluster.descendants import TOKEN_VARIABLE, send_signal, stop_program
 from consensus.launcher.processes import log_tail, spawn, stop_all
 
 STOP_TIMEOUT_S: Final = 5.0
@@ -28,7 +29,7 @@ class ProcessFailed(Exception):
 class ManagedProcess:
     """A child process whose output goes to a file; it ends when this process ends.
 
-    Faults affect its whole process group, because it may be a script or a server with workers.
+    Faults affect all its descendants, because it may be a script or a server with workers.
 
     Args:
         log_path: standard output and error are appended here.
@@ -44,6 +45,11 @@ class ManagedProcess:
     _process: subprocess.Popen[bytes] | None = None
     _group: int = 0
     """The id of the process group; 0 once it was killed, because ids are used again."""
+    _token: str = attrs.field(factory=secrets.token_hex, init=False)
+    _stopped: set[int] = attrs.field(factory=set, init=False)
+    _signalling: threading.Lock = attrs.field(factory=threading.Lock, init=False)
+    """Overlapping faults send their signals from different threads."""
+    _output_offset: int = 0
 
     @property
     def pid(self) -> int:
@@ -59,7 +65,7 @@ class ManagedProcess:
         """The exit code (negative: number of the signal that ended it), None while it runs."""
         code = None if self._process is None else self._process.poll()
         if code is not None:
-            self._kill_group()
+            self._kill_all()
         return code
 
     def start(self, environment: Mapping[str, str] | None = None) -> None:
@@ -76,7 +82,8 @@ class ManagedProcess:
         self.log_path.parent.mkdir(parents=True, exist_ok=True)
         with self.log_path.open("ab") as log:
             log.write(f"--- start {self.starts + 1}: {' '.join(self.command)}\n".encode())
-        variables = {**self._environment, **(environment or {})}
+            self._output_offset = log.tell()
+        variables = {**self._environment, **(environment or {}), TOKEN_VARIABLE: self._token}
         try:
             guardian.start()
             self._process = spawn(self.command, self.log_path, variables)
@@ -89,13 +96,14 @@ class ManagedProcess:
     def kill(self) -> None:
         """Send SIGKILL and wait until the process has ended."""
         if self._process is not None:
-            self._kill_group()
+            self._kill_all()
             self._process.wait(timeout=STOP_TIMEOUT_S)
             self.paused = False
 
     def pause(self) -> None:
         """Send SIGSTOP and wait until the process is stopped."""
-        self._signal(signal.SIGSTOP)
+        with self._signalling:
+            self._stopped = self._stop_all()
         self.paused = True
         deadline = time.monotonic() + STOP_TIMEOUT_S
         while self.state() != "T":
@@ -105,14 +113,17 @@ class ManagedProcess:
 
     def resume(self) -> None:
         """Send SIGCONT."""
-        self._signal(signal.SIGCONT)
+        with self._signalling:
+            send_signal(self._stopped, signal.SIGCONT)
+            self._stopped = set()
         self.paused = False
 
     def stop(self) -> None:
         """Send SIGTERM, and SIGKILL if the process still runs after ``STOP_TIMEOUT_S``."""
         if self._process is not None:
+            self.resume()
             stop_all([self._process], timeout_s=STOP_TIMEOUT_S)
-            self._kill_group()
+            self._kill_all()
             self.paused = False
 
     def state(self) -> str:
@@ -126,11 +137,18 @@ class ManagedProcess:
     def log_tail(self) -> str:
         return log_tail(self.log_path, LOG_TAIL_BYTES)
 
-    def _kill_group(self) -> None:
-        self._signal(signal.SIGKILL)
-        self._group = 0
+    def output(self) -> str:
+        """Return what the process has printed since its last start."""
+        with self.log_path.open("rb") as log:
+            log.seek(self._output_offset)
+            return log.read().decode(errors="replace")
 
-    def _signal(self, number: signal.Signals) -> None:
-        if group := self._group:  # It is read once: 0 would mean the group of this process.
-            with contextlib.suppress(ProcessLookupError):
-                os.killpg(group, number)
+    def _kill_all(self) -> None:
+        with self._signalling:
+            # They stop first, because the children of a killed process lose their parent.
+            send_signal(self._stop_all(), signal.SIGKILL)
+            self._group = 0
+            self._stopped = set()
+
+    def _stop_all(self) -> set[int]:
+        return stop_program(self._group, self._token) if self._group else set()

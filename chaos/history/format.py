@@ -384,5 +384,10 @@ class History:
         return {name: log for name, log in self.watches.items() if name != REFERENCE}
 
 
+def is_other_system(history: History) -> bool:
+    """Return whether the target was neither a program of this project nor etcd."""
+    return history.header.get("engine") == ""
+
+
 class HistoryError(ValueError):
     """A history file cannot be read; the text names the line and the error."""

@@ -56,7 +56,7 @@ class Faults:
 class LossyFileSystem(mfusepy.Operations):  # type: ignore[misc]
     """FUSE operations on a volatile directory.
 
-    Changes of directories, modes, owners and times are durable at once.
+    Changes of modes, owners and times are durable at once.
     """
 
     use_ns = True
@@ -160,7 +160,7 @@ class LossyFileSystem(mfusepy.Operations):  # type: ignore[misc]
 
     def mkdir(self, path: str, mode: int) -> int:
         self._check_space()
-        os.mkdir(self._path(path), mode)
+        self._directory.make_directory(path, mode)
         return 0
 
     def _check_space(self) -> None:
@@ -212,7 +212,7 @@ class LossyFileSystem(mfusepy.Operations):  # type: ignore[misc]
         return 0
 
     def rmdir(self, path: str) -> int:
-        os.rmdir(self._path(path))
+        self._directory.remove(path)
         return 0
 
     def getattr(self, path: str, fh: int | None = None) -> dict[str, Any]:

@@ -9,16 +9,16 @@ syncs do not write them.
 
 from __future__ import annotations
 
-import contextlib
 import enum
 import os
 import threading
-from collections.abc import Iterable
 from pathlib import Path
 from random import Random
 from typing import Final
 
 import attrs
+
+from chaos.lossyfs.names import UnsyncedNames
 
 SECTOR_BYTES: Final = 512
 """The size of an atomic disk write."""
@@ -55,24 +55,6 @@ class _Write:
         return len(self.old) + len(self.new)
 
 
-@attrs.define(slots=True)
-class _NameChange:
-    """An unsynced creation (``old`` is None), removal (``new`` is None) or renaming of a file.
-
-    ``replaced`` is where the file is kept that lost its name.
-    """
-
-    old: str | None
-    new: str | None
-    inode: int
-    replaced: Path | None = None
-
-    def discard_replaced(self) -> None:
-        """Delete the replaced file: the change is durable."""
-        if self.replaced is not None:
-            self.replaced.unlink(missing_ok=True)
-
-
 class VolatileDirectory:
     """Files below ``store``, which this object uses alone. Safe to use from any thread.
 
@@ -81,16 +63,13 @@ class VolatileDirectory:
 
     def __init__(self, store: Path, seed: int) -> None:
         self.files = store / "files"
-        self._kept = store / "kept"
-        for directory in (self.files, self._kept):
-            directory.mkdir(parents=True, exist_ok=True)
+        self.files.mkdir(parents=True, exist_ok=True)
         self._rng = Random(seed)
         self._lock = threading.RLock()
         self._writes: list[_Write] = []
-        self._names: list[_NameChange] = []
+        self._names = UnsyncedNames(store / "kept")
         self._handles: dict[int, int] = {}
         """A descriptor for each inode with unsynced writes."""
-        self._kept_files = 0
         self._pending_bytes = 0
 
     @property
@@ -107,7 +86,7 @@ class VolatileDirectory:
             existed = os.path.exists(self.real_path(path))
             handle = os.open(self.real_path(path), os.O_CREAT | os.O_RDWR, mode)
             if not existed:
-                self._names.append(_NameChange(None, path, os.fstat(handle).st_ino))
+                self._names.created(self.real_path(path))
             elif flags & os.O_TRUNC:
                 self.resize(handle, 0)
             return handle
@@ -131,34 +110,28 @@ class VolatileDirectory:
             os.ftruncate(handle, size)
             self._record(handle, _Write(status.st_ino, size, truncated, status.st_size, b"", size))
 
-    def remove(self, path: str) -> None:
+    def make_directory(self, path: str, mode: int) -> None:
+        """Create a directory. A crash loses it, with all its files, until its parent is synced."""
         with self._lock:
-            inode = os.stat(self.real_path(path)).st_ino
-            self._names.append(_NameChange(path, None, inode, self._keep_file(path)))
+            os.mkdir(self.real_path(path), mode)
+            self._names.created(self.real_path(path))
+
+    def remove(self, path: str) -> None:
+        """Remove a file or an empty directory."""
+        with self._lock:
+            self._names.remove(self.real_path(path))
 
     def rename(self, old: str, new: str) -> None:
-        """Rename a file or directory; an existing file with the new name is replaced."""
+        """Rename a file or directory; it replaces a file or an empty directory."""
         with self._lock:
-            inode = os.lstat(self.real_path(old)).st_ino
-            replaced = self._keep_file(new) if os.path.isfile(self.real_path(new)) else None
-            os.rename(self.real_path(old), self.real_path(new))
-            self._names.append(_NameChange(old, new, inode, replaced))
+            self._names.rename(self.real_path(old), self.real_path(new))
 
     def sync(self, handle: int) -> None:
         """Make a file durable, and the name under which it was created."""
         with self._lock:
             inode = os.fstat(handle).st_ino
             self._forget_writes([write for write in self._writes if write.inode == inode])
-            for position, change in enumerate(self._names):
-                if change.inode == inode and change.old is None:
-                    # Earlier changes of this name are in the same journal of the file system.
-                    earlier = [
-                        each
-                        for each in self._names[:position]
-                        if change.new in (each.old, each.new)
-                    ]
-                    self._forget_names([*earlier, change])
-                    return
+            self._names.sync_creation(inode)
 
     def fail_sync(self, handle: int) -> None:
         """Fail a sync: the file's unsynced changes never become durable."""
@@ -169,15 +142,8 @@ class VolatileDirectory:
 
     def sync_names(self, directory: str) -> None:
         """Make all changes of names in a directory durable."""
-        parent = directory.rstrip("/")
-
-        def is_inside(path: str | None) -> bool:
-            return path is not None and os.path.dirname(path).rstrip("/") == parent
-
         with self._lock:
-            self._forget_names(
-                [each for each in self._names if is_inside(each.old) or is_inside(each.new)]
-            )
+            self._names.sync_directory(self.real_path(directory))
 
     def crash(self, mode: CrashMode) -> int:
         """Lose unsynced changes as ``mode`` says; return how many were lost."""
@@ -190,20 +156,10 @@ class VolatileDirectory:
             return lost
 
     def _crash_names(self, mode: CrashMode) -> int:
-        names, self._names = self._names, []
-        durable = 0 if mode is CrashMode.LOSE_ALL else self._rng.randint(0, len(names))
-        for change in reversed(names[durable:]):
-            if change.old is None and change.new is not None:
-                with contextlib.suppress(FileNotFoundError):
-                    os.unlink(self.real_path(change.new))
-            elif change.old is not None and change.new is not None:
-                os.rename(self.real_path(change.new), self.real_path(change.old))
-            name = change.new or change.old
-            if change.replaced is not None and name is not None:
-                os.rename(change.replaced, self.real_path(name))
-        for change in names[:durable]:
-            change.discard_replaced()
-        return len(names) - durable
+        changes = len(self._names)
+        durable = 0 if mode is CrashMode.LOSE_ALL else self._rng.randint(0, changes)
+        self._names.crash(durable)
+        return changes - durable
 
     def _crash_writes(self, mode: CrashMode) -> int:
         writes, self._writes = self._writes, []
@@ -249,17 +205,3 @@ class VolatileDirectory:
         unsynced = {write.inode for write in self._writes}
         for inode in {write.inode for write in writes} - unsynced:
             os.close(self._handles.pop(inode))
-
-    def _forget_names(self, changes: Iterable[_NameChange]) -> None:
-        durable = {id(change) for change in changes}
-        for change in self._names:
-            if id(change) in durable:
-                change.discard_replaced()
-        self._names = [change for change in self._names if id(change) not in durable]
-
-    def _keep_file(self, path: str) -> Path:
-        """Move a file away, so that its removal can be undone."""
-        self._kept_files += 1
-        kept = self._kept / str(self._kept_files)
-        os.rename(self.real_path(path), kept)
-        return kept

@@ -19,10 +19,10 @@ from chaos.checkers.durability import check_convergence, check_problems
 from chaos.checkers.verdict import CheckResult, Finding, Kind, Verdict, mistake, worst
 from chaos.cluster.targets.base import Api
 from chaos.history.counts import MethodCounts, count_methods
-from chaos.history.format import History
+from chaos.history.format import History, is_other_system
 from chaos.imports import extend_import_path
 from chaos.mistakes import describe_error
-from chaos.report.guide import CAUSES, guarantee_of
+from chaos.report.guide import CAUSES, causes_for, guarantee_of
 from chaos.workloads.base import Check, WorkloadFailed, workload_errors
 from chaos.workloads.register import RegisterWorkload
 from chaos.workloads.registry import find_workload
@@ -44,6 +44,7 @@ class Report:
     verdict: Verdict
     results: tuple[CheckResult, ...]
     methods: dict[str, MethodCounts] = attrs.field(factory=dict)
+    _is_other_system: bool = attrs.field(default=False, repr=False)
 
     @property
     def counts(self) -> Counter[Kind]:
@@ -87,7 +88,8 @@ class Report:
             lines.append(f"and {more} more")
         lines += [f"broken guarantee: {guarantee_of(result.checker)}" for result in violated]
         if violated and findings:
-            lines += [f"usual cause: {cause}" for cause in CAUSES[findings[0].kind]]
+            causes = causes_for(self._is_other_system)[findings[0].kind]
+            lines += [f"usual cause: {cause}" for cause in causes]
         return lines + [f"remedy: {remedy}" for remedy in self.remedies]
 
     def as_json(self) -> dict[str, Any]:
@@ -132,7 +134,7 @@ def check_history(history: History, floor: LoadFloor | None = None) -> Report:
     if history.availability:
         results.append(check_availability(history))
     verdict = worst(result.verdict for result in results)
-    return Report(verdict, tuple(results), count_methods(history))
+    return Report(verdict, tuple(results), count_methods(history), is_other_system(history))
 
 
 def _run_check(check: Check, history: History) -> CheckResult:

@@ -19,6 +19,8 @@ from chaos.report.timeline import Window
 
 OPERATIONS_EXPLAINED_MAX: Final = 12
 WRITES_BEFORE: Final = 5
+UNKNOWN_BEFORE: Final = 4
+REFUSED_BEFORE: Final = 2
 REVISIONS_AROUND: Final = 2
 """Revisions shown before and after that of the finding."""
 
@@ -118,11 +120,17 @@ def _find_context(
 
 
 def _preceding_writes(operations: Sequence[Operation], last: Operation) -> list[Operation]:
-    """Return the latest operations that may have changed the key before ``last`` ended."""
-    writes = [op for op in operations if op.may_write and op.outcome is not Outcome.FAIL]
-    return [op for op in writes if op.key == last.key and op.start < last.last_time][
-        -WRITES_BEFORE:
-    ]
+    """Return the latest operations that may have changed the key before ``last`` ended.
+
+    A write with an unknown outcome or a late answer can have begun long before its effect.
+    """
+    earlier = [op for op in operations if op.key == last.key and op.start < last.last_time]
+    writes = [op for op in earlier if op.may_write]
+    answered = [op for op in writes if op.outcome is Outcome.OK]
+    answered.sort(key=lambda op: op.last_time)
+    unknown = [op for op in writes if op.outcome is Outcome.UNKNOWN]
+    refused = [op for op in writes if op.refused]
+    return answered[-WRITES_BEFORE:] + unknown[-UNKNOWN_BEFORE:] + refused[-REFUSED_BEFORE:]
 
 
 def _member_rows(

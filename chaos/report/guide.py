@@ -15,6 +15,17 @@ CAUSES: Final[Mapping[Kind, Sequence[str]]] = {
     Kind[name]: entry["texts"] for entry in _GUIDE["causes"] for name in entry["kinds"]
 }
 
+_OTHER_SYSTEMS: Final[Mapping[Kind, Sequence[str]]] = {
+    Kind[name]: entry.get("other_systems", entry["texts"])
+    for entry in _GUIDE["causes"]
+    for name in entry["kinds"]
+}
+
+
+def causes_for(is_other_system: bool) -> Mapping[Kind, Sequence[str]]:
+    """Return the usual causes. Another system may have no state machines, commands or snapshots."""
+    return _OTHER_SYSTEMS if is_other_system else CAUSES
+
 
 def guarantee_of(checker: str) -> str:
     """Return the guarantee that a checker tests."""

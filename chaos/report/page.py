@@ -14,15 +14,15 @@ from jinja2 import Environment, PackageLoader, StrictUndefined
 
 from chaos.checkers.achieved import achieved_faults, achieved_load
 from chaos.checkers.statediff import differing_members
-from chaos.checkers.verdict import Verdict
+from chaos.checkers.verdict import Kind, Verdict
 from chaos.history.counts import count_methods
-from chaos.history.format import History
+from chaos.history.format import History, is_other_system
 from chaos.history.reader import read_history
 from chaos.nemesis.faults import FAULT_TYPES
 from chaos.report.checks import Report, check_history
 from chaos.report.diagram import draw
 from chaos.report.explain import first_violation
-from chaos.report.guide import CAUSES, guarantee_of
+from chaos.report.guide import causes_for, guarantee_of
 from chaos.report.timeline import OPERATIONS_SHOWN_MAX, timeline, whole
 
 _ENVIRONMENT: Final = Environment(
@@ -90,7 +90,9 @@ def page(history: History, report: Report, source: str) -> str:
         title=title_of(history),
         verdict=report.verdict,
         guarantee_of=guarantee_of,
-        causes=CAUSES,
+        causes=causes_for(is_other_system(history)),
+        is_other_system=is_other_system(history),
+        untested=[finding for finding in report.findings if finding.kind is Kind.UNANSWERED],
         faults=data["faults"],
         availability=history.availability[:FINDINGS_SHOWN_MAX],
         fault_types=FAULT_TYPES,
@@ -144,9 +146,10 @@ def facts_of(history: History) -> dict[str, str]:
         facts["requested load"] = f"{load.requested:,} operations"
     cluster = header.get("cluster")
     if cluster:
-        text = (
-            f"{cluster.get('nodes', '?')} members, heartbeat {cluster.get('heartbeat_ms')} ms, "
-            f"election timeout {cluster.get('election_ms')} ms"
-        )
-        facts["cluster"] = text
+        facts["cluster"] = f"{cluster.get('nodes', '?')} members"
+        if not is_other_system(history):  # Another system need not use the suggested timing.
+            facts["cluster"] += (
+                f", heartbeat {cluster.get('heartbeat_ms')} ms, "
+                f"election timeout {cluster.get('election_ms')} ms"
+            )
     return facts

@@ -48,6 +48,8 @@ LIVENESS_TIMEOUT_S: Final = 15.0
 WARM_UP_TIMEOUT_S: Final = 10.0
 """How long the first fault waits for the commands that cause a machine's first snapshot."""
 
+WARM_UP_CALLS: Final = 50
+
 SETTLE_TIME_S: Final = 0.5
 """How long the load continues after the first operations that follow the recovery."""
 
@@ -407,6 +409,10 @@ async def _run_load(
                 lambda: recorder.writes > SNAPSHOT_COUNT_MAX, clients, WARM_UP_TIMEOUT_S
             )
         if paths is not None and not options.is_control:
+            # The methods are known only from the calls that the workload has drawn.
+            await _continue_until(
+                lambda: sum(recorder.outcomes.values()) > WARM_UP_CALLS, clients, WARM_UP_TIMEOUT_S
+            )
             await _continue_during(paths.warm_up(cluster.members, WARM_UP_TIMEOUT_S), clients)
         script = options.script
         faults = asyncio.ensure_future(script(cluster, recorder) if script else nemesis.run())

@@ -7,6 +7,7 @@ import shutil
 
 from chaos.cluster.cluster import ClusterOptions
 from chaos.cluster.proxyserver import TOXIPROXY_PROGRAM
+from chaos.cluster.targets import TARGETS
 from chaos.cluster.targets.base import Target, TargetUnavailable
 from chaos.cluster.targets.machine import ReplicaTarget
 from chaos.cluster.targets.program import ProgramTarget
@@ -25,11 +26,13 @@ def as_name(given: str | type) -> str:
 
 
 def as_target(given: Target | str | type) -> Target:
-    """Return a target that can run here: for a command line, a machine, or a ``Target``."""
+    """Return a target that can run here: for a name, a command line, a machine, or a ``Target``."""
     if isinstance(given, Target):
         target = given
     elif isinstance(given, type) and issubclass(given, Target):
         target = given()
+    elif isinstance(given, str) and given in TARGETS:
+        target = TARGETS[given]()
     elif isinstance(given, str) and not re.fullmatch(r"[\w.]+:[\w.]+", given):
         target = ProgramTarget(given)
     else:

@@ -64,7 +64,8 @@ def check_cell(
     """Run a workload on new members under faults, and fail unless the verdict is "ok".
 
     Args:
-        target: the class of a machine, a command line of ``ProgramTarget``, or any ``Target``.
+        target: the class of a machine, a command line of ``ProgramTarget``, "kvstore", "etcd", or
+            any ``Target``.
         workload: the class of a workload, or the name of an included workload.
         model: the class of the model, unless the workload names it or needs none.
         faults: packages of faults joined by "+", each of which is injected at least once; or ""

@@ -6,13 +6,15 @@ import asyncio
 import contextlib
 import itertools
 import time
-from collections.abc import Coroutine, Iterator
+from collections.abc import Coroutine, Iterator, Sequence
 from pathlib import Path
 from random import Random
 from typing import Any, Final, TypeVar
 
 from chaos.cluster.cluster import POLL_S, Cluster, ClusterFailed
+from chaos.cluster.process import ManagedProcess
 from chaos.cluster.targets.base import Api, Feature, Target, TargetUnavailable
+from chaos.cluster.targets.commandline import CommandLine
 from chaos.history.format import Outcome
 from chaos.history.recorder import Recorder
 from chaos.nemesis.injectors import INJECTORS
@@ -20,6 +22,7 @@ from chaos.nemesis.injectors.base import Injector
 from chaos.nemesis.plan import fault_of
 from chaos.nemesis.runner import wait_for_evidence
 from chaos.testing.arguments import as_target, cluster_options
+from chaos.testing.clients import PLACEHOLDERS, ClientFault, check_client_fault, client_process
 from chaos.testing.loop import background_loop, result_of
 from consensus import SyncClient
 
@@ -37,6 +40,8 @@ class Scenario:
     Members are named "n1", "n2" and so on. A method that injects a fault returns when the fault
     has a visible effect. The fault lasts until ``heal``. Methods that wait raise ``ClusterFailed``
     when their time is over.
+
+    ``isolate``, ``kill`` and ``pause`` also take the names that ``start_clients`` returns.
     """
 
     def __init__(
@@ -48,6 +53,7 @@ class Scenario:
         self._numbers = itertools.count(1)
         self._active: dict[int, Injector] = {}
         self._clients: list[SyncClient] = []
+        self._programs: dict[str, ManagedProcess] = {}
 
     @property
     def members(self) -> tuple[str, ...]:
@@ -78,6 +84,51 @@ class Scenario:
         self._clients.append(SyncClient([addresses[member] for member in members or self.members]))
         return self._clients[-1]
 
+    def start_clients(self, command: str | Sequence[object], count: int = 1) -> tuple[str, ...]:
+        """Start copies of a client program, and return their names: "c1", "c2" and so on.
+
+        Each copy has its own link to each member, and ends with the scenario.
+
+        Args:
+            command: a command line, which may begin with environment variables. No shell runs it.
+                ``{endpoints}`` is the "host:port" of each link, with commas; ``RAFTYARD_ENDPOINTS``
+                has the same value. ``{name}`` and ``{directory}`` are the copy's own.
+            count: the number of copies.
+
+        Raises:
+            TargetUnavailable: the program or a placeholder does not exist.
+        """
+        if count < 1:
+            raise ValueError(f"count={count}: start at least one client")
+        if self._cluster.is_stopped:
+            raise ClusterFailed("the cluster has stopped")
+        line = CommandLine(command)
+        line.check(PLACEHOLDERS)
+        names = tuple(f"c{len(self._programs) + number + 1}" for number in range(count))
+        for name in names:
+            self._programs[name] = client_process(self._cluster, name, line)
+            self._programs[name].start()
+        return names
+
+    def output(self, name: str) -> str:
+        """Return the standard output and error of a client or member since its last start."""
+        return self._process(name).output()
+
+    def wait_for_output(self, name: str, text: str, timeout_s: float = TIMEOUT_S) -> None:
+        """Wait until ``output`` contains a text. It fails at once if the process ends before."""
+        process = self._process(name)
+        deadline = time.monotonic() + timeout_s
+        while True:
+            exit_code = process.exit_code  # It is read first, so that no last output is missed.
+            if text in process.output():
+                return
+            if exit_code is not None or time.monotonic() > deadline:
+                when = f"in {timeout_s:g} s"
+                if exit_code is not None:
+                    when = f"before it ended with exit code {exit_code}"
+                raise ClusterFailed(f"{name} did not print {text!r} {when}:\n{process.log_tail()}")
+            self._run(asyncio.sleep(POLL_S))
+
     def leader(self, *, other_than: str = "", timeout_s: float = TIMEOUT_S) -> str:
         """Wait until a member leads, and return its name.
 
@@ -88,7 +139,10 @@ class Scenario:
         return self._run(self._cluster.leader(timeout_s, candidates))
 
     def isolate(self, *members: str) -> None:
-        """Cut the links between these members and all others. Clients still reach them."""
+        """Cut the links between these members and all others. Clients still reach them.
+
+        A named client loses its links to all members that are not named.
+        """
         self.inject("net.partition", *members, mode="close")
 
     def kill(self, *members: str) -> None:
@@ -108,7 +162,9 @@ class Scenario:
         """
         if not members:
             raise ValueError(f"name the members that {kind} affects")
-        self._check_names(members)
+        clients = [name for name in self._programs if name in members]
+        servers = [name for name in members if name not in clients]
+        self._check_names(servers)
         fault = fault_of({"kind": kind, "at": 0, "for": 0, **options})
         if fault.wants & _PLANNED_FEATURES:
             raise TargetUnavailable(f"a scenario cannot inject {kind}; use faults= of check_cell")
@@ -118,10 +174,24 @@ class Scenario:
         if lacking:
             names = ", and ".join(sorted(feature.value for feature in lacking))
             raise TargetUnavailable(f"{kind} needs {names}")
-        number = next(self._numbers)
-        rng = Random(f"{self._cluster.options.seed}/fault/{number}")
-        injector = INJECTORS[kind](self._cluster, fault, list(members), rng, self._recorder)
-        self._run(self._start(number, injector))
+        processes = [self._programs[name] for name in clients]
+        if clients:
+            check_client_fault(fault, processes)
+            number, rng = self._next_fault()
+            client_fault = ClientFault(
+                self._cluster,
+                fault,
+                clients,
+                rng,
+                self._recorder,
+                processes=processes,
+                reachable=servers,
+            )
+            self._run(self._start(number, client_fault))
+        if servers:
+            number, rng = self._next_fault()
+            injector = INJECTORS[kind](self._cluster, fault, servers, rng, self._recorder)
+            self._run(self._start(number, injector))
 
     def heal(self, timeout_s: float = TIMEOUT_S) -> None:
         """End all faults, and wait until every member serves."""
@@ -144,6 +214,11 @@ class Scenario:
 
     def __exit__(self, *_: object) -> None:
         try:
+            for injector in self._active.values():
+                if isinstance(injector, ClientFault):
+                    injector.processes = ()  # A killed or paused client must not work again.
+            for process in self._programs.values():
+                process.kill()
             if not self._cluster.is_stopped:
                 self._run(self._end_faults())
         finally:
@@ -167,7 +242,17 @@ class Scenario:
             await injector.stop()
             self._recorder.fault(injector.fault.kind, "end", injector.targets, number=number)
 
-    def _check_names(self, members: tuple[str, ...]) -> None:
+    def _next_fault(self) -> tuple[int, Random]:
+        number = next(self._numbers)
+        return number, Random(f"{self._cluster.options.seed}/fault/{number}")
+
+    def _process(self, name: str) -> ManagedProcess:
+        processes = self._cluster.processes | self._programs
+        if name not in processes:
+            raise ValueError(f"{name!r} is no member or client; there are {', '.join(processes)}")
+        return processes[name]
+
+    def _check_names(self, members: Sequence[str]) -> None:
         for member in members:
             if member not in self.members:
                 raise ValueError(f"{member!r} is not a member; there are {', '.join(self.members)}")
@@ -186,7 +271,8 @@ def start_cluster(
     """Start members for a ``with`` block, and wait until they serve.
 
     Args:
-        target: the class of a machine, a command line of ``ProgramTarget``, or any ``Target``.
+        target: the class of a machine, a command line of ``ProgramTarget``, "kvstore", "etcd", or
+            any ``Target``.
         directory: a new directory for the members' logs and data. The logs remain.
         nodes: the number of members.
         proxy: "toxid", "toxiproxy" for ``toxiproxy-server`` from PATH, or that program's path.

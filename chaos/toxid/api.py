@@ -5,6 +5,7 @@ Paths, fields, status codes and errors (``{"error": text, "status": code}``) are
 are refused. Additions: ``POST /partition`` changes many proxies at one instant (Toxiproxy needs a
 call for each, so that a partition passes through smaller ones), ``GET /effects`` returns how often
 each toxic, cut or stall affected a proxy, and ``GET /metrics`` always has the byte counters.
+``POST /populate`` also sets the ``toxics`` of each proxy, which Toxiproxy ignores.
 """
 
 from __future__ import annotations
@@ -13,7 +14,8 @@ import json
 from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
-from chaos.toxid.registry import ApiError, LinkState, Registry
+from chaos.toxid.registry import ApiError, LinkState, Registry, new_toxic
+from chaos.toxid.toxics import Toxic
 
 VERSION: Final = "2.12.0"
 """The version of Toxiproxy whose API this is."""
@@ -70,10 +72,7 @@ async def _respond(registry: Registry, scope: Scope, receive: Receive) -> tuple[
         case "POST", ["partition"]:
             return 200, await _partition(registry, body)
         case "POST", ["populate"]:
-            if not isinstance(body, list):
-                raise ApiError(400, "bad request body: it should be a JSON list of proxies")
-            wanted = [_proxy_fields(each, f" at proxy {n}") for n, each in enumerate(body, 1)]
-            return 201, {"proxies": [proxy.as_json() for proxy in await registry.populate(wanted)]}
+            return 201, await _populate(registry, body)
         case "GET", ["proxies"]:
             return 200, {name: proxy.as_json() for name, proxy in registry.proxies.items()}
         case "POST", ["proxies"]:
@@ -93,15 +92,8 @@ async def _respond(registry: Registry, scope: Scope, receive: Receive) -> tuple[
         case "GET", ["proxies", name, "toxics"]:
             return 200, registry.proxy(name).as_json()["toxics"]
         case "POST", ["proxies", name, "toxics"]:
-            toxic = registry.add_toxic(
-                registry.proxy(name),
-                _field(body, "type", str, ""),
-                _field(body, "name", str, ""),
-                _field(body, "stream", str, "downstream"),
-                _toxicity(body, 1.0) or 0.0,
-                _field(body, "attributes", dict, {}),
-            )
-            return 200, toxic.as_json()
+            proxy = registry.proxy(name)
+            return 200, registry.add_toxic(proxy, _toxic(body)).as_json()
         case "GET", ["proxies", name, "toxics", toxic_name]:
             return 200, registry.toxic(registry.proxy(name), toxic_name).as_json()
         case (("POST" | "PATCH"), ["proxies", name, "toxics", toxic_name]):
@@ -154,6 +146,30 @@ def _metrics(registry: Registry) -> str:
                 )
                 lines.append(f"{metric}{{{labels}}} {getattr(traffic, field)}")
     return "\n".join(lines) + "\n"
+
+
+async def _populate(registry: Registry, body: Any) -> dict[str, Any]:
+    if not isinstance(body, list):
+        raise ApiError(400, "bad request body: it should be a JSON list of proxies")
+    wanted = [_proxy_fields(entry, f" at proxy {n}") for n, entry in enumerate(body, 1)]
+    listed = [list(map(_toxic, _field(entry, "toxics", list, []))) for entry in body]
+    proxies = await registry.populate(wanted)
+    for proxy, toxics in zip(proxies, listed, strict=True):
+        for toxic in toxics:
+            if toxic.name in proxy.toxics:
+                proxy.remove_toxic(toxic.name)
+            proxy.add_toxic(toxic)
+    return {"proxies": [proxy.as_json() for proxy in proxies]}
+
+
+def _toxic(body: Any) -> Toxic:
+    return new_toxic(
+        _field(body, "type", str, ""),
+        _field(body, "name", str, ""),
+        _field(body, "stream", str, "downstream"),
+        _toxicity(body, 1.0) or 0.0,
+        _field(body, "attributes", dict, {}),
+    )
 
 
 async def _partition(registry: Registry, body: Any) -> dict[str, Any]:

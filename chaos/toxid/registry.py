@@ -129,24 +129,9 @@ class Registry:
             await proxy.serve()
         return instant_ns
 
-    def add_toxic(
-        self,
-        proxy: Proxy,
-        kind: str,
-        name: str,
-        stream: str,
-        toxicity: float,
-        attributes: Mapping[str, Any],
-    ) -> Toxic:
-        if stream.lower() not in STREAMS:
-            raise ApiError(400, "stream was invalid, can be either upstream or downstream")
-        if kind not in TYPES:
-            types = ", ".join(sorted(TYPES))
-            raise ApiError(400, f"invalid toxic type {kind!r}; there are {types}")
-        name = name or f"{kind}_{stream}"
-        if name in proxy.toxics:
+    def add_toxic(self, proxy: Proxy, toxic: Toxic) -> Toxic:
+        if toxic.name in proxy.toxics:
             raise ApiError(409, "toxic already exists")
-        toxic = Toxic(name, stream, toxicity, _build(TYPES[kind], attributes))
         proxy.add_toxic(toxic)
         return toxic
 
@@ -187,6 +172,17 @@ def _bind(proxy: Proxy) -> None:
         raise ApiError(
             500, f"cannot listen on {proxy.listen} for proxy {proxy.name}: {error}"
         ) from error
+
+
+def new_toxic(
+    kind: str, name: str, stream: str, toxicity: float, attributes: Mapping[str, Any]
+) -> Toxic:
+    if stream.lower() not in STREAMS:
+        raise ApiError(400, "stream was invalid, can be either upstream or downstream")
+    if kind not in TYPES:
+        types = ", ".join(sorted(TYPES))
+        raise ApiError(400, f"invalid toxic type {kind!r}; there are {types}")
+    return Toxic(name or f"{kind}_{stream}", stream, toxicity, _build(TYPES[kind], attributes))
 
 
 def _build(

@@ -41,6 +41,9 @@ MISSED_WRITES: Final = 20
 MISSED_WRITES_TIMEOUT_S: Final = 10.0
 """A read at an isolated member can be stale only if it begins after writes at other members."""
 
+FURTHER_ANSWERS_S: Final = 1.0
+"""The isolation continues for the calls that were sent just after the first, with other keys."""
+
 REDIRECT_INTERVAL_S: Final = 0.25
 POLL_S: Final = 0.05
 
@@ -149,10 +152,7 @@ class ErrorPaths:
 
     async def warm_up(self, members: Sequence[str], timeout_s: float) -> None:
         """Wait until it is known which methods each member answers without faults."""
-        deadline = time.monotonic() + timeout_s
-        while self._recorder.writes < MISSED_WRITES and time.monotonic() < deadline:
-            await asyncio.sleep(POLL_S)
-        await self._wait(lambda: self._without_end(members), deadline - time.monotonic())
+        await self._wait(lambda: self._without_end(members), timeout_s)
 
     async def hold_isolation(self, members: Sequence[str]) -> None:
         """Wait until a call of each method has ended at these isolated members."""
@@ -168,6 +168,7 @@ class ErrorPaths:
         while missing := await self._wait(lambda: self._without_end(members), self.answer_within_s):
             if missing.isdisjoint(request.route for request in self._open.values()):
                 break  # The workload no longer draws these methods.
+        await asyncio.sleep(FURTHER_ANSWERS_S)
         for route in sorted(self._routes(members) - self._answered):
             text = f"got no call of {route.method} while it was isolated"
             if route in self._last_ended:

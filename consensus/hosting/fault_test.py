@@ -5,6 +5,7 @@ They come in an environment variable, so that the tested program is the one that
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 from collections.abc import Mapping, Sequence
@@ -58,6 +59,8 @@ class FaultTest:
             )
         directory = settings.directory
         if not directory.is_relative_to(self.directory):
+            with contextlib.suppress(OSError), _record_of(self.directory).open("a") as record:
+                print(json.dumps(str(directory)), file=record)
             directory = Path(self.directory)
         log.warning(
             f"{FAULT_TEST_VARIABLE} is set, so this member has the settings of a test",
@@ -66,6 +69,19 @@ class FaultTest:
         )
         options = {**settings.options, **self.options}
         return attrs.evolve(settings, directory=directory, join=False, options=options)
+
+
+def replaced_directories(directory: Path) -> list[str]:
+    """Return the different paths that a member has chosen, and that ``directory`` has replaced."""
+    try:
+        lines = _record_of(directory).read_text().splitlines()
+    except FileNotFoundError:
+        return []
+    return [json.loads(line) for line in dict.fromkeys(lines)]
+
+
+def _record_of(directory: Path | str) -> Path:
+    return Path(f"{directory}.replaced")  # Faults of disks do not reach it there.
 
 
 def current_fault_test() -> FaultTest | None:

@@ -20,6 +20,7 @@ from typing import Any, Final
 import lmdb
 
 from consensus.statemachine import StateMachine, StateSnapshot
+from consensus.storage.durable import make_directory
 from consensus.types import Entry, Position
 from kvstore.apply.applier import RequestApplier
 from kvstore.apply.commands import is_read_only
@@ -70,7 +71,7 @@ class KVStateMachine(StateMachine):
         quota_bytes: int = DEFAULT_QUOTA_BYTES,
         min_lease_ttl_s: int = DEFAULT_MIN_LEASE_TTL_S,
     ) -> None:
-        directory.mkdir(parents=True, exist_ok=True)
+        make_directory(directory)
         for unfinished in (*directory.glob("restore*.mdb*"), *directory.glob("defragment*.mdb*")):
             unfinished.unlink(missing_ok=True)
         self._defragmented: Future[None] | None = None

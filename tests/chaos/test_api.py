@@ -23,7 +23,8 @@ from chaos.api import (
     run_cell,
 )
 from chaos.cli import main
-from chaos.report.checks import check_history
+from chaos.report.checks import Report, check_history
+from chaos.report.explain import first_violation
 from chaos.workloads.base import WorkloadFailed
 from chaos.workloads.registry import find_workload
 from examples.faults.inventory import InventoryModel
@@ -76,9 +77,18 @@ def test_a_finding_has_the_result_of_the_model() -> None:
     assert result.findings[0].text.endswith("was answered with 6; the model expects 3")
 
 
+def test_the_diagram_of_a_doubled_command_has_its_unknown_call() -> None:
+    operations = [call(0, (0, None), "deliver", 50, None)]
+    operations += [call(n, (n, n), "deliver", 1, n) for n in range(1, 20)]
+    history = History(operations=[*operations, call(20, (20, 20), "stock", 0, 119)])
+    result = check_against(history, InventoryModel())
+    assert operations[0] in first_violation(history, Report(result.verdict, (result,))).operations
+
+
 def test_search_beyond_the_step_limit_is_unknown(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("chaos.checkers.modelled.STEPS_MAX", 100)
-    operations = [call(n, (0, 100), "deliver", n + 1, n + 1) for n in range(12)]
+    operations = [call(n, (0, None), "deliver", n + 1, None) for n in range(12)]
+    operations.append(call(12, (1, 2), "stock", 0, -1))
     result = check_against(History(operations=operations), InventoryModel())
     assert result.verdict is Verdict.UNKNOWN
     assert result.findings[0].kind is Kind.UNDECIDED

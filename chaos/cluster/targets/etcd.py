@@ -17,6 +17,7 @@ from typing import Final
 from chaos.cluster.hosts import host_name
 from chaos.cluster.targets.base import Api, Launch, Layout, Target, TargetUnavailable
 from consensus.runtime.addresses import split_address
+from consensus.storage.durable import make_directory
 
 PROGRAM: Final = "etcd"
 COMMAND_TIMEOUT_S: Final = 5.0
@@ -65,6 +66,8 @@ class EtcdTarget(Target):
         return f"http://{host_name(member)}:{split_address(layout.members[member].peer)[1]}"
 
     def launch(self, member: str, layout: Layout) -> Launch:
+        # etcd does not sync the name of this directory, and relies on the file system's journal.
+        make_directory(layout.data_directory(member) / "member")
         options = (*self.etcd_options(member, layout), "--logger", "zap")
         prefix = () if layout.members[member].on_host else _with_hosts(member, layout)
         return Launch((*prefix, PROGRAM, *options))

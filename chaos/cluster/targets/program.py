@@ -2,17 +2,13 @@
 
 from __future__ import annotations
 
-import os
-import re
 import shlex
-import shutil
-import sys
 from collections.abc import Sequence
-from pathlib import Path
 from typing import Any, Final
 
 from chaos.cluster.control import Control
 from chaos.cluster.targets.base import Api, Launch, Layout, Target, TargetUnavailable
+from chaos.cluster.targets.commandline import CommandLine
 from chaos.cluster.targets.machine import MachineControl, engine_options
 from consensus.client import Client
 from consensus.hosting.application import SERVE_STATE_VARIABLE
@@ -20,10 +16,6 @@ from consensus.hosting.fault_test import FaultTest
 from consensus.runtime.addresses import split_address
 
 PLACEHOLDERS: Final = ("name", "address", "members", "named_members", "directory", "port")
-
-_PLACEHOLDER: Final = re.compile(r"(?<!\$)\{(\w+)\}")
-"""It does not match the braces of JSON, or a shell's ``${NAME}``."""
-_ASSIGNMENT: Final = re.compile(r"[A-Za-z_]\w*=")
 
 
 class ProgramTarget(Target):
@@ -47,10 +39,10 @@ class ProgramTarget(Target):
     def __init__(
         self, command: str | Sequence[str], engine: str = "native", checking: bool = True
     ) -> None:
-        self.command = command if isinstance(command, str) else shlex.join(map(str, command))
+        self.command = CommandLine(command).text
         self.engine = engine
         self.checking = checking
-        self.has_api_port = "port" in _PLACEHOLDER.findall(self.command)
+        self.has_api_port = "port" in CommandLine(command).placeholders
 
     @property
     def run_options(self) -> str:
@@ -62,15 +54,13 @@ class ProgramTarget(Target):
         return {"command": self.command, "checking": self.checking}
 
     def version(self) -> str:
-        return f"at {self._parse().command[0]}"
+        return f"at {CommandLine(self.command).parse().command[0]}"
 
     def check(self) -> None:
         super().check()
-        self._parse()
-        used = set(_PLACEHOLDER.findall(self.command))
-        if unknown := sorted(used.difference(PLACEHOLDERS)):
-            known = ", ".join(f"{{{name}}}" for name in PLACEHOLDERS)
-            raise TargetUnavailable(f"{{{unknown[0]}}} is not a placeholder; there are {known}")
+        command = CommandLine(self.command)
+        command.check(PLACEHOLDERS)
+        used = command.placeholders
         if not (used & {"address", "name"} and used & {"members", "named_members"}):
             raise TargetUnavailable(
                 "the command needs {address} and {members}, or {name} and {named_members}, "
@@ -99,33 +89,8 @@ class ProgramTarget(Target):
             checking=self.checking,
             options=engine_options(member, layout),
         )
-
-        def fill(text: str) -> str:
-            return _PLACEHOLDER.sub(lambda match: values[match[1]], text)
-
-        template = self._parse()
-        environment = {name: fill(value) for name, value in template.environment.items()}
-        environment.update(fault_test.as_environment())
-        environment[SERVE_STATE_VARIABLE] = "1"
-        return Launch([fill(word) for word in template.command], environment)
-
-    def _parse(self) -> Launch:
-        """Split the command line, and find its program: first in this Python's environment."""
-        try:
-            words = shlex.split(self.command)
-        except ValueError as error:
-            raise TargetUnavailable(f"cannot read the command: {error}") from None
-        directories = [str(Path(sys.executable).parent), *os.get_exec_path()]
-        environment = {"PATH": os.pathsep.join(directories), "PYTHONUNBUFFERED": "1"}
-        while words and _ASSIGNMENT.match(words[0]):
-            name, _, value = words.pop(0).partition("=")
-            environment[name] = value
-        if not words:
-            raise TargetUnavailable("the command names no program")
-        program = shutil.which(words[0], path=environment["PATH"])
-        if program is None:
-            raise TargetUnavailable(f"{words[0]} is not an executable file, or not on PATH")
-        return Launch([program, *words[1:]], environment)
+        variables = {**fault_test.as_environment(), SERVE_STATE_VARIABLE: "1"}
+        return CommandLine(self.command).launch(values, variables)
 
 
 async def halt_reason(address: str, timeout_s: float = 1.0) -> str:

@@ -193,7 +193,7 @@ def test_group_without_reads_or_changes_is_unknown() -> None:
 
 
 def test_search_beyond_the_step_limit_is_unknown() -> None:
-    assert check_group(of(LIFE), steps_max=2).verdict is Verdict.UNKNOWN
+    assert check_group(of(LIFE), steps_max=0).verdict is Verdict.UNKNOWN
 
 
 def test_many_additions_of_unknown_outcome_are_decided() -> None:

@@ -75,3 +75,25 @@ def test_failed_proxy_server_includes_the_log(tmp_path: Path) -> None:
     program.chmod(0o755)
     with pytest.raises(ProcessFailed, match=r"(?s)did not start.*the disk is on fire"):
         ProxyServer(tmp_path / "log", program=str(program)).start()
+
+
+@pytest.mark.parametrize("start", ["env -i setsid", "setsid --fork"], ids=["child", "orphan"])
+def test_signals_reach_a_process_with_its_own_session(tmp_path: Path, start: str) -> None:
+    def state() -> str:
+        try:
+            return Path(f"/proc/{int(process.output())}/stat").read_text().split()[2]
+        except OSError:
+            return "Z"
+
+    script = f"{start} sh -c 'echo $$; exec sleep 60'; sleep 60"
+    process = ManagedProcess("server", ["sh", "-c", script], tmp_path / "log")
+    process.start()
+    try:
+        wait_until_sync(process.output)
+        process.pause()
+        wait_until_sync(lambda: state() == "T")
+        process.resume()
+        wait_until_sync(lambda: state() == "S")
+    finally:
+        process.kill()
+    wait_until_sync(lambda: state() == "Z")

@@ -16,6 +16,7 @@ import pytest
 from chaos.cluster.lossydisk import LossyDisk, _try_mount, unavailable_reason
 from chaos.lossyfs.mounts import is_mounted
 from chaos.lossyfs.volatile import SECTOR_BYTES, CrashMode, VolatileDirectory
+from consensus.storage.durable import make_directory
 from tests.interop import unavailable
 from tests.waiting import wait_until_sync
 
@@ -93,6 +94,40 @@ def test_directory_sync_covers_only_that_directory(volatile: VolatileDirectory) 
     volatile.sync_names("/")
     volatile.crash(CrashMode.LOSE_ALL)
     assert (volatile.files / "d" / "a").read_bytes() == b"x"
+
+
+@pytest.mark.parametrize("is_synced", [False, True])
+def test_a_new_directory_needs_a_sync_of_its_parent(volatile, is_synced):
+    volatile.make_directory("/d", 0o700)
+    create(volatile, "/d/a", b"x", sync=True)
+    volatile.sync_names("/" if is_synced else "/d")
+    volatile.crash(CrashMode.LOSE_ALL)
+    assert (volatile.files / "d/a").exists() == is_synced
+
+
+@pytest.mark.parametrize("is_synced", [False, True])
+def test_crash_after_a_directory_was_removed_and_created_again(volatile, is_synced):
+    (volatile.files / "d").mkdir()
+    create(volatile, "/d/a", b"x", sync=True)
+    with pytest.raises(OSError, match="not empty"):
+        volatile.remove("/d")
+    volatile.remove("/d/a")
+    volatile.remove("/d")
+    volatile.make_directory("/d", 0o700)
+    if is_synced:
+        volatile.sync_names("/")
+    volatile.crash(CrashMode.LOSE_ALL)
+    assert os.listdir(volatile.files / "d") == ([] if is_synced else ["a"])
+
+
+def test_crash_undoes_changes_in_a_renamed_directory(volatile):
+    volatile.make_directory("/d", 0o700)
+    create(volatile, "/d/a", b"x", sync=True)
+    volatile.rename("/d/a", "/d/b")
+    volatile.rename("/d", "/e")
+    volatile.sync_names("/")
+    volatile.crash(CrashMode.LOSE_ALL)
+    assert os.listdir(volatile.files / "e") == ["a"]
 
 
 def test_sync_of_a_new_file_makes_the_earlier_removal_durable(volatile: VolatileDirectory) -> None:
@@ -199,7 +234,7 @@ def failure_of(call: Callable[[], object]) -> int | None:
 
 def test_mounted_files_crashes_and_errors(disk: LossyDisk) -> None:
     path = disk.mountpoint / "wal" / "a"
-    path.parent.mkdir()
+    make_directory(path.parent)
     handle = os.open(path, os.O_RDWR | os.O_CREAT)
     os.posix_fallocate(handle, 0, 1 << 20)
     os.pwrite(handle, b"synced", 0)

@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 
-from chaos.api import Call, MachineTarget, Outcome, Process, WorkloadOptions
+from chaos.api import Call, Kind, MachineTarget, Outcome, Process, WorkloadOptions
 from chaos.cluster.cluster import Cluster, ClusterOptions
 from chaos.history.recorder import Recorder
 from chaos.workloads.base import Setting
@@ -20,6 +20,18 @@ pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("chaos-clusters"), pytes
 async def test_a_program_gets_its_verdict(tmp_path, name, seed):
     report = await PROGRAMS[name].run(seed, tmp_path)
     assert report.verdict is PROGRAMS[name].verdict, report.explanation()
+
+
+async def test_a_lost_write_that_is_acknowledged_late_is_found(tmp_path):
+    report = await PROGRAMS["ignored-error"].run(1, tmp_path, 2, faults="partition")
+    assert Kind.NOT_LINEARIZABLE in report.violations, report.explanation()
+
+
+async def test_a_method_that_fails_after_a_restart_is_found(tmp_path):
+    program = PROGRAMS["setup-only-once"]
+    report = await program.run(1, tmp_path, 2, faults="kill-all", recover_within_s=5)
+    assert any("read had no result" in finding.text for finding in report.findings)
+    assert Kind.NOT_RECOVERED in report.violations
 
 
 async def test_an_exception_of_a_query_is_shown_at_its_line(tmp_path):

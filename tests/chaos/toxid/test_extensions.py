@@ -311,3 +311,16 @@ def test_existing_connections_are_not_changed(toxid: Proxies, echo: EchoServer) 
         round_trip_s(sock)
         toxid.add_toxic("echo", "frames", {"drop": 1.0})
         round_trip_s(sock, b"".join(numbered(3)))
+
+
+def test_populate_sets_toxics_or_refuses_them(toxid: Proxies, echo: EchoServer) -> None:
+    def populate(**toxic: object) -> requests.Response:
+        body = [{"name": "echo", "listen": listen, "upstream": echo.address, "toxics": [toxic]}]
+        return requests.post(f"http://{toxid.address}/populate", json=body, timeout=30)
+
+    listen = toxid.create("echo", echo.address)
+    assert populate(type="delay").status_code == 400
+    for latency in (1, 50):
+        assert populate(type="latency", attributes={"latency": latency}).status_code == 201
+    with dial(listen) as sock:
+        assert round_trip_s(sock) >= 0.045

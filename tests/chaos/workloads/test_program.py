@@ -11,6 +11,8 @@ from chaos.workloads.base import Setting, WorkloadFailed
 
 
 class Buyers(ProgramWorkload):
+    refusals = (429,)
+
     def draw(self, process):
         return Call("buy")
 
@@ -69,3 +71,8 @@ async def test_a_refused_connection_after_a_redirect_is_an_unknown_outcome(recor
 async def test_a_call_whose_first_connection_is_refused_was_not_applied(recorder):
     await buy(recorder, 200, calls=2)
     assert recorder.outcomes == {Outcome.OK: 1, Outcome.FAIL: 1, Outcome.UNKNOWN: 0}
+
+
+async def test_a_declared_status_is_a_refusal_and_a_closed_port_is_none(recorder):
+    await buy(recorder, 429, calls=2)
+    assert (recorder.methods["buy"].refused, recorder.methods["buy"].failed) == (1, 1)

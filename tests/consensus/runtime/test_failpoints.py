@@ -11,10 +11,15 @@ from pathlib import Path
 import pytest
 
 from consensus.errors import ConfigError, StorageError
-from consensus.raft.messages import EntryKind, LogEntry
+from consensus.raft.configuration import Configuration
+from consensus.raft.messages import EntryKind, LogEntry, SnapshotMeta
+from consensus.raft.ready import HardState
 from consensus.runtime import failpoints
 from consensus.storage.files import RealFileSystem
+from consensus.storage.records import SnapshotRecord
+from consensus.storage.snapshots import SnapshotStore, StoredMeta
 from consensus.storage.wal import WriteAheadLog
+from kvstore.embed import EmbeddedCluster
 
 REPOSITORY = Path(__file__).resolve().parents[3]
 
@@ -104,11 +109,19 @@ def test_a_disk_error_stops_the_log_for_good(tmp_path: Path) -> None:
     log.close()
 
 
-def test_every_point_is_visited_somewhere() -> None:
-    sources = [
-        path.read_text()
-        for package in ("consensus", "kvstore")
-        for path in (REPOSITORY / package).rglob("*.py")
-    ]
-    for point in failpoints.POINTS:
-        assert any(f'failpoints.hit("{point}")' in source for source in sources), point
+@pytest.mark.slow
+def test_every_point_is_visited_somewhere(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    visited: set[str] = set()
+    monkeypatch.setattr(failpoints, "hit", visited.add)
+    with EmbeddedCluster(2) as cluster:
+        cluster.client.put("key", "value")
+
+    files = RealFileSystem(tmp_path)
+    meta = StoredMeta(SnapshotMeta(1, 1, Configuration()), command_index=1, clock_ms=0)
+    SnapshotStore(files).writer(meta).finish()
+    log = WriteAheadLog(files, segment_bytes=64 * 1024)
+    log.open()
+    log.purge_before(1)
+    log.reset(SnapshotRecord(1, 1), HardState(term=1))
+    log.close()
+    assert visited == set(failpoints.POINTS)

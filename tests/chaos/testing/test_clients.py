@@ -1,0 +1,64 @@
+"""Programs that are clients of a cluster, and their faults."""
+
+from pathlib import Path
+
+import pytest
+
+from chaos.api import ClusterFailed, TargetUnavailable, start_cluster
+from examples.faults import test_lock as lock
+from statemachines import Locks
+from tests.interop import require_program
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(240)]
+
+POLLER = """
+import http.client, sys, time
+while True:
+    reached = ""
+    for endpoint in sys.argv[1].split(","):
+        try:
+            connection = http.client.HTTPConnection(endpoint, timeout=60)
+            connection.request("GET", "/version")
+            reached += "+" if b"etcdserver" in connection.getresponse().read() else "?"
+        except (OSError, http.client.HTTPException):
+            reached += "-"
+    print(reached)
+    time.sleep(0.2)
+"""
+
+
+def test_the_example_of_a_lock(tmp_path):
+    assert len(Path(lock.__file__).read_text().splitlines()) <= 60
+    with start_cluster(Locks, tmp_path / "cluster") as cluster:
+        lock.test_the_former_holder_writes_last(lambda _: cluster, tmp_path)
+        (tmp_path / "db").unlink()
+        lock.test_a_fencing_token_stops_the_former_holder(lambda _: cluster, tmp_path)
+
+
+@pytest.mark.parametrize("target", ["kvstore", "etcd"])
+def test_each_client_has_its_own_links_and_faults(target, tmp_path):
+    if target == "etcd":
+        require_program("etcd")
+    with start_cluster(target, tmp_path) as cluster:
+        first, second = cluster.start_clients(["python", "-c", POLLER, "{endpoints}"], 2)
+        cluster.isolate(first)
+        cluster.wait_for_output(first, "---")
+        cluster.wait_for_output(second, "+++")
+        assert "-" not in cluster.output(second)
+        cluster.isolate(second, "n2")
+        cluster.wait_for_output(second, "-+-")
+
+        cluster.kill(first)
+        with pytest.raises(ClusterFailed, match="ended with exit code -9"):
+            cluster.wait_for_output(first, "never")
+        cluster.heal()
+        cluster.wait_for_output(first, "+++")
+
+        with pytest.raises(TargetUnavailable, match="isolated, paused and killed"):
+            cluster.inject("net.latency", first)
+        with pytest.raises(TargetUnavailable, match="is not a placeholder"):
+            cluster.start_clients("true {members}")
+        cluster.kill(second)
+    assert (tmp_path / "logs/c2.log").read_text().count("--- start") == 1
+    with pytest.raises(ClusterFailed, match="ended with exit code -9"):
+        cluster.wait_for_output(first, "never")

@@ -1,0 +1,136 @@
+"""Late answers, the long isolation and the recovery, with members that are objects of the test."""
+
+import asyncio
+import contextlib
+from collections import Counter
+from random import Random
+
+import pytest
+
+from chaos.api import (
+    Call,
+    Kind,
+    LoadFloor,
+    Outcome,
+    ProgramWorkload,
+    Verdict,
+    WorkloadFailed,
+    WorkloadOptions,
+    read_history,
+)
+from chaos.checkers.assumptions import check_assumptions, check_recovery
+from chaos.history.recorder import Recorder
+from chaos.workloads.base import Setting, workload_errors
+from chaos.workloads.program import error_paths_of
+from tests.waiting import wait_until
+
+MEMBERS = {"n1": "n1", "n2": "n2"}
+
+
+class ReadOnly(Exception):
+    pass
+
+
+class Connection:
+    def __init__(self, member):
+        self.member = member
+        self.is_usable = True
+
+
+class Clients(ProgramWorkload):
+    refusals = (ReadOnly,)
+
+    def __init__(self, setting):
+        super().__init__(setting)
+        self.delay_s = dict.fromkeys(MEMBERS, 0)
+        self.error = {}
+        self.open_writes = Counter()
+        self.open_writes_max = Counter()
+
+    async def connect(self, address, timeout_s):
+        return Connection(address)
+
+    def draw(self, process):
+        method = process.rng.choice(["put", "add", "pop", "get"])
+        return Call(method, reads=method == "get")
+
+    async def send(self, client, call):
+        assert client.is_usable, "it has an open request, or has failed"
+        member = client.member
+        error = self.error.get((member, call.method))
+        if error is ReadOnly:
+            raise error
+        client.is_usable = False
+        delay_s = self.delay_s[member]
+        is_counted = bool(delay_s) and not call.reads
+        self.open_writes[member] += is_counted
+        self.open_writes_max |= self.open_writes
+        try:
+            await asyncio.sleep(delay_s)
+        finally:
+            self.open_writes[member] -= is_counted
+        if error:
+            raise error
+        client.is_usable = True
+        return delay_s
+
+
+@contextlib.asynccontextmanager
+async def running(path, **limits):
+    with Recorder(path, {}) as recorder, workload_errors():
+        options = WorkloadOptions(clients=4, rate=200, timeout_s=0.05)
+        workload = Clients(Setting(MEMBERS, MEMBERS, recorder, Random(1), options, limits))
+        async with asyncio.TaskGroup() as group:
+            group.create_task(workload.run())
+            await wait_until(lambda: len(recorder.methods) == 4)
+            await error_paths_of(workload).warm_up(list(MEMBERS), 60)
+            yield workload
+            workload.stop()
+
+
+async def isolate(path, delay_s, **limits):
+    async with running(path, **limits) as workload:
+        workload.setting.recorder.fault("net.partition", "start", ["n1"])
+        await asyncio.sleep(0)  # Requests that were already admitted reach the member.
+        workload.delay_s["n1"] = delay_s
+        await error_paths_of(workload).hold_isolation(["n1"])
+    assert workload.open_writes_max["n1"] <= 2
+    return read_history(path)
+
+
+@pytest.mark.slow
+@pytest.mark.drill("refusal: a method was not tested under a fault")
+async def test_a_longer_limit_records_a_late_answer_of_each_method(tmp_path):
+    history = await isolate(tmp_path / "short", 3600, answer_within_s=0.5)
+    result = check_assumptions(history, LoadFloor(0, 0, 0))
+    assert result.verdict is Verdict.OK
+    assert [finding.kind for finding in result.findings] == [Kind.UNANSWERED] * 4
+
+    history = await isolate(tmp_path / "long", 0.6)
+    assert not check_assumptions(history, LoadFloor(0, 0, 0)).findings
+    assert {call.outcome for call in history.operations} == {Outcome.OK}
+    assert len({call.method for call in history.operations if call.output == 0.6}) == 4
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("members", "error", "violations"),
+    [(["n1"], OSError, 1), (["n1"], ReadOnly, 0), (["n1", "n2"], ReadOnly, 2)],
+)
+async def test_each_member_must_answer_each_method_again(tmp_path, members, error, violations):
+    async with running(tmp_path / "history", recover_within_s=3) as workload:
+        workload.error = {(member, "pop"): error for member in members}
+        await error_paths_of(workload).check_recovery(list(MEMBERS), "the fault")
+    result = check_recovery(read_history(tmp_path / "history"))
+    assert result.counts.get(Kind.NOT_RECOVERED, 0) == violations
+
+
+async def test_a_mistake_in_an_open_request_ends_the_run(tmp_path):
+    async def run():
+        async with running(tmp_path / "history") as workload:
+            workload.delay_s["n1"] = 0.1
+            workload.error["n1", "get"] = KeyError("total")
+            await asyncio.sleep(60)
+
+    with pytest.raises(WorkloadFailed):
+        await run()
