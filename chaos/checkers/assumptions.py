@@ -41,11 +41,18 @@ class LoadFloor:
     """False if clients wait for each other, so that the requested rate is only an upper limit."""
 
 
-def check_assumptions(history: History, floor: LoadFloor) -> CheckResult:
-    """Return ``invalid`` if the history is malformed, or the run has tested too little."""
+def check_assumptions(
+    history: History, floor: LoadFloor, *, refusals_count: bool = True
+) -> CheckResult:
+    """Return ``invalid`` if the history is malformed, or the run has tested too little.
+
+    Args:
+        refusals_count: whether a refused request tests its method. No model checks the refusals
+            that the workload of a program declares, so they do not count.
+    """
     findings = Findings()
     _check_well_formed(history, findings)
-    _check_methods(history, findings)
+    _check_methods(history, findings, refusals_count)
     _check_load(history, floor, findings)
     _check_shares(history, findings)
     for fault in history.faults:
@@ -122,10 +129,12 @@ def _check_well_formed(history: History, findings: Findings) -> None:
             written.add(operation.value)
 
 
-def _check_methods(history: History, findings: Findings) -> None:
+def _check_methods(history: History, findings: Findings, refusals_count: bool) -> None:
     """Require a result of each called method, in this cell or in an earlier cell of the run."""
+    answered = {op.method for op in history.operations if op.outcome is Outcome.OK}
     for method, counts in count_methods(history).items():
-        if not counts.is_tested and method not in history.header.get("tested_before", ()):
+        is_tested = counts.is_tested if refusals_count else method in answered
+        if not is_tested and method not in history.header.get("tested_before", ()):
             calls = [operation for operation in history.operations if operation.method == method]
             error = statistics.mode(call.error for call in calls) or "no answer"
             text = f"no call of {method} had a result ({len(calls)} were made): {error}"

@@ -121,7 +121,8 @@ def check_history(history: History, floor: LoadFloor | None = None) -> Report:
     if floor is None:
         recorded = history.header.get("floor")
         floor = LoadFloor(**recorded) if recorded is not None else workload.floor
-    results = [check_assumptions(history, floor), check_recovery(history)]
+    assumptions = check_assumptions(history, floor, refusals_count=workload.api is not Api.OWN)
+    results = [assumptions, check_recovery(history)]
     if was_changed(history):
         results.append(check_membership(history))
     if any(state.problems for state in history.states):

@@ -118,6 +118,9 @@ class ErrorPaths:
         elif operation.refused:
             self._refused.add(route)
 
+    def methods_without_result(self) -> set[str]:
+        return self._may_write.keys() - {route.method for route in self._ever_succeeded}
+
     def choose_member(self, member: str, method: str, reads: bool) -> str:
         """Return a member at which an answer of this method is awaited, or else ``member``."""
         for route in sorted(self._awaited):

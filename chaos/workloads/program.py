@@ -111,6 +111,10 @@ class OwnApiWorkload(Workload[Any]):
     def is_refusal(self, error: Exception) -> bool:
         return isinstance(error, NotApplied) and not isinstance(error, _NotConnected)
 
+    def untested_methods(self) -> set[str]:
+        untested = self._error_paths.methods_without_result()
+        return untested.difference(self.setting.header.get("tested_before", ()))
+
     async def collect(self) -> None:
         if self.setting.header.get("target_api") == Api.MACHINE.value:
             await collect_states(self.setting.direct, self.setting.recorder)

@@ -5,7 +5,16 @@ from random import Random
 
 import pytest
 
-from chaos.api import Call, Outcome, Process, ProgramWorkload, WorkloadOptions
+from chaos.api import (
+    Call,
+    Kind,
+    Outcome,
+    Process,
+    ProgramWorkload,
+    WorkloadOptions,
+    check_history,
+    read_history,
+)
 from chaos.history.recorder import Recorder
 from chaos.workloads.base import Setting, WorkloadFailed
 
@@ -76,3 +85,10 @@ async def test_a_call_whose_first_connection_is_refused_was_not_applied(recorder
 async def test_a_declared_status_is_a_refusal_and_a_closed_port_is_none(recorder):
     await buy(recorder, 429, calls=2)
     assert (recorder.methods["buy"].refused, recorder.methods["buy"].failed) == (1, 1)
+
+
+async def test_a_method_that_is_always_refused_is_untested(tmp_path):
+    header = {"workload": f"{__name__}:Buyers", "model": "examples.faults.test_visits:Model"}
+    with Recorder(tmp_path / "refused.jsonl", header) as recorder:
+        await buy(recorder, 429)
+    assert Kind.UNTESTED_METHOD in check_history(read_history(tmp_path / "refused.jsonl")).counts
