@@ -11,10 +11,10 @@ import os
 import signal
 from collections import defaultdict
 from collections.abc import Iterable
-from pathlib import Path
 from typing import Final
 
 TOKEN_VARIABLE: Final = "CHAOS_PROCESS"
+READ_BYTES_MAX: Final = 120_000
 
 
 def stop_program(group: int, token: str) -> set[int]:
@@ -54,4 +54,9 @@ def _processes_of(group: int, token: str) -> set[int]:
 
 
 def _read(pid: int, name: str) -> bytes:
-    return Path(f"/proc/{pid}/{name}").read_bytes()
+    """Read with few system calls: after each, this thread waits for the busy event loop."""
+    descriptor = os.open(f"/proc/{pid}/{name}", os.O_RDONLY)
+    try:
+        return os.read(descriptor, READ_BYTES_MAX)
+    finally:
+        os.close(descriptor)

@@ -1,6 +1,7 @@
 """Histories of ``chaos`` can be checked by later releases.
 
-Both samples are runs of the oracle's machine ``Room``. Release 0.4.0 wrote version 1.
+The samples are runs of the oracle's machine ``Room``, and of its service ``BreakerStaysOpen``.
+Release 0.4.0 wrote version 1.
 """
 
 import lzma
@@ -8,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from chaos.api import Verdict, check_history
+from chaos.api import Kind, Verdict, check_history
 from chaos.cluster.targets.base import TargetUnavailable
 from chaos.history.reader import parse_history
 from chaos.runner.origin import recorded_target
@@ -42,3 +43,7 @@ def test_the_header_says_which_program_was_tested_and_where():
 
 def test_a_header_without_an_origin_names_its_target():
     assert recorded_target(stored_history(1).header).machine.endswith(":Room")
+
+
+def test_a_method_that_has_not_recovered_is_stored():
+    assert check_history(stored_history("2-unrecovered")).violations == {Kind.NOT_RECOVERED: 1}

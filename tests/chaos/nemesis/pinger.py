@@ -83,6 +83,9 @@ class Records:
 
     def __init__(self, path: Path) -> None:
         path.parent.mkdir(parents=True, exist_ok=True)
+        data_directory = os.open(path.parent.parent, os.O_RDONLY)
+        os.fsync(data_directory)
+        os.close(data_directory)
         self.handle = os.open(path, os.O_RDWR | os.O_CREAT)
         data = os.read(self.handle, 1 << 24)
         whole = len(data) // RECORD.size
