@@ -11,9 +11,11 @@ from consensus.backup.file import BackupInfo, BackupReader, open_backup, storage
 from consensus.engines.native.membership.limits import check_founders
 from consensus.engines.native.startup.bootstrap import (
     DIGEST_DIGITS,
+    LOG_FILES,
     BootstrapState,
     write_data_directory,
 )
+from consensus.engines.native.startup.identity import may_not_found_reason
 from consensus.errors import ConfigError, StorageError
 from consensus.group.durable import MACHINES_DIRECTORY
 from consensus.machines.machine_record import FILE_NAME
@@ -48,14 +50,18 @@ def restore_once(settings: MemberSettings) -> None:
             "restore is ignored: the directory was restored before, and keeps its data",
             directory=str(settings.directory),
         )
+    elif not stored and _has_own_log(settings.directory):
+        return  # the engine reports the damaged identity. A restore would lose later commands
     elif not stored and not settings.options.get("bootstrap", True):
-        raise ConfigError(
-            f"{settings.directory} has no data, and a restore founds a new group, which "
-            "bootstrap=False (--no-bootstrap) forbids. Leave that setting out for this one start"
-        )
+        raise ConfigError(may_not_found_reason(settings.directory))
     else:
         info = _restore(settings.restore, settings)
         log.info("restored a backup", path=str(settings.restore), created=info.created)
+
+
+def _has_own_log(directory: Path) -> bool:
+    with storage_errors(f"cannot restore into {directory}"):
+        return any(directory.glob(LOG_FILES)) and not (directory / RESTORING).exists()
 
 
 def restore_backup(

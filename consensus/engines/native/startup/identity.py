@@ -25,7 +25,7 @@ def may_not_found_reason(directory: Path) -> str:
     return (
         f"{directory} has no data, and bootstrap=False (--no-bootstrap) forbids this "
         "member to found a group. If its data are lost, remove it from the group and let it "
-        "join under a new name. To found a new group, leave the setting out for one start"
+        "join under a new name. To found or restore a group, leave the setting out for one start"
     )
 
 
@@ -44,7 +44,7 @@ def check_directory(config: EngineConfig, data: DataDirectory) -> str:
     if data.origin is None:
         # Data of release 0.1.0 may belong to any group.
         data.set_origin("" if data.incarnation else config.origin)
-    elif data.origin and config.founders and data.origin != config.founders:
+    elif data.origin and config.founders and not _lists_own_group(config, data):
         raise StorageError(
             f"data directory {config.directory} is from a group founded by {data.origin}, "
             f"but the configured founders are {config.founders}. Start with the former list, and "
@@ -52,3 +52,11 @@ def check_directory(config: EngineConfig, data: DataDirectory) -> str:
             "their directories, which loses their writes"
         )
     return data.origin or data.joined_origin
+
+
+def _lists_own_group(config: EngineConfig, data: DataDirectory) -> bool:
+    """Whether the list has the founders, or also later members, as a change of addresses needs."""
+    if data.origin == config.founders:
+        return True
+    later = config.addresses.keys() - str(data.origin).split(", ")
+    return bool(later) and later.issubset(data.directory_ids)
