@@ -7,6 +7,7 @@ the reserved descriptors are free, as etcd does.
 from __future__ import annotations
 
 import asyncio
+import math
 import socket
 import ssl
 import time
@@ -80,6 +81,8 @@ class Acceptor:
         self._bound = bound
         self._new_protocol = new_protocol
         self._tls = tls
+        self.tls_failed_s = -math.inf
+        """The ``time.monotonic()`` at which TLS has last refused a client."""
         self._handshake_timeout_s = handshake_timeout_s if tls else None
         self._is_peer = is_peer
         self._hand_off = hand_off
@@ -145,7 +148,9 @@ class Acceptor:
                 ssl=self._tls,
                 ssl_handshake_timeout=self._handshake_timeout_s,
             )
-        except OSError:  # the client has disconnected, or its handshake has failed
+        except OSError as error:  # the client has disconnected, or its handshake has failed
+            if isinstance(error, ssl.SSLError):
+                self.tls_failed_s = time.monotonic()
             connection.close()
         else:
             report_connection(transport)

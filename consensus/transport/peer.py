@@ -293,11 +293,11 @@ class PeerConnection:
         return logged.get(config.node_id, config.address)
 
     def _refusal_in(self, endpoint: Endpoint, error: Exception) -> Refusal | None:
-        # A connection that only ends proves nothing: a proxy ends it too if its member is down.
-        if isinstance(error, ssl.SSLEOFError) or not isinstance(error, PeerRefused | ssl.SSLError):
+        event, reason = self._describe(endpoint, error)
+        if event == UNREACHABLE:
             return None
-        _, reason = self._describe(endpoint, error)
-        return Refusal(reason, isinstance(error, OtherGroup))
+        has_ended = isinstance(error, ssl.SSLEOFError | ConnectionError | EOFError)
+        return Refusal(reason, isinstance(error, OtherGroup), is_certain=not has_ended)
 
     def _endpoints(self) -> Sequence[Endpoint]:
         network = self._config.network

@@ -18,6 +18,8 @@ class Refusal(NamedTuple):
 
     reason: str
     is_other_group: bool = False
+    is_certain: bool = True
+    """False if a TLS connection has only ended. A proxy ends it too if its member is down."""
 
 
 class RefusedPeers:

@@ -176,7 +176,14 @@ class TcpTransport:
 
     def refusals(self) -> dict[NodeId, Refusal]:
         """Return the reason of each peer that refuses this member."""
-        return {name: peer.refusal for name, peer in self._peers.items() if peer.refusal}
+        # A peer that runs with another secret also fails in its own connections to this member.
+        since_s = time.monotonic() - self._config.scaled_timeout_s(VALID_S)
+        is_mutual = any(acceptor.tls_failed_s > since_s for acceptor in self._acceptors)
+        return {
+            name: peer.refusal
+            for name, peer in self._peers.items()
+            if peer.refusal and (peer.refusal.is_certain or is_mutual)
+        }
 
     def unacknowledged_bytes(self, peer: NodeId) -> int:
         """Bytes that were sent to this peer and have not arrived."""

@@ -76,3 +76,19 @@ def test_a_paused_member_is_not_chosen(hosts):
 def test_a_wrong_priority_is_refused(number, tmp_path):
     with pytest.raises(ConfigError, match="whole number from 0 to 1000"):
         Replica("a", addresses("a"), tmp_path, leader_priority=number)
+
+
+@pytest.mark.slow
+def test_a_leader_that_stops_transfers_its_leadership_to_the_preferred_voter(hosts):
+    members = addresses("abc")
+    for name, number in {"c": 5, "b": 0, "a": 9}.items():
+        hosts.start(name, members, leader_priority=number, election_timeout_ms=3000)
+    hosts["a"].transfer_leadership("a")
+
+    def knows_priorities(runner):
+        return [*runner.node.engine.match_indexes()] == ["c", "b", "a"]
+
+    wait_until_sync(lambda: hosts["a"]._started().read(knows_priorities), 60)
+    hosts.stop("a")
+    hosts["b"].wait_ready()
+    assert hosts["b"].status().engine.leader == "c"

@@ -1,0 +1,183 @@
+"""A group is founded and grows, and two groups never look like one."""
+
+import pytest
+
+from consensus import ChangeRefused, ConfigError, StorageError, SyncClient, proxy
+from tests.consensus.hosting.hosts import SECRET
+from tests.consensus.served import Notes
+from tests.drills.members import any_origin, group, load, wait_for_health  # noqa: F401
+
+# ruff: noqa: F811
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+
+one_founder = pytest.mark.parametrize("origin", ["founded", "restored"])
+
+
+def wildcard(address):
+    return address.replace("127.0.0.1", "0.0.0.0")
+
+
+@one_founder
+@pytest.mark.drill("MEMBERS.md#from-one-member-to-three")
+def test_one_member_grows_to_three_and_no_call_fails(group, origin):
+    group.create(origin, "a", secret=SECRET)
+    with SyncClient([group.endpoints[name] for name in "cba"], secret=SECRET) as client:
+        notes = proxy(client, Notes)
+
+        def call():
+            group.acknowledged.append("under load")
+            assert notes.add("under load") == len(notes.all()) == len(group.acknowledged)
+
+        with load(call):
+            for name in "bc":
+                group.join(name, "a", secret=SECRET)
+            wait_for_health(client)
+            group.join("a", "b")
+            wait_for_health(client)
+    group.assert_whole("abc")
+    group.lose("a")
+    with pytest.raises(ConfigError, match="its member 'a' had data"):
+        group.run("a")
+
+
+@one_founder
+@pytest.mark.drill("refusal: cannot found a group")
+def test_a_founder_is_refused_beside_a_running_group(group, origin):
+    group.create(origin, "a", cluster="shop")
+    restore = group.arguments["a"].get("restore")
+    for name in "bc":
+        with pytest.raises(ConfigError, match=r'start it with join=".*without restore'):
+            group.run(name, members=group.listed("abc"), restore=restore)
+        assert not (group.directory / name).exists()
+    for name in "bc":
+        group.run(name, members=group.listed("abc"), join=group.at["a"])
+    group.assert_whole("abc")
+
+
+@one_founder
+@pytest.mark.drill("other-group")
+@pytest.mark.drill("MEMBERS.md#two-groups")
+@pytest.mark.drill("refusal: is from a group founded by")
+def test_a_longer_list_founds_a_second_group_that_is_reported(group, origin):
+    group.create(origin, "a")
+    group.stop("a")
+    longer = group.arguments["a"] | {"members": group.listed("abc")}
+    for name in "cb":
+        group.run(name, **longer)
+    group.notes["b"].add("of the second group")
+    if origin == "founded":
+        with pytest.raises(StorageError, match=r"Start with the former list.*loses their writes"):
+            group.run("a", **longer)
+    group.run("a")
+    problem = group.problem("b", "other-group", group.at["a"])
+    assert not problem.is_warning
+    assert "empty their directories, which loses their writes" in problem.remedy
+    assert group.problem("a", "other-group", "b, c").is_warning
+    for command in "status", "health":
+        exit_code, output = group.command(command, "abc")
+        assert exit_code == 1
+        assert "another group" in output
+
+    group["b"].backup(group.directory / "second.backup")
+    group.lose("b", "c")
+    for name in "bc":
+        group.join(name, "a")
+    group.assert_whole("abc")
+
+
+@pytest.mark.drill("other-group")
+def test_a_member_that_has_joined_takes_no_part_in_a_second_group(group):
+    group.create("grown", "ab")
+    group.stop("b")
+    for name in "dc":
+        group.run(name, members=group.listed("bcd"))
+    group.notes["c"].add("of the second group")
+    group.run("b")
+    assert not group.problem("c", "other-group", group.at["b"]).is_warning
+    group.lose("c", "d")
+    group.join("c", "a")
+    group.assert_whole("abc")
+
+
+@pytest.mark.drill("other-group")
+@pytest.mark.drill("refusal: founded alone")
+def test_the_endpoints_of_two_lone_members_are_not_healthy(group):
+    group.create("founded", "a")
+    group.run("b", members=group.listed("b"))
+    for command in "status", "health":
+        exit_code, output = group.command(command, "ab")
+        assert exit_code == 1
+        assert f"{group.endpoints['b']} is in a group of b" in output
+    assert group.command("status", "a")[0] == 0
+    with pytest.raises(ConfigError, match="To keep these data, start without join"):
+        group.join("a", "b")
+    group.run("a")
+    with pytest.raises(ConfigError, match="To join without them, use an empty directory"):
+        group.join("b", "a")
+    group.lose("b")
+    group.join("b", "a")
+    group.assert_whole("ab")
+
+
+def test_two_groups_with_equal_names_differ_by_their_directories(group):
+    group.create("founded", "a")
+    with group.pop("a"):
+        group.directory /= "second"
+        group.start("a", {"a": group.at["b"]}, client_address=group.endpoints["b"])
+        assert "belong to different groups" in group.command("health", "ab")[1]
+
+
+@pytest.mark.drill("refusal: other members cannot connect to")
+def test_a_founder_with_a_wildcard_is_refused(group):
+    members = group.listed("ab")
+    with pytest.raises(ConfigError, match=r"own address in members=.*set listen="):
+        group.run("a", members=members | {"a": wildcard(members["a"])})
+    for name in "ba":  # tests listen only on loopback
+        group.run(name, members=members, listen=members[name])
+    group.assert_whole("ab")
+
+
+@pytest.mark.parametrize("way", ["join", "add"])
+@pytest.mark.drill("refusal: a new member cannot connect to")
+def test_a_lone_member_with_a_wildcard_grows(group, way):
+    remote = "b.invalid:7001"
+    lone = {"a": wildcard(group.at["a"])}
+    group.run("a", members=lone, listen=group.at["a"], dial={remote: group.at["b"]})
+    group.assert_whole("a")
+    if way == "join":
+        group.run("b", members={"b": remote}, listen=group.at["b"], join=group.at["a"])
+    else:
+        with pytest.raises(ChangeRefused, match=r"update_member\(\)"):
+            group["a"].add_member("b", remote, learner=True)
+        group["a"].update_member("a", group.at["a"])
+        members = group["a"].add_member("b", remote)
+        group.run("b", members=members, listen=group.at["b"], join=True)
+    group.assert_whole("ab")
+    group.run("a")
+    group.assert_whole("ab")
+    assert group["b"].members() == {"a": group.at["a"], "b": remote}
+
+
+@pytest.mark.drill("member-refused")
+def test_a_late_founder_of_an_earlier_release_is_told_to_upgrade(group, monkeypatch):
+    for name in "ba":
+        group.run(name, members=group.listed("abc"))
+    for name in "ab":
+        group.write(name)
+    with monkeypatch.context() as patch:
+        patch.setattr("consensus.transport.peer.__version__", "0.5.0")
+        group.run("c", members=group.listed("abc"))
+        group.problem("a", "member-refused", "or a later release")
+        group.stop("c")
+    group.run("c")
+    group.assert_whole("abc")
+
+
+@pytest.mark.drill("member-refused")
+def test_a_member_with_another_secret_is_not_shown_as_down(group):
+    group.create("founded", secret=SECRET)
+    group.run("c", secret=SECRET + "!")
+    assert "restart the member" in group.problem("a", "member-refused", "with c").remedy
+    group.run("c", secret=SECRET)
+    group.assert_whole("abc")
