@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import socket
 from pathlib import Path
@@ -30,10 +31,10 @@ def test_states_reach_both_kinds_of_sockets(tmp_path: Path, abstract: bool) -> N
 async def test_a_missing_manager_is_ignored(address: str) -> None:
     notifier = ServiceNotifier({"NOTIFY_SOCKET": address, "WATCHDOG_USEC": "1000"})
     notifier.ready("Serving")
-    running = asyncio.create_task(notifier.run())
-    await asyncio.sleep(0)
-    running.cancel()
-    await asyncio.gather(running, return_exceptions=True)
+    # With an address it keeps trying, here once in each half millisecond.
+    with pytest.raises(TimeoutError) if address else contextlib.nullcontext():
+        async with asyncio.timeout(0.05):
+            await notifier.run()
 
 
 async def test_states_are_sent_again_after_a_full_queue(tmp_path: Path) -> None:
