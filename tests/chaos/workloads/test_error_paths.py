@@ -101,7 +101,7 @@ async def isolate(path, delay_s, **limits):
 @pytest.mark.slow
 @pytest.mark.drill("refusal: a method was not tested under a fault")
 async def test_a_longer_limit_records_a_late_answer_of_each_method(tmp_path):
-    history = await isolate(tmp_path / "short", 3600, answer_within_s=0.5)
+    history = await isolate(tmp_path / "short", 0.6, answer_within_s=0.5)
     result = check_assumptions(history, LoadFloor(0, 0, 0))
     assert result.verdict is Verdict.OK
     assert [finding.kind for finding in result.findings] == [Kind.UNANSWERED] * 4
