@@ -132,6 +132,7 @@ nav:
           - library/MEMBERS.md
           - library/HTTP.md
           - library/FILES.md
+          - library/SYSTEMS.md
           - library/SUPERSEDED.md
   - kvstore:
       - Tutorial:

@@ -8,6 +8,7 @@ import click
 
 from consensus import __version__
 from consensus.runtime.commands import LazyCommands
+from consensus.runtime.system import UnsupportedSystem, require_linux
 
 COMMANDS: Final = {
     "calibrate": "chaos.calibrate.cli:calibrate_command",
@@ -24,7 +25,20 @@ COMMANDS: Final = {
 }
 
 
+class _LinuxGroup(click.Group):
+    """Checks the system before it imports a command."""
+
+    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
+        try:
+            require_linux("chaos")
+        except UnsupportedSystem as error:
+            click.echo(error, err=True)
+            ctx.exit(2)
+        return super().get_command(ctx, cmd_name)
+
+
 @click.group(
+    cls=_LinuxGroup,
     commands=LazyCommands(COMMANDS),
     context_settings={"help_option_names": ["-h", "--help"], "show_default": True},
 )

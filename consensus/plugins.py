@@ -1,6 +1,7 @@
 """What an engine, or a machine with its own storage, needs besides the names of ``consensus``.
 
-``statemachines.sqlite`` is an example: it imports only ``consensus``, its errors and this module.
+``statemachines.sqlite`` is an example: apart from a few helpers that ``setup.cfg`` lists, it
+imports only ``consensus``, its errors and this module.
 """
 
 from typing import TYPE_CHECKING

@@ -21,6 +21,7 @@ from click.testing import CliRunner, Result
 
 from chaos import guardian
 from consensus.machines.fingerprints import repeating
+from consensus.runtime.system import IS_LINUX
 from tests.leftovers import nothing_left
 
 # Many classes inherit these from `consensus.testing`, which cannot use this project's markers.
@@ -28,6 +29,7 @@ SLOW_CONTRACT_TESTS = {
     "test_another_process_changes_nothing",
     "test_a_killed_restore_leaves_old_or_new",
 }
+collect_ignore = [] if IS_LINUX else ["chaos"]
 SLOW_MODULE = re.compile(rb"^pytestmark = \[?pytest\.mark\.(slow|interop)\b", re.MULTILINE)
 
 
@@ -66,7 +68,10 @@ def pytest_make_collect_report(collector: pytest.Collector) -> Generator[None, o
         return (yield)
     with collector.path.open("rb") as source:
         fcntl.flock(source, fcntl.LOCK_EX)
-        return (yield)
+        report = yield
+    if not IS_LINUX and "UnsupportedSystem" in report.longreprtext:
+        report.outcome, report.longrepr = "skipped", (str(collector.path), 1, "chaos needs Linux")
+    return report
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:

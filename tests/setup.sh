@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # What the tests use beside Python: real etcd, etcdctl, Chromium and FUSE (Debian packages), Go programs
-# (etcd 3.7, etcd's client, h2spec, toxiproxy), Kubernetes (conda-forge).
+# (etcd 3.7, etcd's client, h2spec, toxiproxy), Kubernetes (conda-forge), Wine with Windows' Python.
 # Where something cannot be had the tests that need it are skipped and say so; in CI that fails.
 # Runs again at no cost; never fails; never starts a service.
 set -uo pipefail
@@ -90,8 +90,8 @@ build_go() { # NAME DIRECTORY [PACKAGE]
 
 # --- Chromium opens the reports of chaos; FUSE serves disks that forget what was not synced ------
 
-install_package() { # NAME COMMAND PACKAGE
-    local name="$1" command="$2" package="$3" log="$PWD/.setup/apt-$1.log"
+install_package() { # NAME COMMAND PACKAGE...
+    local name="$1" command="$2" package="${*:3}" log="$PWD/.setup/apt-$1.log"
     if command -v "$command" >/dev/null; then
         say "$name" "at $(command -v "$command")"
         return
@@ -102,7 +102,7 @@ install_package() { # NAME COMMAND PACKAGE
     fi
     {
         apt-get update -q
-        DEBIAN_FRONTEND=noninteractive apt-get install -q -y --no-install-recommends "$package"
+        DEBIAN_FRONTEND=noninteractive apt-get install -q -y --no-install-recommends "${@:3}"
     } >"$log" 2>&1 </dev/null
     say "$name" "$(command -v "$command" || echo "could not be installed by apt-get, see $log")"
 }
@@ -184,6 +184,15 @@ command -v kube-apiserver >/dev/null ||
     install_from_conda kubernetes kube-apiserver kubernetes-{server,client}="$KUBERNETES_VERSION"
 install_package openssl openssl openssl
 command -v actionlint >/dev/null || install_from_conda actionlint actionlint actionlint
+
+# --- Windows' Python under Wine ------------------------------------------------------------------
+
+install_package wine wine wine wine64
+if command -v wine >/dev/null && timeout 900 tests/systems/install_windows.sh >.setup/windows.log 2>&1 </dev/null; then
+    say windows "in $PWD/.setup/windows"
+else
+    say windows "could not be installed, see $PWD/.setup/windows.log"
+fi
 
 # --- Valkey: the example of another system under chaos, and a peer in benchmarks -----------------
 

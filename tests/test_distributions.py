@@ -108,7 +108,7 @@ def run_the_first_program(scripts, directory):
 def run_the_first_command(scripts, directory):
     """Follow the README: start three members, add, and kill the leader."""
     save_programs(directory, *programs("README.md"))
-    arguments = re.search(r"\$ raftyard (dev [^#]*)", (ROOT / "README.md").read_text())[1].split()
+    arguments = re.search(r"\$ raftyard (dev .*)", (ROOT / "README.md").read_text())[1].split()
     log = directory / "dev.log"
     process = spawn([str(scripts / "raftyard"), *arguments], log, {}, directory)
     try:

@@ -1,4 +1,4 @@
-"""The workflow for GitHub Actions is valid, and names stages that the gate has."""
+"""The workflow for GitHub Actions is valid, and names targets and tests that exist."""
 
 import re
 import shutil
@@ -21,6 +21,8 @@ def test_actionlint_accepts_the_workflow():
     subprocess.run([actionlint, WORKFLOW], check=True, timeout=60)
 
 
-def test_the_workflow_runs_stages_of_the_gate():
-    stages = re.search(r"run: \.ci/run (.+)", WORKFLOW.read_text())[1].split()
-    assert set(stages) <= set(re.findall(r"stage_(\S+)\(\)", (ROOT / ".ci/run").read_text()))
+def test_the_workflow_names_targets_and_tests_that_exist():
+    targets = re.search(r"run: make (.+)", WORKFLOW.read_text())[1].split()
+    assert set(targets) <= set(re.findall(r"\n(\w+):", (ROOT / "Makefile").read_text()))
+    tests = re.findall(r"tests/\S+\.py", WORKFLOW.read_text())
+    assert tests and all((ROOT / name).exists() for name in tests)

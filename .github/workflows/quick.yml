@@ -1,5 +1,5 @@
-# The quick stages of the gate. CONTRIBUTING.md describes the whole gate.
-name: quick stages
+# What a contributor runs, and a sample on two other systems. CONTRIBUTING.md describes the whole gate.
+name: quick checks
 
 on:
   push:
@@ -18,4 +18,23 @@ jobs:
         with:
           fetch-depth: 0 # the tests run earlier releases from the history
           persist-credentials: false
-      - run: .ci/run check docs essential
+      - run: make check test
+
+  systems:
+    strategy:
+      fail-fast: false
+      matrix:
+        os: [macos-latest, windows-latest]
+    runs-on: ${{ matrix.os }}
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.12"
+      - run: python -m pip install --constraint constraints.txt "./library[all]" flask pytest-asyncio pytest-timeout
+      - run: python -m pytest --noconftest tests/systems/sample.py
+      - if: runner.os == 'macOS'
+        run: make test PYTEST_ARGS="-m '' tests/kvstore/cli/test_cluster.py tests/kvstore/embed/test_fixtures.py"

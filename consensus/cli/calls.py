@@ -37,7 +37,7 @@ def call(client: SyncClient, **options: Any) -> None:
     Exits with 3 if the command may have been applied or not.
     """
     try:
-        result = _result(client, "/propose", _request(**options))
+        result = _propose(client, _request(**options))
     except wire.BadRequest as error:
         fail(f"refused: {error}")
     raise_failure(result)
@@ -86,10 +86,23 @@ def json_request(method: str, typed: dict[str, str], convert: bool) -> dict[str,
     }
 
 
-def _result(client: SyncClient, path: str, request: dict[str, Any]) -> Any:
+def _propose(client: SyncClient, request: dict[str, Any]) -> Any:
+    """Warn of a missing --convert before the command runs. A person can then withdraw it."""
+    try:
+        return _result(client, "/propose", {**request, "refuse_dicts": True})
+    except wire.BadRequest as error:  # nothing was applied
+        if "Add --convert" not in str(error):
+            raise
+        click.echo(f"raftyard: warning: {error}", err=True)
+    if os.isatty(0) and os.isatty(2):
+        click.confirm("Run the command with the dict?", abort=True, err=True)
+    return _result(client, "/propose", request, warns=False)
+
+
+def _result(client: SyncClient, path: str, request: dict[str, Any], warns: bool = True) -> Any:
     posting = post_call(client._operations, path, request, timeout_s())
     response = client._get_dispatcher().portal.run(posting, writes=path == "/propose")
-    for warning in response.get("warnings", ()):
+    for warning in response.get("warnings", ()) if warns else ():
         click.echo(f"raftyard: warning: {warning}", err=True)
     try:
         return wire.decode_result(response["result"])

@@ -29,7 +29,7 @@ class Children:
             stdin=subprocess.DEVNULL,
             stdout=output,
             stderr=output,
-            env=_environment(),
+            env=_environment() | {"PYTHONIOENCODING": "utf-8:backslashreplace"},
         )
         self._processes = [other for other in self._processes if other.poll() is None]
         self._processes.append(process)

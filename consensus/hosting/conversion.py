@@ -30,6 +30,7 @@ class CallConversion:
             keeps_objects=request.get("keep_objects") is True, is_typed="spellings" in request
         )
         self._warnings = request.warnings
+        self._refuses_dicts = request.get("refuse_dicts") is True
         self._has_json_arguments = "args" in request and "convert" not in request
         self._spellings = request.get("spellings", {})
         self._table: MethodTable | None = None
@@ -69,6 +70,11 @@ class CallConversion:
     def _warn_of_records(self, method: Method, call: Call) -> None:
         remedy = "--convert" if self._is_wanted else '"convert": true'
         for name in unconverted_records(method, call.arguments):
+            if self._refuses_dicts:
+                raise InvalidCommand(
+                    f"{method.name} would receive an unchecked dict in {name!r}, whose annotation "
+                    f"names a class. Add {remedy} to pass an object of that class"
+                )
             self._warnings.append(
                 f"{method.name} has received an unchecked dict in {name!r}, whose annotation "
                 f"names a class. Add {remedy} to pass an object of that class"

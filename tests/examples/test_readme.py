@@ -108,3 +108,10 @@ def test_the_first_program_survives_the_kill_of_all_members(style: str, tmp_path
 
 def test_the_small_distribution_shows_the_first_program() -> None:
     assert programs("library/README.md") == programs("README.md")
+
+
+@pytest.mark.parametrize("readme", ["README.md", "README.zh-CN.md", "library/README.md"])
+def test_no_command_has_a_comment(readme):
+    """An interactive zsh would pass its words as arguments."""
+    commands = [line for line in (ROOT / readme).read_text().splitlines() if line.startswith("$ ")]
+    assert commands and not [command for command in commands if "#" in command]

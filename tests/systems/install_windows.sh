@@ -34,5 +34,8 @@ printf 'import _winapi\ndel _winapi.CopyFile2\n' >"$packages/sitecustomize.py"
 export WINEPREFIX=$target/prefix WINEDEBUG=-all WINEDLLOVERRIDES='mscoree,mshtml,winemenubuilder.exe='
 wine wineboot --init
 wine winecfg -v win10
+# `raftyard dev` writes no bytecode, so each of its processes would compile these packages.
+env -u PYTHONDONTWRITEBYTECODE WINEPATH="Z:${target//\//\\}\\python\\Library\\bin" wine "$target/python/python.exe" \
+    -c 'import flask, httpx, prometheus_client, rich.table, structlog, uvicorn' 2>&1 </dev/null | cat
 wineserver --wait
 echo "$stamp" >"$target/complete"

@@ -44,7 +44,7 @@ def start_process(command: Sequence[str], **options: Any) -> subprocess.Popen[by
         name = f"raftyard-stop-{os.urandom(16).hex()}"
         options["env"] = {**options.get("env", os.environ), STOP_EVENT_VARIABLE: name}
         process = subprocess.Popen(command, **options)
-        _stop_events[process] = event = windows.Event(name)
+        _stop_events[process] = event = windows.NamedEvent(name)
         weakref.finalize(process, event.close)
         return process
     return subprocess.Popen(command, **options)
@@ -73,14 +73,14 @@ def on_stop(
             with contextlib.suppress(RuntimeError):  # the loop is closed
                 loop.call_soon_threadsafe(callback)
 
-        def wait(event: windows.Event) -> None:
+        def wait(event: windows.NamedEvent) -> None:
             event.wait()
             signal.raise_signal(signal.SIGTERM)
 
         for number in (*signals, signal.SIGBREAK):
             handlers.callback(signal.signal, number, signal.signal(number, notify))
         if name := os.environ.pop(STOP_EVENT_VARIABLE, ""):
-            threading.Thread(target=wait, args=[windows.Event(name)], daemon=True).start()
+            threading.Thread(target=wait, args=[windows.NamedEvent(name)], daemon=True).start()
     else:
         for number in signals:
             loop.add_signal_handler(number, callback)
@@ -102,7 +102,7 @@ class Guardian:
         pipe = subprocess.PIPE
         self._process = start_process(command, stdin=pipe, stdout=pipe, process_group=0)
         if sys.platform == "win32":
-            self._job = windows.Job()
+            self._job = windows.JobObject()
 
     def start(self, command: Sequence[str], **options: Any) -> subprocess.Popen[bytes]:
         """Start a process that the signals of the terminal do not reach."""

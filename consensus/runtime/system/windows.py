@@ -89,7 +89,7 @@ class _Object:
         _kernel.CloseHandle(self._handle)
 
 
-class Event(_Object):
+class NamedEvent(_Object):
     """A flag that all processes share that use its name."""
 
     def __init__(self, name: str) -> None:
@@ -102,7 +102,7 @@ class Event(_Object):
         _kernel.WaitForSingleObject(self._handle, _winapi.INFINITE)
 
 
-class Job(_Object):
+class JobObject(_Object):
     """Processes that are killed, with their children, by ``close`` or the end of this process."""
 
     def __init__(self) -> None:

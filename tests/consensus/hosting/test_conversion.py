@@ -235,6 +235,19 @@ def test_a_typed_value_is_read_as_meant_or_refused(served, argument, expected):
     assert expected is None or repr(orders.get(name)) == repr(expected)
 
 
+@pytest.mark.drill("refusal: a dict in place of a record")
+def test_a_person_can_withdraw_a_command_that_lacks_convert(served, monkeypatch):
+    orders, _, port = served
+    monkeypatch.setattr("os.isatty", lambda _: True)
+    assert run(port, "call", "orders.put", "name=before").exit_code == 0
+    call = "call", "orders.put", "name=after", 'lines=[{"price": 2}]'
+    withdrawn = CliRunner().invoke(main, [*call, "--endpoints", port], input="n\n")
+    assert "Add --convert" in withdrawn.stderr
+    assert (withdrawn.exit_code, orders.get("name")) == (1, "before")
+    assert run(port, *call, "--convert").exit_code == 0
+    assert orders.get("lines")[0].price == 2
+
+
 def test_a_dict_in_place_of_a_record_causes_a_warning(served):
     _, http, port = served
     call = "call", "orders.put", 'lines=[{"price": 2}]'
