@@ -104,6 +104,7 @@ class _Observer:
             self.records.add_release(adapter.time.release, entries)
         self.records.add_class(type(self.machine), entries)
         self.records.add_entries(self.name, entries)
+        self.run.before_applying(self.machine, entries)
 
     def discarding(self) -> None:
         for member in list(self.run.members.values()):
@@ -394,13 +395,21 @@ class Run:
             if status.removed and member.refusal:
                 raise Violation(4, "refused removal was made", f"{name}: {member.refusal}")
             # A member whose removal has an unknown outcome may still be a voter.
-            # A plain machine is rebuilt when its program restarts.
-            rebuilds = self.has_plain_machine and member.was_rebuilt and "rebuil" in status.halted
-            if not (rebuilds or member.may_halt):
-                raise Violation(2, "halted member", f"{name}: {status.halted}")
-            self.group.stop(name)
-            member.may_halt = False
-            self.start(member)
+            self.check_halted(member)
+
+    def check_halted(self, member: MemberState) -> None:
+        """Start a halted member again if the test has caused its halt."""
+        reason = self.group.replicas[member.name].status().halted
+        # A plain machine is rebuilt when its program restarts.
+        rebuilds = self.has_plain_machine and member.was_rebuilt and "rebuil" in reason
+        if not (rebuilds or member.may_halt):
+            raise Violation(2, "halted member", f"{member.name}: {reason}")
+        self.group.stop(member.name)
+        member.may_halt = False
+        self.start(member)
+
+    def before_applying(self, machine: StateMachine, entries: Sequence[Entry]) -> None:
+        """Let a subclass halt a member at certain entries, by raising an exception."""
 
     def _resolve_pauses(self) -> None:
         """Start the absent members for a vote, and skip a command that the group cannot decide."""

@@ -2,9 +2,9 @@
 
 | module | role |
 |---|---|
-| ``programs`` | the machines, whose effects differ in each program |
+| ``programs`` | the machines, whose effects differ in each program, and the defects of releases |
 | ``run`` | the program of each member, and the model that follows the programs |
-| ``recovery`` | the operator who ends a switch when the faults have ended |
+| ``recovery`` | the operator who does what the status says when the faults have ended |
 | ``operations`` | switches, aborts, deployments and repairs |
 | ``holders`` | the holders of a lock |
 | ``search`` | generates the histories |

@@ -3,19 +3,26 @@
 from __future__ import annotations
 
 import contextlib
+import re
+import shutil
+import time
 from typing import Any
 
 from consensus import ConfigError, ConsensusError, MachineSet
+from consensus.backup.file import open_backup
 from consensus.backup.replay import Replay
 from consensus.testing import disks
 from consensus.testing.lifecycle.history import Violation
 from consensus.testing.lifecycle.invariants import check_invariants
 from consensus.testing.lifecycle.registry import Choices, Work, operation
 from consensus.testing.lifecycle.run import TIMEOUT_S, Skip
-from tests.lifecycle.switches.programs import SHOPS
+from tests.lifecycle.switches.programs import LATE_DEFECTS, PROGRAMS, SHOPS, Defect, Program
 from tests.lifecycle.switches.run import SwitchRun
 
-CHANGES = ["constant", "constant", "migration", "migration", "mistake", "former"]
+DEFECTS = [defect.value for defect in Defect if defect]
+CHANGES = ["constant", "constant", "migration", "migration", "migration", "former", *DEFECTS]
+SHAPES = ["", "field", "class", "field and class"]
+WAY_BACK = re.compile(r"without loss, copy (\S+) from \w+, and restore all members")
 STOPS = ["stop", "crash", "lose_power" if disks.IS_SUPPORTED else "crash"]
 
 
@@ -23,13 +30,20 @@ def _members(choices: Choices) -> int | str:
     return "all" if choices.random.random() < 0.3 else choices.member_or_leader()
 
 
-@operation(0, member=Choices.member, change=CHANGES)
-def begin_switch(run: SwitchRun, member: int = 0, change: str = "constant") -> Work:
+def _publish(run: SwitchRun, change: str, shapes: str) -> Program:
+    # After Migrate only a restore returns the former shapes; see ``restore_kept_backup``.
+    return run.publish(change, "" if change in LATE_DEFECTS else shapes)
+
+
+@operation(0, member=Choices.member, change=CHANGES, shapes=SHAPES)
+def begin_switch(
+    run: SwitchRun, member: int = 0, change: str = "constant", shapes: str = ""
+) -> Work:
     """Begin a switch to a new program, or without a ``change`` to the last published program."""
     replica = run.replica(run.member(member))
     if "begin_switch" in run.overlapping:
         raise Skip  # the earlier program might win, and be unable to read the later program's data
-    program = run.publish(change) if change else run.programs[-1]
+    program = _publish(run, change, shapes) if change else run.programs[-1]
     run.requested.add(program.label)
 
     def work() -> None:
@@ -67,20 +81,51 @@ def deploy(run: SwitchRun, member: int | str = "all", how: str = "stop") -> None
     run.install(running, program, how)
 
 
-@operation(0, change=CHANGES)
-def publish(run: SwitchRun, change: str = "constant") -> None:
+@operation(0, change=CHANGES, shapes=SHAPES)
+def publish(run: SwitchRun, change: str = "constant", shapes: str = "") -> None:
     """Give later deployments a new program, without a switch."""
     if "begin_switch" in run.overlapping:
         raise Skip
-    run.publish(change)
+    _publish(run, change, shapes)
 
 
-@operation(0)
-def end_switch(run: SwitchRun) -> None:
+@operation(0, seconds=[0.2, 0.4, 0.8])
+def await_trial(run: SwitchRun, seconds: float = 0.2) -> None:
+    """Let the members elect a leader, so that the next faults meet trials and migrations."""
+    time.sleep(seconds)
+
+
+@operation(0, goes_back=[True, False])
+def end_switch(run: SwitchRun, goes_back: bool = True) -> None:
     """End all faults, and do what the members need to take commands again."""
+    run.extensions["operator"].goes_back = goes_back
     run.settle()
     for extension in run.extensions.values():
         extension.conclude()
+
+
+@operation(0, shapes=SHAPES, how=STOPS)
+def restore_kept_backup(run: SwitchRun, shapes: str = "", how: str = "stop") -> None:
+    """Deploy a release that fails after Migrate, and take the way back that the status names."""
+
+    def way_back() -> re.Match[str] | None:
+        return WAY_BACK.search(run.describe())
+
+    check_invariants(run)
+    operator = run.extensions.pop("operator")  # it would take the other remedy
+    program = run.publish(Defect.LATE, shapes)
+    run.replica(run.member(0)).begin_switch(program.label, run.patience_s)
+    run.install(list(run.members.values()), program, how)
+    run.until(4, "no way back", lambda: "" if way_back() else run.describe())
+    copy = shutil.copyfile(way_back()[1], run.directory / f"before-{program.label}.backup")
+    with open_backup(copy) as backup:
+        index = backup.info.index
+    for later, classes in run.records.classes.items():
+        if later > index and PROGRAMS.get(classes[0]) != program:
+            raise Violation(1, "incomplete backup", f"it ends at {index}, and lacks index {later}")
+    run.programs[-1] = program.corrected()
+    run.restore(copy, index, len(run.members))
+    run.extensions["operator"] = operator
 
 
 @operation(0, member=Choices.member, sale=[0, 0, 1, 3])

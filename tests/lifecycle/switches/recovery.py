@@ -1,165 +1,178 @@
-"""Follows the manual's "When a switch goes wrong" while the test waits for the group."""
+"""An operator who reads the status of each member, and does only what it says.
+
+The operator knows the published programs and their failed starts, and nothing about the switch. So
+a history fails if a status gives no advice, or advice that does not lead to a working group.
+"""
 
 from __future__ import annotations
 
 import contextlib
+import enum
 import re
 import time
-from typing import TYPE_CHECKING
+from collections.abc import Iterator
+from typing import NamedTuple
 
 from consensus import ConsensusError
-from consensus.problems import Code, Problem
-from consensus.testing.lifecycle.history import Violation
+from consensus.problems import Code
 from consensus.testing.lifecycle.run import TIMEOUT_S, Extension
-from tests.lifecycle.switches.programs import Program
+from tests.lifecycle.switches.programs import LATE_DEFECTS, Program
 from tests.lifecycle.switches.run import SwitchRun
 
-if TYPE_CHECKING:
-    from consensus import Node
-    from consensus.group.switch.rules import SwitchProgress, SwitchState
+PROGRAM = r"the program (?:'(?P<label>\w+)'|without a label)"
+CODES = (Code.SWITCH_OPEN, Code.LABEL_DIFFERS, Code.MIGRATION_FAILED)
+ELECTIONS_BEFORE_ACTING = 3
+"""Advice must last for so many election timeouts, because members learn of changes with a delay."""
+REQUEST_TIMEOUT_S = 5
 
-HANDOVER_S = 5
-ADVICE = re.compile(r"Start (\w+) with the program (?:'(\w+)'|without)")
+
+class Remedy(enum.IntEnum):
+    """The operator applies the first kind that any status names."""
+
+    START_NAMED = enum.auto()
+    AFTER_FAILED_MIGRATION = enum.auto()
+    AFTER_FAILED_TRIAL = enum.auto()
+    START = enum.auto()
 
 
-async def _progress(node: Node) -> SwitchProgress:
-    return node.group.gate.progress
+PATTERNS = (
+    (Remedy.START_NAMED, rf"[Ss]tart (?P<members>\w+) with {PROGRAM},? and follow its status"),
+    (Remedy.AFTER_FAILED_MIGRATION, r"[Ss]witch to a corrected program with another label"),
+    (
+        Remedy.AFTER_FAILED_TRIAL,
+        rf"with a corrected program, or run `raftyard switch --abort` and .* with {PROGRAM}",
+    ),
+    (Remedy.START, rf"Start it with {PROGRAM}"),
+    (Remedy.START, rf"switch to {PROGRAM}\. Restart (?P<members>\w+(, \w+)*) with that program"),
+)
+
+
+class Advice(NamedTuple):
+    remedy: Remedy
+    member: str
+    label: str
 
 
 class Operator(Extension):
-    """Restarts only members with the wrong program, so that a restart hides no stalled switch."""
+    """Acts while the test waits for the group."""
 
     def __init__(self, run: SwitchRun) -> None:
         self._run = run
-        self._records = run.records
-        self._blocked_since_s: dict[tuple[str, int], float] = {}
-        self._intact: set[str] = set()
-        """The latest state can be lost with any of these members."""
-        self._latest: SwitchState | None = None
+        self.goes_back = True
+        """Whether it prefers the former program to a corrected program."""
+        self._advice: list[Advice] = []
+        self._since_s = 0.0
 
-    def _observe(self) -> dict[str, SwitchProgress]:
-        run = self._run
-        members = {}
-        for name, member in run.members.items():
-            if run.group.is_live(name) and not (member.has_lost_disk or member.is_removed):
-                members[name] = run.group.replicas[name]._run(_progress)
-        states = [progress.state for progress in members.values()]
-        intact = {
-            name
-            for name, member in run.members.items()
-            if not (member.has_lost_disk or member.is_removed)
-        }
-        if self._latest and self._records is run.records and self._intact <= intact:
-            states.append(self._latest)
-        self._intact = intact
-        self._records = run.records
-        self._latest = max(states, key=lambda state: state.step_index, default=None)
-        return members
+    def _read(self) -> Iterator[Advice]:
+        statuses = self._run.problems()
+        for name, problems in statuses.items():
+            has_failed = any(problem.code is Code.MIGRATION_FAILED for problem in problems)
+            for remedy, pattern in PATTERNS:
+                found = re.search(pattern, "\n".join(problems))
+                if not found or (remedy is Remedy.AFTER_FAILED_MIGRATION and not has_failed):
+                    continue
+                fields = found.groupdict("")
+                for member in statuses.keys() & fields.get("members", name).split(", "):
+                    yield Advice(remedy, member, fields.get("label", ""))
 
     def intervene(self) -> None:
         run = self._run
-        members = self._observe()
-        state = self._latest
-        if state is None or _have_ended(members, state):
+        advice = sorted(set(self._read()))
+        if advice != self._advice or "begin_switch" in run.in_progress():
+            self._advice = advice
+            self._since_s = time.monotonic()
+        pause_s = ELECTIONS_BEFORE_ACTING * run._options["election_timeout_ms"] / 1000
+        if not advice or time.monotonic() < self._since_s + pause_s:
             return
-        if not self._is_final(members):
-            self._follow_advice(members)
-            return
-        if run.programs[0].label and not state.step_index:  # the group is about to take its label
-            return
-        wanted = run.program(state.label if state.next_label is None else state.next_label)
-        for name, progress in members.items():
-            is_saving = progress.label == state.label and not (
-                progress.is_blocked or (progress.is_saved and progress.state == state)
-            )
-            if progress.label != wanted.label and not is_saving:
-                self._install(name, wanted)
-            elif wanted.is_broken and state.next_label is None and progress.has_reached(state):
-                self._correct_migration(name)
-
-    def _install(self, name: str, program: Program) -> None:
-        """Restart a member with a program, or with its last program if the start says so.
-
-        A concurrent Begin can lead to a migration after the operator has chosen the program. If the
-        group does need the refused program, the switch never ends and the history fails.
-        """
-        run = self._run
-        member = run.members[name]
-        last = run.installed[name]
-        try:
-            run.install([member], program)
-        except Violation as violation:
-            may_have_migrated = last.label in run.requested and last.migrations > program.migrations
-            if not (may_have_migrated and "newer release" in str(violation)):
-                raise
-            run.counts["event outdated program refused"] += 1
-            run.installed[name] = last
-            run.start(member)
-
-    def _is_final(self, members: dict[str, SwitchProgress]) -> bool:
-        """Return whether the latest state is that of the end of the log, and not of a replay."""
-
-        async def state_at_end(node: Node) -> SwitchState:
-            await node.group.parts.reads.wait(TIMEOUT_S / 4)
-            return node.group.gate.state.value
-
-        for name, progress in members.items():
-            if progress.has_reached(self._latest):
-                with contextlib.suppress(ConsensusError):
-                    return self._run.group.replicas[name]._run(state_at_end) == self._latest
-        return False
-
-    def _follow_advice(self, members: dict[str, SwitchProgress]) -> None:
-        """Start the program that the status asks for, if no member can apply the log."""
-        run = self._run
-        statuses = {name: run.group.replicas[name].status() for name in members}
-        newest = [name for name, progress in members.items() if progress.state == self._latest]
-        if any(statuses[name].applied_index and not members[name].is_blocked for name in newest):
-            newest = self._stuck_leaders(members, statuses)
-        for name in newest:
-            for subject, label in ADVICE.findall(" ".join(statuses[name].problems)):
-                may_restart = members[name].is_blocked and not members[name].must_save
-                if may_restart and subject in (name, "it"):
+        self._advice = []
+        first = advice[0]
+        run.remedies.append(f"{first.remedy.name} {first.member} {first.label!r}")
+        with contextlib.suppress(ConsensusError):  # the status will show what remains to be done
+            match first.remedy:
+                case Remedy.AFTER_FAILED_MIGRATION:
+                    self._switch_again(first.member)
+                case Remedy.AFTER_FAILED_TRIAL:
+                    self._end_failed_trial(first.member, run.program(first.label))
+                case Remedy.START_NAMED:
                     run.counts["event former program started"] += 1
-                    self._install(name, run.program(label))
-                    return
+                    self._install([first.member], run.program(first.label))
+                case Remedy.START:
+                    names = [other.member for other in advice if other.label == first.label]
+                    self._start(names, run.program(first.label))
 
-    def _stuck_leaders(self, members: dict[str, SwitchProgress], statuses: dict) -> list[str]:
-        """Return a blocked leader that has had the time to hand over."""
-        now_s = time.monotonic()
-        for name, status in statuses.items():
-            if members[name].is_blocked and status.engine.leader == name:
-                since_s = self._blocked_since_s.setdefault((name, status.engine.term), now_s)
-                if now_s > since_s + HANDOVER_S:
-                    return [name]
-        return []
+    def _start(self, names: list[str], program: Program) -> None:
+        run = self._run
+        if program not in run.refused:
+            self._install(names, program)
+        elif self.goes_back:
+            run.group.replicas[names[0]].abort_switch(REQUEST_TIMEOUT_S)
+        else:
+            self._correct(program)
 
-    def _correct_migration(self, name: str) -> None:
+    def _end_failed_trial(self, name: str, former: Program) -> None:
+        run = self._run
+        failed = run.installed[name]
+        # A late defect fails a trial only by a crash, and another member may pass Migrate with it.
+        if self.goes_back or failed.defect in LATE_DEFECTS:
+            run.group.replicas[name].abort_switch(REQUEST_TIMEOUT_S)
+            self._install(list(run.problems()), former)
+            run.counts["event failed trial aborted"] += 1
+        else:
+            self._correct(failed)
+            run.counts["event failed trial corrected"] += 1
+
+    def _correct(self, failed: Program) -> None:
+        """Start all members with a corrected program that has the same label."""
+        run = self._run
+        corrected = failed.corrected()
+        run.programs = [corrected if program == failed else program for program in run.programs]
+        self._restart(list(run.problems()), corrected)
+
+    def _switch_again(self, name: str) -> None:
+        """Switch to another label. The former program counts as a correction, unless refused."""
         run = self._run
         replica = run.group.replicas[name]
-        if replica.status().engine.leader != name:
-            return
-        if Code.MIGRATION_FAILED in {Problem.of(text).code for text in replica.status().problems}:
-            program = run.publish("constant") if run.programs[-1].is_broken else run.programs[-1]
-            run.requested.add(program.label)
-            with contextlib.suppress(ConsensusError):
-                replica.begin_switch(program.label, run.patience_s / 3)
-                run.counts["event failed migration corrected"] += 1
+        if self.goes_back and not run.is_outdated(run.default):
+            self.goes_back = False
+            program = run.default
+        else:
+            last = run.programs[-1]
+            is_used = last.defect or last == run.installed[name]
+            program = run.publish("constant") if is_used else last
+        run.requested.add(program.label)
+        replica.begin_switch(program.label, REQUEST_TIMEOUT_S)
+        self._install(list(run.problems()), program)
+        run.counts["event failed migration corrected"] += 1
+
+    def _install(self, names: list[str], program: Program) -> None:
+        """Restart only members with another program, so that a restart hides no stalled switch."""
+        if others := [name for name in names if self._run.installed[name] != program]:
+            self._restart(others, program)
+
+    def _restart(self, names: list[str], program: Program) -> None:
+        run = self._run
+        members = [run.members[name] for name in names]
+        run.install(members, program)
+        for member in members:
+            if member.name not in run.group.replicas:
+                run.start(member)
 
     def conclude(self) -> None:
-        self._run.until(4, "switch does not end", self._obstacle)
-        self._run.settle()
+        run = self._run
+        run.until(4, "switch does not end", self._obstacle)
+        run.settle()
+        run.default = run.installed[run.member(0).name]
+        run.sell()
 
     def _obstacle(self) -> str:
-        members = self._observe()
-        if not (_have_ended(members, self._latest) and self._is_final(members)):
-            return str(members)
-        self._run.default = self._run.program(self._latest.label)
-        return ""
+        """A member that has not caught up may not know of a switch yet, so read twice."""
+        if obstacle := self._open_switch():
+            return obstacle
+        for replica in self._run.group.replicas.values():
+            replica.wait_ready(TIMEOUT_S)
+        return self._open_switch()
 
-
-def _have_ended(members: dict[str, SwitchProgress], state: SwitchState) -> bool:
-    return not state.is_open and all(
-        progress.has_reached(state) and progress.label == state.label
-        for progress in members.values()
-    )
+    def _open_switch(self) -> str:
+        statuses = self._run.problems()
+        is_open = any(problem.code in CODES for found in statuses.values() for problem in found)
+        return self._run.describe() if is_open else ""

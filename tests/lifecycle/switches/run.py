@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from typing import Any
 
+from consensus import Node, StateMachine
+from consensus.group.failures.notes import skip_entry
 from consensus.machines.adapter import adapter_of
+from consensus.machines.calls import decode_call
 from consensus.problems import Problem
 from consensus.testing.lifecycle import calls
 from consensus.testing.lifecycle.history import Violation
@@ -16,7 +20,21 @@ from consensus.testing.lifecycle.replay import ModelReplay
 from consensus.testing.lifecycle.run import MemberState, Run
 from consensus.testing.lifecycle.subject import MEMBERS_COMMANDS, Release, Subject
 from consensus.types import Entry
-from tests.lifecycle.switches.programs import PROGRAMS, SHOPS, Program
+from tests.lifecycle.switches.programs import (
+    KILLING_DEFECTS,
+    LATE_DEFECTS,
+    PROGRAMS,
+    SHOPS,
+    Defect,
+    Host,
+    Program,
+)
+
+HANGING_TRIAL_TIMEOUT_S = 0.5
+
+
+async def _progress(node: Node) -> Any:
+    return node.group.gate.progress
 
 
 class SwitchRun(Run):
@@ -33,24 +51,49 @@ class SwitchRun(Run):
         self.default = first
         """The program of new members."""
         self.installed: dict[str, Program] = {}
+        self.refused: set[Program] = set()
+        """The programs with a defect that a member has failed to start with."""
+        self._startable: dict[str, Program] = {}
+        self.remedies: list[str] = []
+        """What the operator has done."""
+        self.host = Host.current = Host(self)
 
-    def publish(self, change: str) -> Program:
-        """Return the next program. It can read the data of all earlier programs."""
+    def _stop(self) -> None:
+        self.host.has_ended.set()
+        super()._stop()
+
+    def publish(self, change: str, shapes: str = "") -> Program:
+        """Return the next program. It has the migrations of all earlier programs.
+
+        Args:
+            change: "constant", "migration", "command", "former", or a ``Defect``.
+            shapes: with a defect, "field" removes a field and "class" adds a class.
+        """
         last = self.programs[-1]
         price = len(self.programs) + 1
         program = Program(f"v{price}" if self.has_labels else "", price, last.migrations)
-        if change in ("migration", "mistake"):
-            program = program._replace(
-                migrations=last.migrations + 1, is_broken=change == "mistake"
-            )
+        if change == "migration":
+            program = program._replace(migrations=last.migrations + 1)
         elif change == "command":
             program = program._replace(can_quote=True)
-        elif change == "former" and len(self.programs) > 1:
-            former = self.programs[-2]
-            if former.migrations == last.migrations and not former.is_broken:
+        elif change == "former":
+            former = self.programs[-2] if len(self.programs) > 1 else program
+            if former.migrations == last.migrations and not former.defect:
                 program = former
+        elif change != "constant":
+            program = program._replace(
+                migrations=last.migrations + 1,
+                defect=Defect(change),
+                removes_field="field" in shapes,
+                adds_class="class" in shapes,
+            )
         self.programs.append(program)
         return program
+
+    def is_outdated(self, program: Program) -> bool:
+        """Return whether a program lacks a migration that may have succeeded in the group."""
+        applied = [used.migrations - bool(used.defect) for used in self.host.used_programs()]
+        return program.migrations < max(applied, default=0)
 
     def program(self, label: str) -> Program:
         return next(program for program in self.programs if program.label == label)
@@ -64,8 +107,68 @@ class SwitchRun(Run):
             self.group.stop(*names, crash=how == "crash")
         self.is_changing = True
         for member in members:
-            self.installed[member.name] = program
-            self.start(member)
+            self._start_with(member, program)
+
+    def _start_with(self, member: MemberState, program: Program) -> None:
+        """If a start rightly fails, the member stays down, and later starts as it did before."""
+        before = self.installed[member.name]
+        if before.defect is not Defect.NO_START:
+            self._startable[member.name] = before
+        self.installed[member.name] = program
+        try:
+            super().start(member)
+        except Violation as violation:
+            if program.defect is Defect.NO_START:
+                self.refused.add(program)
+                self.counts["event program did not start"] += 1
+            elif self.is_outdated(program) and "newer release" in str(violation):
+                self.counts["event outdated program refused"] += 1
+            else:
+                raise
+            self.installed[member.name] = before
+            self.faults[member.name] = "stop"
+
+    def start(self, member: MemberState) -> None:
+        program = self.installed[member.name]
+        if program.defect is Defect.NO_START:  # it has started before the member had such data
+            self.installed[member.name] = self._startable[member.name]
+        super().start(member)
+
+    def _options_of(self, name: str) -> dict[str, Any]:
+        hangs = self.installed.get(name, self.default).defect is Defect.HANGS
+        return {"trial_timeout_s": HANGING_TRIAL_TIMEOUT_S} if hangs else {}
+
+    def check_members(self) -> None:
+        """Also end the members whose migration kills them, and restart them as systemd does."""
+        super().check_members()
+        for name, program in self.installed.items():
+            kills = program.defect is Defect.KILLS and program in self.host.hanging
+            if kills and self.group.is_live(name) and self._runs_trial(name):
+                self.counts["event member killed by a migration"] += 1
+                self.group.stop(name, crash=True)
+                self.start(self.members[name])
+
+    def before_applying(self, machine: StateMachine, entries: Sequence[Entry]) -> None:
+        program = PROGRAMS.get(type(machine))
+        if program and program.defect in KILLING_DEFECTS and any(map(program.fails_in, entries)):
+            raise SystemExit
+
+    def check_halted(self, member: MemberState) -> None:
+        """Follow the last message of a member that a logged migration has ended."""
+        if self.installed[member.name].defect not in KILLING_DEFECTS:
+            return super().check_halted(member)
+        replica = self.group.replicas[member.name]
+        advice = re.search(r"raftyard skip (\d+) --data-dir", replica.status().halted)
+        self.group.stop(member.name)
+        if advice:
+            self.remedies.append(f"SKIP {member.name} {advice[1]}")
+            self.counts["event migration skipped"] += 1
+            self.records.skipped.add(int(advice[1]))
+            skip_entry(replica.directory, int(advice[1]))
+        return self.start(member)
+
+    def _runs_trial(self, name: str) -> bool:
+        return self.group.replicas[name]._run(_progress).trial == "running"
 
     def release_of(self, subject: Subject, member: MemberState | None) -> Release:
         if subject.name not in SHOPS:
@@ -76,18 +179,40 @@ class SwitchRun(Run):
     def _adopt_founders(self) -> None:
         super()._adopt_founders()
         self.installed = dict.fromkeys(self.members, self.default)
+        self.group._options_of = self._options_of
         # Until its first entry, a group takes the label of any leader without a switch.
-        shop = next(name for name in self.subjects if name in SHOPS)
-        calls.command(self, shop, "sell", {"item": 0}, timeout_s=self.patience_s)()
+        self.sell()
+
+    def sell(self) -> None:
+        """Require that each shop takes a command."""
+        for shop in self.subjects.keys() & SHOPS.keys():
+            if not calls.command(self, shop, "sell", {"item": 0}, timeout_s=self.patience_s)():
+                raise Violation(4, "group takes no command", self.describe())
+
+    def problems(self) -> dict[str, list[Problem]]:
+        """Return the problems in the status of each member that runs with its data."""
+        return {
+            name: [Problem.of(text) for text in self.group.replicas[name].status().problems]
+            for name, member in self.members.items()
+            if self.group.is_live(name) and not (member.has_lost_disk or member.is_removed)
+        }
+
+    def describe(self) -> str:
+        """Return what is needed to understand why the group takes no commands."""
+        lines = [f"the last of {len(self.remedies)} remedies were {self.remedies[-8:]}"]
+        for name, problems in self.problems().items():
+            replica = self.group.replicas[name]
+            status = replica.status()
+            place = f"leader {status.engine.leader}, applied {status.applied_index}"
+            lines.append(f"{name} ({place}) {replica._run(_progress)}: {'; '.join(problems)}")
+        return "\n".join(lines)
 
     def _wait_ready(self, member: MemberState) -> str:
         """Do not wait for a member that needs the operator, who acts between two attempts."""
-        problems = {
-            name: replica.status().problems for name, replica in self.group.replicas.items()
-        }
-        codes = {Problem.of(text).code.value for text in problems[member.name]}
-        if codes & {"switch-open", "label-differs"}:
-            return f"{member.name} waits: {problems}"
+        problems = self.problems()
+        codes = {problem.code.value for problem in problems.get(member.name, ())}
+        if codes & {"switch-open", "label-differs", "migration-failed"}:
+            return self.describe()
         return super()._wait_ready(member)
 
     def new_model(self, subject: Subject) -> Model:
@@ -95,17 +220,23 @@ class SwitchRun(Run):
 
 
 class ProgramModel(Model):
-    """Applies each entry with the program that has first applied it in the group."""
+    """Applies each entry with the program that has first applied it in the group.
+
+    A failed release changes nothing, so no program with a defect ever loads the model's state.
+    """
 
     def __init__(self, subject: Subject, run: SwitchRun) -> None:
         super().__init__(subject, False, run.directory)
         self._classes = run.records.classes
 
     def apply(self, entry: Entry, release: Any) -> Answer:
-        kind = self._classes[entry.index][0]
+        program = PROGRAMS[self._classes[entry.index][0]]
+        method = decode_call(entry.command).method
+        if program.fails_in(entry):
+            return Answer.of(None)
+        kind = SHOPS[self.subject.name](program.corrected())
         if not isinstance(self.machine, kind):
             self.continue_with(kind)
-        method, _ = self.call_in(entry)
         if not MEMBERS_COMMANDS.fullmatch(method) and self._lacks_migration():
             raise Violation(1, "command before a migration", f"{method} at index {entry.index}")
         return super().apply(entry, release)
@@ -130,3 +261,10 @@ def one_requested_program_applies_each_entry(run: Run, replay: ModelReplay) -> N
             raise Violation(1, "two programs at one index", details)
         if any(program.label not in run.requested for program in programs):
             raise Violation(1, "program without a switch", details)
+
+
+@invariant
+def migrate_follows_no_failed_trial(run: Run, replay: ModelReplay) -> None:
+    for program in run.host.used_programs() if isinstance(run, SwitchRun) else ():
+        if program.defect not in (Defect.NONE, *LATE_DEFECTS):
+            raise Violation(1, "bad release has passed Migrate", str(program))

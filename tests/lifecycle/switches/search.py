@@ -18,6 +18,7 @@ from tests.lifecycle.switches.run import SwitchRun
 
 PLANS = (
     "begin_switch deploy_all",
+    "begin_switch deploy_all await_trial await_trial",
     "begin_switch deploy deploy deploy",
     "begin_switch deploy abort_switch",
     "begin_switch deploy_all begin_switch deploy_all",
@@ -83,10 +84,12 @@ def _changes(choices: Choices, count: int) -> Iterator[Step]:
             for other in random.choices([*WEIGHTS], [*WEIGHTS.values()], k=random.randrange(4)):
                 yield _short_step(other, choices, 1)
         if not remaining or random.random() < 0.7:
-            yield Step("end_switch")
+            yield draw_step("end_switch", choices, 0)
         yield from _commands(choices)
         if random.random() < 0.2:
             yield draw_step("repair", choices, 0)
+        if random.random() < 0.04:
+            yield draw_step("restore_kept_backup", choices, 0)
 
 
 def _commands(choices: Choices) -> Iterator[Step]:

@@ -43,3 +43,27 @@ def test_a_repair_after_a_change_keeps_the_earlier_effects_or_refuses(machine: s
     change = [Step("publish", change="command"), Step("deploy"), SETTLE]
     steps = [*sale, *sale, *change, *sale, Step("repair"), Step("repair", sale=1)]
     assert verdict((machine,), steps, has_labels=False) == "correct"
+
+
+@pytest.mark.drill("migration-failed")
+@pytest.mark.parametrize(
+    ("machine", "defect", "shapes", "goes_back"),
+    [
+        ("Till", "raises", "field", True),
+        ("Till", "raises", "class", True),
+        ("Till", "kills", "field and class", False),
+        ("Till", "no start", "", True),
+        ("Till", "late kill", "", False),
+        ("Receipts", "hangs", "", True),
+        ("Receipts", "late", "", False),
+    ],
+)
+def test_a_failed_release_changes_nothing(machine, defect, shapes, goes_back) -> None:
+    begin = Step("begin_switch", change=defect, shapes=shapes)
+    assert verdict((machine,), [begin, Step("end_switch", goes_back=goes_back)]) == "correct"
+
+
+@pytest.mark.drill("migration-failed")
+def test_the_kept_backup_undoes_a_failure_after_migrate() -> None:
+    steps = [Step("restore_kept_backup", shapes="field and class")]
+    assert verdict(("Till", "Receipts"), steps) == "correct"
