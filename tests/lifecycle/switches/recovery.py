@@ -21,7 +21,7 @@ from tests.lifecycle.switches.run import SwitchRun
 
 PROGRAM = r"the program (?:'(?P<label>\w+)'|without a label)"
 CODES = (Code.SWITCH_OPEN, Code.LABEL_DIFFERS, Code.MIGRATION_FAILED)
-ELECTIONS_BEFORE_ACTING = 3
+ELECTIONS_BEFORE_ACTING = 1.5
 """Advice must last for so many election timeouts, because members learn of changes with a delay."""
 REQUEST_TIMEOUT_S = 5
 
@@ -60,8 +60,7 @@ class Operator(Extension):
         self._run = run
         self.goes_back = True
         """Whether it prefers the former program to a corrected program."""
-        self._advice: list[Advice] = []
-        self._since_s = 0.0
+        self._since_s: dict[Advice, float] = {}
 
     def _read(self) -> Iterator[Advice]:
         statuses = self._run.problems()
@@ -77,14 +76,14 @@ class Operator(Extension):
 
     def intervene(self) -> None:
         run = self._run
-        advice = sorted(set(self._read()))
-        if advice != self._advice or "begin_switch" in run.in_progress():
-            self._advice = advice
-            self._since_s = time.monotonic()
+        now_s = time.monotonic()
+        shown = () if "begin_switch" in run.in_progress() else self._read()
+        self._since_s = {advice: self._since_s.get(advice, now_s) for advice in shown}
         pause_s = ELECTIONS_BEFORE_ACTING * run._options["election_timeout_ms"] / 1000
-        if not advice or time.monotonic() < self._since_s + pause_s:
+        advice = sorted(key for key, since_s in self._since_s.items() if since_s + pause_s < now_s)
+        if not advice:
             return
-        self._advice = []
+        self._since_s = {}
         first = advice[0]
         run.remedies.append(f"{first.remedy.name} {first.member} {first.label!r}")
         with contextlib.suppress(ConsensusError):  # the status will show what remains to be done
