@@ -37,7 +37,11 @@ def _publish(run: SwitchRun, change: str, shapes: str) -> Program:
 
 @operation(0, member=Choices.member, change=CHANGES, shapes=SHAPES)
 def begin_switch(
-    run: SwitchRun, member: int = 0, change: str = "constant", shapes: str = ""
+    run: SwitchRun,
+    member: int = 0,
+    change: str = "constant",
+    shapes: str = "",
+    timeout_s: float = TIMEOUT_S,
 ) -> Work:
     """Begin a switch to a new program, or without a ``change`` to the last published program."""
     replica = run.replica(run.member(member))
@@ -48,7 +52,7 @@ def begin_switch(
 
     def work() -> None:
         with contextlib.suppress(ConsensusError):
-            replica.begin_switch(program.label, TIMEOUT_S)
+            replica.begin_switch(program.label, timeout_s)
             run.counts["event switch begun"] += 1
 
     return work

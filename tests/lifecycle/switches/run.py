@@ -120,7 +120,7 @@ class SwitchRun(Run):
         except Violation as violation:
             if program.defect is Defect.NO_START:
                 self.refused.add(program)
-                self.counts["event program did not start"] += 1
+                self.counts["event failed start"] += 1
             elif self.is_outdated(program) and "newer release" in str(violation):
                 self.counts["event outdated program refused"] += 1
             else:

@@ -59,8 +59,11 @@ def test_a_repair_after_a_change_keeps_the_earlier_effects_or_refuses(machine: s
     ],
 )
 def test_a_failed_release_changes_nothing(machine, defect, shapes, goes_back) -> None:
-    begin = Step("begin_switch", change=defect, shapes=shapes)
-    assert verdict((machine,), [begin, Step("end_switch", goes_back=goes_back)]) == "correct"
+    begin = Step("begin_switch", change=defect, shapes=shapes, timeout_s=30)
+    history = History(Setup((machine,)), [begin, Step("end_switch", goes_back=goes_back)])
+    result = Switches().replay(history)
+    assert result.violation is None
+    assert any(event.startswith("event failed") for event in result.counts)
 
 
 @pytest.mark.drill("migration-failed")
