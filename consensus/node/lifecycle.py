@@ -22,10 +22,13 @@ from consensus.runtime import failpoints, forksafety
 from consensus.runtime.clock import Clock, SteadyClock, SystemClock
 from consensus.runtime.deadlines import Deadlines
 from consensus.runtime.steps import wait_step
+from consensus.runtime.tasks import run_to_end
 from consensus.runtime.timeouts import READ_TIMEOUT_S
 from consensus.statemachine import StateMachine, StateSnapshot, Step
 from consensus.types import Committed, Position, ProposalId
 
+CANCEL_GRACE_S: Final = 30.0
+"""How long a cancellation waits for a stop, which has to unlock the data directory."""
 STOP_WAIT_S: Final = 1.0
 """A stopping node waits this long for a running query, and then for its pending proposals."""
 
@@ -113,13 +116,16 @@ class NodeLifecycle:
                     self._layer.fail(Stopped("the node was stopped"))
         finally:
             if not self._state.is_stopped:
-                await self._stop_components()
+                self._refuse_calls()
+                await run_to_end(self._stop_components(), CANCEL_GRACE_S)
 
-    async def _stop_components(self) -> None:
-        layer = self._layer
+    def _refuse_calls(self) -> None:
         self._state.is_stopped, self._state.is_running = True, False
         self._proposals.close()
         self._leader_retry.close()
+
+    async def _stop_components(self) -> None:
+        layer = self._layer
         try:
             await layer.stop(self._finish_commands)
             self._applier.is_stopping = True

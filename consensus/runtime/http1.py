@@ -25,6 +25,7 @@ from consensus.runtime.descriptors import Acceptor
 from consensus.runtime.request_limits import UnfinishedRequest
 from consensus.runtime.rights import right_of
 from consensus.runtime.sockets import client_host
+from consensus.runtime.tasks import cancel_and_wait
 
 App = Callable[[Any, Any, Any], Awaitable[None]]
 """An ASGI application."""
@@ -298,8 +299,7 @@ class Http1:
             if late:
                 for connection in tuple(self._state.connections):
                     connection.transport.abort()
-            for task in late:
-                task.cancel()
+            await cancel_and_wait(*late)
 
 
 class Http1Server(Http1):

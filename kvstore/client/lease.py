@@ -18,6 +18,7 @@ import secrets
 from typing import Final, Self
 
 from consensus.runtime.system.host import uptime_s
+from consensus.runtime.tasks import cancel_and_wait, run_to_end
 from kvstore.client import rpcs
 from kvstore.client.connection import Connection
 from kvstore.client.errors import LeaseLost
@@ -31,6 +32,8 @@ RETRY_S: Final = 0.2
 """The pause before another attempt, where no endpoint answered."""
 REVOKE_TIMEOUT_S: Final = 1.0
 """How long it may take to revoke a lease that is lost already."""
+CANCEL_GRACE_S: Final = 1.0
+"""How long a cancellation waits for a grant or a revocation that has begun."""
 
 
 def now() -> float:
@@ -132,6 +135,16 @@ class Lease:
 
     async def __aenter__(self) -> Self:
         """Grant the lease, and start to renew it."""
+        self._renewals = None
+        try:
+            await run_to_end(self._grant(), CANCEL_GRACE_S)
+        except asyncio.CancelledError:
+            if self._renewals is not None:  # it was granted, and no ``__aexit__`` follows
+                await self.__aexit__()
+            raise
+        return self
+
+    async def _grant(self) -> None:
         sent_at = now()
         # With an ID of its own the request can be repeated at another member.
         lease_id = secrets.randbits(62) + 1
@@ -147,17 +160,16 @@ class Lease:
         self._id, self._process_id = lease_id, os.getpid()
         self._expires_at = sent_at + self.ttl_s
         self._renewals = asyncio.create_task(self._renew())
-        return self
 
     async def __aexit__(self, *_: object) -> None:
         """Stop the renewals and revoke the lease. If that fails, the lease expires by itself."""
-        if self._process_id != os.getpid():
-            return
+        if self._process_id == os.getpid():
+            await run_to_end(self._revoke(), CANCEL_GRACE_S)
+
+    async def _revoke(self) -> None:
         timeout_s = REVOKE_TIMEOUT_S if self.is_lost else None
         if self._renewals is not None:
-            self._renewals.cancel()
-            with contextlib.suppress(asyncio.CancelledError):
-                await self._renewals
+            await cancel_and_wait(self._renewals)
         # Best effort: a lease that cannot be revoked now expires by itself. One that is lost may
         # still be there, if its last renewal came late.
         with contextlib.suppress(EtcdError):

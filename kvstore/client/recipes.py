@@ -126,12 +126,15 @@ class Candidacy:
             self._lease = Lease(self._calls, self._ttl_s)
 
     async def __aexit__(self, *_: object) -> None:
-        # Wake the next contender even if the revocation below fails.
-        with contextlib.suppress(EtcdError):
-            if not self._lease.is_lost:
-                await self._calls.txn(when=[self.held()], then=[Delete(self.key)], repeatable=True)
         self._released = True
-        await self._lease.__aexit__()
+        try:
+            # Wake the next contender even if the revocation below fails.
+            with contextlib.suppress(EtcdError):
+                if not self._lease.is_lost:
+                    delete = Delete(self.key)
+                    await self._calls.txn(when=[self.held()], then=[delete], repeatable=True)
+        finally:
+            await self._lease.__aexit__()
 
     async def _wait_until_holder(self) -> int:
         """Wait until this contender is the holder; return the fencing token.

@@ -8,19 +8,24 @@ leases and locks stay with the process that acquired them.
 
 from __future__ import annotations
 
+import asyncio
 import functools
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator, Sequence
+from concurrent.futures import CancelledError
 from contextlib import AbstractAsyncContextManager
 from types import TracebackType
 from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar
 
 from consensus.runtime.loopthread import ProcessLoopThread
+from consensus.runtime.tasks import cancel_and_wait
 from kvstore.client.aio import AsyncClient
 from kvstore.client.endpoints import DEFAULT_ENDPOINT, Tls
+from kvstore.client.errors import OutcomeUnknown
 from kvstore.client.lease import Lease
 from kvstore.client.recipes import Leadership, Lock
 from kvstore.client.records import Event, KeyValue, PutResult, Text
 from kvstore.client.watch import Watch
+from kvstore.errors import Code, Status
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -30,9 +35,50 @@ Held = TypeVar("Held")
 _THREAD = ProcessLoopThread("kvstore-client")
 
 
+class _Closed(OutcomeUnknown):
+    def __init__(self) -> None:
+        super().__init__(Status(Code.CANCELED, "the client was closed during the call"))
+
+
 def _run(work: Coroutine[Any, Any, R]) -> R:
     """Run a coroutine in the background loop and return its result; an interrupt cancels it."""
-    return _THREAD.get().run(work)
+    try:
+        return _THREAD.get().run(work)
+    except CancelledError:  # only ``close`` cancels a waiting call
+        raise _Closed from None
+
+
+class _Calls:
+    """The calls of one client in which threads wait.
+
+    Closing the connections would not end them all: a watch or a lock connects again.
+    """
+
+    def __init__(self) -> None:
+        self._tasks: set[asyncio.Task[Any]] = set()
+
+    def run(self, call: Callable[[], Awaitable[R]]) -> R:
+        return _run(self._track(call))
+
+    def next(self, items: AsyncIterator[R]) -> R | None:
+        """Return the next item; None at the end, and if the client is closed meanwhile."""
+        try:
+            return self.run(lambda: anext(items, None))
+        except _Closed:
+            return None
+
+    async def cancel(self) -> None:
+        loop = asyncio.get_running_loop()  # a forked child also has the tasks of its parent
+        await cancel_and_wait(*(task for task in self._tasks if task.get_loop() is loop))
+
+    async def _track(self, call: Callable[[], Awaitable[R]]) -> R:
+        task = asyncio.current_task()
+        assert task is not None, "the background loop runs each call in a task"
+        self._tasks.add(task)
+        try:
+            return await call()
+        finally:
+            self._tasks.discard(task)
 
 
 def _blocking(
@@ -41,7 +87,7 @@ def _blocking(
     """Return a blocking version of a method of ``AsyncClient``."""
 
     def call(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> R:
-        return _run(method(self._client, *args, **kwargs))
+        return self._calls.run(lambda: method(self._client, *args, **kwargs))
 
     functools.update_wrapper(call, method)
     return call
@@ -58,9 +104,10 @@ class SyncWatch:
 
     def __init__(self, loop: object, watch: Watch) -> None:
         self._watch = watch
+        self._calls = _Calls()
 
     def __enter__(self) -> Self:
-        _run(self._watch.__aenter__())
+        self._calls.run(self._watch.__aenter__)
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -70,7 +117,7 @@ class SyncWatch:
         return self
 
     def __next__(self) -> Event:
-        event = _run(_next(self._watch))
+        event = self._calls.next(self._watch)
         if event is None:
             raise StopIteration
         return event
@@ -78,10 +125,6 @@ class SyncWatch:
     def close(self) -> None:
         """End the watch."""
         _run(self._watch.close())
-
-
-async def _next(items: AsyncIterator[R]) -> R | None:
-    return await anext(items, None)
 
 
 class SyncHeld(Generic[Held]):
@@ -93,10 +136,11 @@ class SyncHeld(Generic[Held]):
 
     def __init__(self, make: Callable[[], AbstractAsyncContextManager[Held, None]]) -> None:
         self._make = make
+        self._calls = _Calls()
         self._manager: AbstractAsyncContextManager[Held, None] | None = None
 
     def __enter__(self) -> Held:
-        self._manager, held = _run(self._enter())
+        self._manager, held = self._calls.run(self._enter)
         return held
 
     async def _enter(self) -> tuple[AbstractAsyncContextManager[Held, None], Held]:
@@ -141,6 +185,7 @@ class Client:
             password=password,
         )
         self._closed = False
+        self._calls = _Calls()
 
     def __enter__(self) -> Self:
         return self
@@ -149,10 +194,19 @@ class Client:
         self.close()
 
     def close(self) -> None:
-        """Close the connections. Closing twice is allowed."""
+        """Close the connections. Closing twice is allowed.
+
+        In other threads, waiting watches end, and other calls raise ``OutcomeUnknown``.
+        """
         if not self._closed:
             self._closed = True
+            _run(self._calls.cancel())  # first, so that a waiting lock can revoke its lease
             _run(self._client.close())
+
+    def _held(self, make: Callable[[], AbstractAsyncContextManager[Held, None]]) -> SyncHeld[Held]:
+        held = SyncHeld(make)
+        held._calls = self._calls
+        return held
 
     put = _blocking(AsyncClient.put)
     get = _blocking(AsyncClient.get)
@@ -199,11 +253,13 @@ class Client:
         ...     for event in watch:
         ...         print(event.type.name, event.kv.key, event.kv.value)
         """
-        return SyncWatch(None, self._client.watch(*args, **options))
+        watch = SyncWatch(None, self._client.watch(*args, **options))
+        watch._calls = self._calls
+        return watch
 
     def lease(self, ttl_s: int) -> SyncHeld[Lease]:
         """Hold a lease for a block, as ``AsyncClient.lease``."""
-        return SyncHeld(lambda: self._client.lease(ttl_s))
+        return self._held(lambda: self._client.lease(ttl_s))
 
     def lock(
         self,
@@ -214,7 +270,7 @@ class Client:
         timeout_s: float | None = None,
     ) -> SyncHeld[Lock]:
         """Hold a lock for a block, as ``AsyncClient.lock``."""
-        return SyncHeld(
+        return self._held(
             lambda: self._client.lock(name, value=value, ttl_s=ttl_s, timeout_s=timeout_s)
         )
 
@@ -222,7 +278,7 @@ class Client:
         self, name: Text, value: Text, *, ttl_s: int = 10, timeout_s: float | None = None
     ) -> SyncHeld[Leadership]:
         """Lead an election for a block, as ``AsyncClient.campaign``."""
-        return SyncHeld(
+        return self._held(
             lambda: self._client.campaign(name, value, ttl_s=ttl_s, timeout_s=timeout_s)
         )
 
@@ -234,7 +290,7 @@ class Client:
         """Iterate the leaders of an election, as ``AsyncClient.observe``."""
         leaders = self._client.observe(name)
         try:
-            while (leader := _run(_next(leaders))) is not None:
+            while (leader := self._calls.next(leaders)) is not None:
                 yield leader
         finally:
             _run(leaders.aclose())

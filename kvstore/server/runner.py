@@ -15,6 +15,7 @@ from functools import partial
 from typing import Any, Final
 
 from consensus.runtime.logs import get_logger
+from consensus.runtime.tasks import run_to_end
 from kvstore.auth.signed import SignedTokens
 from kvstore.auth.tokens import SimpleTokens
 from kvstore.flags.urls import Url
@@ -40,6 +41,8 @@ log = get_logger(__name__)
 
 GC_THRESHOLDS: Final = (50_000, 50, 1_000)
 """Most objects of a request are freed soon: short young collections, and rarely a full one."""
+CANCEL_GRACE_S: Final = 30.0
+"""How long a cancellation waits for a stop, which has to unlock the data directory."""
 
 
 class ServerRunner:
@@ -161,7 +164,7 @@ class ServerRunner:
 
     async def stop(self) -> None:
         """Stop the member and release its resources, also after a failed start."""
-        await self._cleanup.aclose()
+        await run_to_end(self._cleanup.aclose(), CANCEL_GRACE_S)
 
     @property
     def wants_restart(self) -> bool:

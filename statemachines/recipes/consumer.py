@@ -8,6 +8,7 @@ import math
 import sys
 import time
 from collections.abc import AsyncIterator, Callable, Iterator
+from functools import partial
 from typing import Any, Final, Literal, Self
 
 from consensus.calls.streams import Stream
@@ -101,6 +102,7 @@ class Job(Lease):
         self._portal = portal_of(queue)
         self._worker: dict[str, str] = {}
         """The argument that names the worker, if the group accepts it."""
+        self._claiming: asyncio.Task[bool] | None = None
         self._settling: asyncio.Task[Exception | None] | None = None
         self._acked_by_loop = False
         self._on_settled: Callable[[], object] = lambda: None
@@ -111,7 +113,7 @@ class Job(Lease):
 
     async def ack_async(self) -> None:
         """Like ``ack``, without blocking the running event loop."""
-        await self._portal.run_async(self._settle("ack"))
+        await self._settle_async("ack")
 
     def release(self, delay_s: float = 0) -> None:
         """Return the job to its place in the queue, where it waits for ``delay_s`` seconds."""
@@ -121,7 +123,7 @@ class Job(Lease):
     async def release_async(self, delay_s: float = 0) -> None:
         """Like ``release``, without blocking the running event loop."""
         check_seconds("delay_s", delay_s, 0, DELAY_MS_MAX)
-        await self._portal.run_async(self._settle("release", delay_s))
+        await self._settle_async("release", delay_s)
 
     def fail(self) -> None:
         """Move the job to ``Queue.failed_items``, because another delivery would not help."""
@@ -129,7 +131,7 @@ class Job(Lease):
 
     async def fail_async(self) -> None:
         """Like ``fail``, without blocking the running event loop."""
-        await self._portal.run_async(self._settle("fail_item"))
+        await self._settle_async("fail_item")
 
     def __enter__(self) -> Self:
         return self
@@ -143,9 +145,22 @@ class Job(Lease):
 
     async def __aexit__(self, kind: object, *_: object) -> None:
         with _logging_redelivery(self):
-            await self._portal.run_async(self._settle("release" if kind else "ack"))
+            await self._settle_async("release" if kind else "ack")
+
+    async def _settle_async(self, decision: _Decision, delay_s: float = 0) -> None:
+        try:
+            await self._portal.run_async(self._settle(decision, delay_s))
+        except asyncio.CancelledError:  # perhaps before the other loop has learned the decision
+            self._portal.call_soon(partial(self._start_settling, decision, delay_s))
+            raise
 
     async def _claim(self, queue: Queue, deliveries_max: int) -> bool:
+        """Claim an item. After a cancellation the claim continues, and ``_send`` returns it."""
+        self._claiming = self._portal.spawn(self._request_claim(queue, deliveries_max))
+        await asyncio.wait([self._claiming])
+        return self._claiming.result()
+
+    async def _request_claim(self, queue: Queue, deliveries_max: int) -> bool:
         ttl_ms, worker = math.ceil(self._ttl_s * 1000), new_owner()
         claiming = call_newest(queue, "claim", worker, ttl_ms, deliveries_max=deliveries_max)
         claim, is_current = await self._request(claiming)
@@ -185,6 +200,8 @@ class Job(Lease):
         return self._settling
 
     async def _send(self, decision: _Decision, delay_ms: int) -> Exception | None:
+        if self._claiming is not None and self._renewing is None:
+            await asyncio.gather(self._claiming, return_exceptions=True)
         if decision != "ack":  # another process may get the job before the answer arrives
             self._end()
         try:
