@@ -21,12 +21,16 @@ from consensus.node.snapshots import Snapshots
 from consensus.runtime import failpoints, forksafety
 from consensus.runtime.clock import Clock, SteadyClock, SystemClock
 from consensus.runtime.deadlines import Deadlines
+from consensus.runtime.logs import get_logger
 from consensus.runtime.steps import wait_step
 from consensus.runtime.tasks import run_to_end
 from consensus.runtime.timeouts import READ_TIMEOUT_S
 from consensus.statemachine import StateMachine, StateSnapshot, Step
 from consensus.types import Committed, Position, ProposalId
 
+log = get_logger(__name__)
+
+SLOW_STOP_S: Final = 30.0
 CANCEL_GRACE_S: Final = 30.0
 """How long a cancellation waits for a stop, which has to unlock the data directory."""
 STOP_WAIT_S: Final = 1.0
@@ -35,6 +39,17 @@ STOP_WAIT_S: Final = 1.0
 _STOPPED: Final = "the node was stopped before the proposal was applied"
 
 AnswerHandler = Callable[[bytes], Awaitable[bytes]]
+
+
+@contextlib.contextmanager
+def _warning_if_slow() -> Iterator[None]:
+    """A stop has no limit: the directory must stay locked while a thread may still write to it."""
+    text = "the stop takes long: this member saves a large state, or its disk has stalled"
+    timer = asyncio.get_running_loop().call_later(SLOW_STOP_S, log.warning, text)
+    try:
+        yield
+    finally:
+        timer.cancel()
 
 
 class NodeLifecycle:
@@ -117,7 +132,8 @@ class NodeLifecycle:
         finally:
             if not self._state.is_stopped:
                 self._refuse_calls()
-                await run_to_end(self._stop_components(), CANCEL_GRACE_S)
+                with _warning_if_slow():
+                    await run_to_end(self._stop_components(), CANCEL_GRACE_S)
 
     def _refuse_calls(self) -> None:
         self._state.is_stopped, self._state.is_running = True, False

@@ -5,6 +5,7 @@ import contextlib
 import itertools
 import os
 import socket
+import threading
 from pathlib import Path
 
 import pytest
@@ -27,6 +28,7 @@ from tests.cancellation import PATIENCE_S, cancel_at_each_suspension, turns
 from tests.consensus.hosting.hosts import SECRET
 from tests.interop import free_ports
 from tests.leftovers import nothing_left
+from tests.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -209,4 +211,28 @@ async def test_a_port_that_fails_to_stop_leaves_nothing_running(place):
         await runner.start()
         with pytest.raises(OSError, match="cannot stop"):
             await runner.stop()
+    assert place.is_free()
+
+
+async def test_a_stop_says_that_it_waits_for_a_stalled_disk(place, monkeypatch, caplog):
+    monkeypatch.setattr("consensus.node.lifecycle.SLOW_STOP_S", 0.1)
+    stalls, continues, write = threading.Event(), threading.Event(), os.pwrite
+
+    def stalled_write(*arguments):
+        if threading.current_thread() is not threading.main_thread():
+            stalls.set()
+            continues.wait(2 * PATIENCE_S)
+        return write(*arguments)
+
+    async with Node(Counter(), create_engine(place.settings())) as node:
+        await proxy(node, Counter).add.aio()
+        monkeypatch.setattr(os, "pwrite", stalled_write)
+        adding = asyncio.ensure_future(node.propose(Counter.encode("add")))
+        await wait_until(stalls.is_set, PATIENCE_S)
+        stopping = asyncio.create_task(node.stop())
+        await wait_until(lambda: "its disk has stalled" in caplog.text, PATIENCE_S)
+        assert not stopping.done()
+        continues.set()
+        await stopping
+        await asyncio.gather(adding, return_exceptions=True)
     assert place.is_free()
