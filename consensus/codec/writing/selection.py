@@ -26,7 +26,7 @@ _BY_EXACT_TYPE: Final[dict[type, Writer]] = {
     NoneType: standard.write_none,
 }
 _WITHOUT_FORM: Final[dict[type, Writer]] = {
-    **dict.fromkeys(SCALARS, standard.write_scalar),
+    **dict.fromkeys([bool, int, float, str], standard.write_scalar),
     list: standard.write_list,
     dict: standard.write_dict,
     Table: standard.write_table,
