@@ -149,7 +149,8 @@ class SimulatedMember:
             self._damage_detected(self.driver.damage)
         self._check_restart(self.driver)
         self.base_index = self.driver.core.log.snapshot.index
-        if env.options.switch_restarts and env.fault_prng.random() < env.options.switch_restarts:
+        switch_prng = env.stream(f"switch {self.name} {self.incarnation}")
+        if switch_prng.random() < env.options.switch_restarts:
             self.driver.core.elect_early()
         env.call_at(env.now + self._tick_us, self._tick, self.driver)
         self.process_events()

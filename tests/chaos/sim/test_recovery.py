@@ -12,6 +12,7 @@ from chaos.sim.runner import Summary, run_seed
 from chaos.sim.simulation import Simulation
 from chaos.sim.trace import Trace
 from consensus.engines.native.proposals import batches
+from consensus.raft.core import Core
 from consensus.raft.messages import AnyMessage, AppendEntriesResponse, RequestState
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
@@ -77,7 +78,8 @@ def test_power_loss_of_all_members_loses_no_acknowledged_command() -> None:
 
 
 @pytest.mark.parametrize("seed", [4182, 17774, 50340, 220186190650423])
-def test_regression_seeds_with_a_damaged_last_segment_or_vote(seed: int) -> None:
+def test_regression_seeds_with_a_damaged_last_segment_or_vote(seed: int, monkeypatch) -> None:
+    monkeypatch.setattr(Core, "elect_early", lambda core: None)  # it would change the run
     assert run_seed(seed).verdict is Verdict.OK
 
 

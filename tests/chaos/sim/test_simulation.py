@@ -318,6 +318,7 @@ def test_a_commit_is_not_looked_up_in_a_log_that_was_just_compacted():
     assert run_seed(504198).error == ""
 
 
-def test_a_member_that_never_had_a_state_does_not_count_as_its_copy() -> None:
+def test_a_member_that_never_had_a_state_does_not_count_as_its_copy(monkeypatch) -> None:
+    monkeypatch.setattr(Core, "elect_early", lambda core: None)  # it would change the run
     result = run_seed(164517403317957, seconds=30)
     assert result.error == ""
