@@ -125,6 +125,7 @@ nav:
               - reference/syncobj.md
           - The raftyard command: reference/commands.md
           - library/TYPES.md
+          - library/SWITCH.md
           - library/LIMITS.md
           - library/CHECKS.md
           - library/TRIAL.md

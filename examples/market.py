@@ -24,6 +24,7 @@ from consensus import (
     context,
     proxy,
     query,
+    source_label,
 )
 from statemachines import subscribe
 
@@ -48,7 +49,7 @@ class Order:
     status: Status = Status.RESERVED
 
 
-class Market(MethodMachine):
+class Market(MethodMachine, label=source_label(__name__)):
     def __init__(self) -> None:
         self.stock = dict.fromkeys(PRICES, 1000)
         self.orders: Table[int, Order] = Table()

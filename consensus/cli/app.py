@@ -29,6 +29,7 @@ COMMANDS: Final = {
     "dev": "consensus.cli.console:dev",
     "diff": "consensus.cli.diff:diff",
     "health": "consensus.cli.status:health",
+    "label": "consensus.cli.check:show_label",
     "log": "consensus.cli.inspection:show_log",
     "member": "consensus.cli.members:member",
     "query": "consensus.cli.calls:query",

@@ -1,22 +1,39 @@
-"""``raftyard check``: whether a program can use the data of a group."""
+"""``raftyard check`` and ``raftyard label``, which examine a program before its deployment."""
 
 from __future__ import annotations
 
 import sys
 import tempfile
+from collections.abc import Callable
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import click
 
-from consensus.cli.common import EXIT_FAILED, fail
-from consensus.cli.flags import read_secret
+from consensus.cli.checker import TIME_LIMIT_S, Check, Verdict
+from consensus.cli.common import EXIT_FAILED, client_settings, fail
 from consensus.cli.inspection import _load
-from consensus.errors import ConsensusError, IncompatibleProgram
-from consensus.group.checks.findings import Findings
-from consensus.hosting.compatibility import check_against
+from consensus.errors import ConsensusError
+from consensus.hosting.compatibility import program_label
+from consensus.machines.sources import source_files
 
 EXIT_NOT_CHECKED: Final = 2
+_TIME_LIMIT_S_MAX: Final = 7 * 24 * 3600
+
+
+def check_options(command: Callable[..., None]) -> Callable[..., None]:
+    """Add ``--skip-call`` and ``--check-timeout``."""
+    skip_call = click.option(
+        "--skip-call", "skip_calls", metavar="NAME", multiple=True, help="See `serve`."
+    )
+    check_timeout = click.option(
+        "--check-timeout",
+        type=click.FloatRange(0, _TIME_LIMIT_S_MAX, clamp=True),
+        default=TIME_LIMIT_S,
+        show_default=True,
+        help="Seconds for the whole check, with its migrations.",
+    )
+    return skip_call(check_timeout(command))
 
 
 @click.command()
@@ -27,7 +44,7 @@ EXIT_NOT_CHECKED: Final = 2
     required=True,
     help="A backup, a member's data directory, or client addresses separated by commas.",
 )
-@click.option("--skip-call", "skip_calls", metavar="NAME", multiple=True, help="See `serve`.")
+@check_options
 @click.option("--strict", is_flag=True, help="Also fail for a warning.")
 @click.option("--timeout", default=30.0, show_default=True, help="Seconds to wait for a group.")
 @click.option(
@@ -44,9 +61,8 @@ def check(
     against: str,
     skip_calls: tuple[str, ...],
     strict: bool,
-    timeout: float,
-    secret_file: str | None,
-    **files: str | None,
+    check_timeout: float,
+    **options: Any,
 ) -> None:
     """Check whether a program can use stored data, and how to deploy it. Nothing is changed.
 
@@ -54,35 +70,41 @@ def check(
 
     The last line is the verdict: "cannot start" (exit code 1), "needs a switch or a version" (a
     warning, exit code 0) or "no obstacle found" (0). The exit code is 2 if the program or the data
-    cannot be read.
+    cannot be read, or the migrations have no result.
     """
     try:
-        secret = read_secret(secret_file) if secret_file or not any(files.values()) else None
-        with tempfile.TemporaryDirectory(prefix="raftyard-") as temporary:
-            machine = _load(machines, Path(temporary))
-            findings = check_against(
-                machine, against, skip_calls, secret=secret, operation_timeout_s=timeout, **files
-            )
-    except IncompatibleProgram as error:
-        click.echo(f"raftyard: {error}", err=True)
-        click.echo("verdict: cannot start")
-        sys.exit(EXIT_FAILED)
+        settings = client_settings(options)
     except ConsensusError as error:
         fail(f"not checked: {error}", EXIT_NOT_CHECKED)
-    warnings = findings.all_warnings()
-    for warning in warnings:
-        click.echo(f"warning: {warning}", err=True)
-    for note in findings.notes:
-        click.echo(f"note: {note}", err=True)
-    click.echo(f"members would start with the data in {against}")
-    click.echo(f"verdict: {_verdict(findings)}")
-    if warnings and strict:
+    result = Check(machines, against, skip_calls, settings, check_timeout).run()
+    result.print_findings()
+    if result.verdict is Verdict.NOT_CHECKED:
+        fail(f"not checked: {result.error}", EXIT_NOT_CHECKED)
+    if result.error:
+        click.echo(f"raftyard: {result.error}", err=True)
+    else:
+        click.echo(f"members would start with the data in {against}")
+    click.echo(f"verdict: {result.verdict}")
+    if result.error or (result.warnings and strict):
         sys.exit(EXIT_FAILED)
 
 
-def _verdict(findings: Findings) -> str:
-    if findings.changes_label:
-        return "no obstacle found for a switch to the new label"
-    if findings.obstacles:
-        return "needs a switch or a version"
-    return "no obstacle found for a rolling restart"
+@click.command("label")
+@click.argument("machines", metavar="[NAME=]MODULE:MACHINE...", nargs=-1, required=True)
+@click.option("--files", is_flag=True, help="First list the files of a source_label, with hashes.")
+def show_label(machines: tuple[str, ...], files: bool) -> None:
+    """Print the label of a program.
+
+    If two installations have different labels, compare their output of --files.
+    """
+    label = load_label(machines)
+    if files:
+        for file in source_files(label):
+            click.echo(str(file))
+    click.echo(label)
+
+
+def load_label(machines: tuple[str, ...]) -> str:
+    """Import a program, and return its label."""
+    with tempfile.TemporaryDirectory(prefix="raftyard-") as directory:
+        return program_label(_load(machines, Path(directory)))

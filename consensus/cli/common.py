@@ -53,16 +53,15 @@ def with_client(function: Callable[..., None]) -> Callable[..., None]:
 
 def connector(kind: Callable[..., T], options: Mapping[str, Any]) -> Callable[[], T]:
     """Return a picklable function that creates the client for the values of ``client_options``."""
+    return functools.partial(kind, options["endpoints"], **client_settings(options))
+
+
+def client_settings(options: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a client's keyword arguments for the values of ``client_options``."""
     files = {name: options[name] for name in ("cacert", "cert", "key")}
     secret_file = options["secret_file"]
     secret = read_secret(secret_file) if secret_file or not any(files.values()) else None
-    return functools.partial(
-        kind,
-        options["endpoints"],
-        secret=secret,
-        operation_timeout_s=options["timeout"],
-        **files,
-    )
+    return {"secret": secret, "operation_timeout_s": options["timeout"], **files}
 
 
 def client_options(command: Callable[..., None]) -> Callable[..., None]:

@@ -162,6 +162,20 @@ class CompatibilityCheck:
                 found += Obstacles(adapter.table, former, self._program[name], stored)
         return list(dict.fromkeys(found))
 
+    def check_types(self) -> None:
+        """Note whether a state keeps values of a former type for good. Call it after ``run``."""
+        changes: list[Change] = []
+        for name, adapter in self._adapters.items():
+            former = self._former(name)
+            if former is None or adapter.own.load_state:  # that method can convert the values
+                continue
+            if former.get("version", 1) >= adapter.versions.declared:
+                for change in _retyped_attributes(name, former, self._program[name]):
+                    self.findings.add(change, "")
+                    changes.append(change)
+                changes += self.findings.changes_in(f"the state of {name}")
+        self.findings.lacks_migration = any(change.needs_migration for change in changes)
+
     def _by_current_names(self, program: Program) -> Program:
         return {self._router.current_name(name): each for name, each in program.items()}
 
@@ -347,6 +361,25 @@ class CompatibilityCheck:
                 if (former := self._former(name)) and classes <= former["classes"].keys():
                     places[name].values.loads(text)
                     break
+
+
+def _retyped_attributes(
+    machine: str, former: MachineDescription, present: MachineDescription
+) -> Iterator[Change]:
+    """Yield a change for each attribute to which ``__init__`` gives another type."""
+    before = former.get("initial", {})
+    after = present.get("initial", {})
+    for name in sorted(before.keys() & after.keys()):
+        old = before[name].split()[0]
+        new = after[name].split()[0]
+        # None says nothing about later values, and a class may only have been renamed.
+        is_unknown = "NoneType" in (old, new) or "alias_of" in present["classes"].get(old, {})
+        if old != new and not is_unknown and (old, new) != ("int", "float"):
+            yield Change(
+                f"{machine}.{name} begins as a {new} now, but the stored value stays a {old}",
+                "Declare a version, and convert the value in its @migration",
+                needs_migration=True,
+            )
 
 
 def _lacks_machine(name: str) -> Change:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import os
 import re
 import tempfile
 from collections.abc import Collection, Iterator
@@ -27,11 +28,13 @@ from consensus.group.failures.votes import Outcome
 from consensus.group.former_checkpoint import former_checkpoint
 from consensus.group.plain import plain_files
 from consensus.machines.adapter import adapter_of
+from consensus.machines.command_code import command_code_of
 from consensus.machines.labels import label_of
 from consensus.machines.machine_record import MachineRecord
 from consensus.machines.machine_set import MachineSet
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.router import Router, SingleRouter
+from consensus.machines.sources import source_files
 from consensus.remote.client import SyncClient
 from consensus.statemachine import StateMachine
 from consensus.storage.directory import stored_identity
@@ -67,7 +70,29 @@ def check_against(
             findings = check_backup(machine, path, skip_calls, source, is_restore=False)
             _check_migrations(machine, path, skip_calls, findings)
     _try_loading(findings)
+    _check_label_covers_commands(machine, findings)
     return findings
+
+
+def program_label(machine: StateMachine) -> str:
+    """Return the label of a machine or a set of machines; see ``label_of``."""
+    return label_of(_router_of(machine).adapters.values())
+
+
+def _check_label_covers_commands(machine: StateMachine, findings: Findings) -> None:
+    """Warn if commands use modules of the program that its ``source_label`` does not hash."""
+    hashed = {file.real_path for file in source_files(program_label(machine))}
+    if not hashed:
+        return
+    outside = set()
+    for adapter in _router_of(machine).with_methods.values():
+        for module in command_code_of(adapter.table).modules:
+            path = getattr(module, "__file__", None)
+            if path and os.path.realpath(path) not in hashed:
+                outside.add(module.__name__)
+    if outside:
+        text = f"commands use {', '.join(sorted(outside))}, whose changes do not change the label"
+        findings.add(Change(text, "Add each of these modules to source_label"), "")
 
 
 def _check_new_machines(machine: StateMachine) -> None:
@@ -91,6 +116,7 @@ def _check_migrations(
     except ConsensusError as error:
         text = f"the migrations could not be tried: {_cause(str(error))}"
         findings.add(Change(text, "Try them in a group that is restored from a backup"), "")
+        findings.lacks_trial = True
         return
     causes = [_cause(problem) for problem in trial.problems]
     if findings.changes_label and not trial.is_complete:
@@ -261,7 +287,9 @@ def _check(
     findings.changes_label = check.changes_label
     if is_start:
         _keep_states(findings, stored.index)
-    elif not check.changes_label:
+        return findings
+    check.check_types()
+    if not check.changes_label:
         findings.obstacles = check.obstacles()
     return findings
 

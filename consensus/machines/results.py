@@ -177,7 +177,13 @@ def encoded_result(value: Any, codec: ValueCodec) -> dict[str, Any]:
 def decode_result(result: Any, table: MethodTable) -> Any:
     """Return the value of an ``encoded_result``, or raise the error for which ``result`` stands."""
     if isinstance(result, dict) and result.keys() == {_ENCODED}:
-        return table.codec.loads(result[_ENCODED])
+        try:
+            return table.codec.loads(result[_ENCODED])
+        except InvalidValue as error:
+            raise InvalidValue(
+                f"the call has run, but in its result {error}. Do not repeat the call: give this "
+                "client the members' release of the program"
+            ) from None
     raise_error(result, table)
     return result
 

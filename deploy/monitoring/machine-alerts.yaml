@@ -43,10 +43,20 @@ groups:
           summary: "{{ $labels.instance }} has the problem {{ $labels.code }}"
           description: "`raftyard status` shows its text and its remedy."
 
+      # Members restart during a switch, so a gap in their metrics does not reset the alert.
+      - alert: RaftyardSwitchOpen
+        expr: |
+          max by (job) (max_over_time(raftyard_problem{job=~"raftyard.*", code="switch-open"}[1m])) > 0
+        for: 4m
+        labels: { severity: critical }
+        annotations:
+          summary: "Commands of {{ $labels.job }} wait for a switch"
+          description: Repeat the deployment, or deploy the former release. `raftyard status` has the cause.
+
       - alert: RaftyardWarning
         expr: |
           max by (job, code) (raftyard_problem{job=~"raftyard.*", severity="warning",
-            code!~"member-unreachable|redundancy-lost|timer-failing|consumer-stuck|backup-overdue"}) > 0
+            code!~"member-unreachable|redundancy-lost|timer-failing|consumer-stuck|backup-overdue|switch-open"}) > 0
         for: 30m
         labels: { severity: warning }
         annotations:

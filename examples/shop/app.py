@@ -11,6 +11,7 @@ from fastapi.responses import JSONResponse, StreamingResponse
 from consensus import (
     ConsensusError,
     EventsCompacted,
+    InvalidValue,
     Refused,
     SyncClient,
     events,
@@ -91,4 +92,6 @@ async def refused(_: Request, error: Refused) -> JSONResponse:
 
 @app.exception_handler(ConsensusError)
 async def unavailable(_: Request, error: ConsensusError) -> JSONResponse:
-    return JSONResponse({"error": str(error)}, status_code=503)
+    # After InvalidValue the call has run, and 503 would invite a retry.
+    status = 500 if isinstance(error, InvalidValue) else 503
+    return JSONResponse({"error": str(error)}, status_code=status)

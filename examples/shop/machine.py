@@ -6,7 +6,7 @@ from uuid import UUID
 import attrs
 from pydantic import BaseModel, Field
 
-from consensus import MethodMachine, Refused, command, context, query
+from consensus import MethodMachine, Refused, command, context, query, source_label
 
 
 class Line(BaseModel):
@@ -28,7 +28,7 @@ class UnknownOrder(LookupError):
 
 
 @attrs.define
-class Shop(MethodMachine):
+class Shop(MethodMachine, label=source_label(__name__)):
     stock: dict[str, int] = attrs.Factory(dict)
     orders: dict[UUID, Order] = attrs.Factory(dict)
 

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from consensus import MethodMachine, Refused, Table, command, context, query
+from consensus import MethodMachine, Refused, Table, command, context, query, source_label
 
 SEATS = range(1, 101)
 RESERVATION_S = 600
@@ -15,7 +15,7 @@ class Ticket:
     paid: bool = False
 
 
-class Tickets(MethodMachine):
+class Tickets(MethodMachine, label=source_label(__name__)):
     def __init__(self) -> None:
         self.tickets: Table[int, Ticket] = Table()
 

@@ -5,7 +5,7 @@ import os
 from flask import Flask, redirect, render_template_string, request
 from tickets import Tickets
 
-from consensus import ConsensusError, Refused, SyncClient, proxy
+from consensus import ProposalDropped, ReadFailed, Refused, SyncClient, proxy
 
 PAGE = """<!doctype html>
 <title>Tickets</title>
@@ -44,7 +44,8 @@ def pay(seat):
 
 
 @app.errorhandler(Refused)
-@app.errorhandler(ConsensusError)
+@app.errorhandler(ProposalDropped)
+@app.errorhandler(ReadFailed)
 def failed(error):
     status = 409 if isinstance(error, Refused) else 503
     return f"{error}\n", status, {"Content-Type": "text/plain"}

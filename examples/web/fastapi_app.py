@@ -14,7 +14,7 @@ from datetime import date
 from fastapi import FastAPI, Request
 from fastapi.responses import JSONResponse
 
-from consensus import ConsensusError, Replica
+from consensus import ConsensusError, InvalidValue, Replica
 from examples.web.visits import Visits
 
 replica = Replica(os.environ["ADDRESS"], os.environ["MEMBERS"].split(","))
@@ -42,4 +42,6 @@ async def total(page: str) -> dict[str, int]:
 
 @app.exception_handler(ConsensusError)
 async def unavailable(_: Request, error: ConsensusError) -> JSONResponse:
-    return JSONResponse({"error": str(error)}, status_code=503)
+    # After InvalidValue the call has run, and 503 would invite a retry.
+    status = 500 if isinstance(error, InvalidValue) else 503
+    return JSONResponse({"error": str(error)}, status_code=status)

@@ -11,7 +11,7 @@ from datetime import date
 
 from flask import Flask
 
-from consensus import ConsensusError, Replica
+from consensus import ConsensusError, InvalidValue, Replica
 from examples.web.visits import Visits
 
 replica = Replica(os.environ["ADDRESS"], os.environ["MEMBERS"].split(","))
@@ -33,4 +33,6 @@ def total(page: str) -> dict[str, int]:
 
 @app.errorhandler(ConsensusError)
 def unavailable(error: ConsensusError) -> tuple[dict[str, str], int]:
-    return {"error": str(error)}, 503
+    # After InvalidValue the call has run, and 503 would invite a retry.
+    status = 500 if isinstance(error, InvalidValue) else 503
+    return {"error": str(error)}, status

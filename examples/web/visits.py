@@ -2,10 +2,10 @@
 
 from datetime import date
 
-from consensus import MethodMachine, command, query
+from consensus import MethodMachine, command, query, source_label
 
 
-class Visits(MethodMachine):
+class Visits(MethodMachine, label=source_label(__name__)):
     """Counts the visits of each page on each day."""
 
     def __init__(self) -> None:

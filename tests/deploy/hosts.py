@@ -20,7 +20,7 @@ from tests.waiting import wait_until_sync
 
 ROOT = Path(__file__).resolve().parents[2]
 DEPLOY = ROOT / "deploy/machine"
-UNIT = (DEPLOY / "raftyard@.service").read_text().replace("/opt/raftyard", sys.prefix)
+UNIT = (DEPLOY / "raftyard@.service").read_text().replace("/opt/raftyard/%i/current", sys.prefix)
 SECRET = "a secret of these tests"
 TIMEOUT_S = 120
 

@@ -56,7 +56,7 @@ def test_manifests_match_the_schemas_of_kubernetes():
     names = yaml.safe_load((directory / "kustomization.yaml").read_text())["resources"]
     command = [Path(sys.executable).with_name("kubernetes-validate"), "--strict", *names]
     output = subprocess.check_output(command, cwd=directory, text=True)
-    assert output.count("passed for resource") == 4
+    assert output.count("passed for resource") == 6
 
 
 def test_the_patch_for_backups_gives_a_valid_manifest(tmp_path):

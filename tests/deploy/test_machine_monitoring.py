@@ -41,6 +41,10 @@ SERIES = {
         problem("state-differs", "error"): (None, "1"),
         problem("state-differs", "warning"): ("1", None),
     },
+    "SwitchOpen": {
+        problem("switch-open", "warning"): (None, "1"),
+        problem("clock-differs", "warning"): ("1", None),
+    },
     "Warning": {
         problem("clock-differs", "warning"): (None, "1"),
         problem("timer-failing", "warning"): ("1", None),

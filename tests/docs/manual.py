@@ -29,9 +29,9 @@ def blocks(title: str) -> list[str]:
 
 
 class Shell:
-    """A bash in which any failing command fails the test."""
+    """A shell in which any failing command fails the test."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, program: str = "bash") -> None:
         self.directory = directory
         client, peer, metrics, prometheus = free_ports(4, "127.0.1.10")
         self.endpoints = [f"127.0.1.1{number}:{client}" for number in range(3)]
@@ -45,7 +45,7 @@ class Shell:
             "/usr/src/raftyard": str(ROOT),
         }
         self._bash = subprocess.Popen(
-            ["bash", "-e", "-o", "pipefail"],
+            [program, "-e", "-o", "pipefail"],
             cwd=directory,
             env=clean_environment({"PATH": f"{sys.prefix}/bin:{os.environ['PATH']}"}),
             stdin=subprocess.PIPE,

@@ -18,8 +18,8 @@ def blocks(page, title=None, language="sh"):
 class Reader(Shell):
     """Follows sections, with free ports in place of the written ones."""
 
-    def __init__(self, directory):
-        super().__init__(directory)
+    def __init__(self, directory, program="bash"):
+        super().__init__(directory, program)
         self.ports = {}
         self._replacements = {}
         self.run(f"export HOME={directory} PYTHONPATH={ROOT} no_proxy='*'")

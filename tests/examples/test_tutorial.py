@@ -8,7 +8,8 @@ import pytest
 
 from tests.consensus.console.programs import TIMEOUT_S, raftyard
 from tests.docs.manual import ROOT
-from tests.examples.reader import Reader
+from tests.examples.reader import Reader, blocks
+from tests.interop import require_program
 
 TEXT = (ROOT / "docs/library/TUTORIAL.md").read_text()
 FILES = dict(re.findall(r"as `(\w+\.py)`:\n\n```python\n(.*?)```", TEXT, re.DOTALL))
@@ -23,11 +24,17 @@ def test_the_tutorial_is_short():
     assert len(TEXT.split()) <= 2500
 
 
+def test_the_commands_need_neither_comments_nor_gnu_sed():
+    """An interactive zsh passes a comment to the command as arguments."""
+    assert not re.search("#|sed -i", "".join(blocks("TUTORIAL")))
+
+
 @pytest.fixture
-def reader(tmp_path):
+def reader(tmp_path, request):
+    interpreter = require_program(getattr(request, "param", "bash"))
     for name, program in FILES.items():
         (tmp_path / name).write_text(program)
-    with contextlib.closing(Reader(tmp_path)) as shell:
+    with contextlib.closing(Reader(tmp_path, interpreter)) as shell:
         shell.run("export PYTEST_DISABLE_PLUGIN_AUTOLOAD=1 PYTEST_PLUGINS=consensus.pytest_plugin")
         yield shell
 
@@ -41,6 +48,7 @@ def test_the_tests_pass_and_find_a_command_that_reads_the_clock(reader):
 
 @pytest.mark.slow
 @pytest.mark.timeout(600)
+@pytest.mark.parametrize("reader", ["bash", "zsh"], indirect=True)
 def test_the_service_survives_a_kill_an_edit_a_restore_and_a_switch(reader, tmp_path):
     def follow(title):
         return reader.follow("TUTORIAL", title)
@@ -74,7 +82,7 @@ def test_the_service_survives_a_kill_an_edit_a_restore_and_a_switch(reader, tmp_
 
     deployed = follow("Deploy a changed command")
     assert "no obstacle found" in deployed.lower()
-    counts = re.search(r"'v2'\n(?: +(\d+) edsger\n)?(?: +(\d+) Edsger\n)?\Z", deployed)
+    counts = re.search(r"'\w{12}'\n(?: +(\d+) edsger\n)?(?: +(\d+) Edsger\n)?\Z", deployed)
     assert sum(map(int, counts.groups("0"))) == 20
     reader.run("raftyard call reserve seat=5 guest=donald")
     assert '"Donald"' in reader.run("raftyard query taken")

@@ -107,16 +107,20 @@ def _describe(
 
 
 def code_differences(table: ReportTable) -> dict[str, Problem]:
-    """Return a problem for each command whose code is another on some member."""
-    return {
-        f"{machine}.{method}": Problem(
-            Code.CODE_DIFFERS,
-            f"member {member} has other code for the command {machine}.{method}. If its effect has "
-            "changed, a call makes the states differ: give the new behaviour a new name",
-        )
-        for member, report in table.with_own_label().items()
-        for machine, method in changed_commands(table.own["program"], report["program"])
-    }
+    """Return a problem for each member that has this member's label, but other code."""
+    problems = {}
+    for member, report in table.with_own_label().items():
+        changed = list(changed_commands(table.own["program"], report["program"]))
+        if changed:
+            machine, method = changed[0]
+            more = f" and {len(changed) - 1} more" if len(changed) > 1 else ""
+            problems[member] = Problem(
+                Code.CODE_DIFFERS,
+                f"member {member} has other code for the command {machine}.{method}{more}. If an "
+                "effect has changed, a call makes the states differ: give the program a new label, "
+                "and deploy it with `raftyard switch`",
+            )
+    return problems
 
 
 def environment_differences(table: ReportTable) -> dict[str, Problem]:

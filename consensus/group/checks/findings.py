@@ -27,6 +27,8 @@ class Change(NamedTuple):
 
     text: str
     remedy: str
+    needs_migration: bool = False
+    """Stored values keep a type that the program no longer declares."""
 
     def __str__(self) -> str:
         return f"{self.text}. {self.remedy}"
@@ -47,6 +49,10 @@ class Findings:
         self.obstacles: list[Change] = []
         """The obstacles to a rolling restart. A member that starts does not look for them."""
         self.changes_label = False
+        self.lacks_trial = False
+        """The migrations could not be tried."""
+        self.lacks_migration = False
+        """A change in a state needs a migration, but its machine has no new version."""
         self.notes: list[str] = []
         """Intended effects that the operator should know before the deployment."""
         self.states: dict[MethodAdapter, Any] = {}
@@ -60,6 +66,9 @@ class Findings:
 
     def is_refused(self, change: Change) -> bool:
         return change in self._refused
+
+    def changes_in(self, place: str) -> list[Change]:
+        return [change for change, places in self._places.items() if place in places]
 
     def refusals(self) -> list[str]:
         return [self._text(each) for each in self._places if each in self._refused]

@@ -49,6 +49,7 @@ def _retyped(subject: str, value: Any, present: list[str]) -> Change:
         f"{subject} is declared as {' | '.join(present)} now, but a stored value stays a "
         f"{type_text(value)}",
         "Accept both types, or declare a version and convert the values in its @migration",
+        needs_migration=True,
     )
 
 

@@ -1,7 +1,7 @@
-# kubectl apply --kustomize deploy/machine/kubernetes
+# Apply these files with deploy.sh or Argo CD, which run the Jobs in their order.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
-resources: [services.yaml, statefulset.yaml]
+resources: [services.yaml, statefulset.yaml, jobs.yaml]
 # For scheduled backups on a second volume:
 # patches: [{ path: backups.yaml, target: { kind: StatefulSet } }]
 images:
@@ -9,3 +9,10 @@ images:
   - name: machine
     newName: localhost/machine
     newTag: local
+replacements:
+  - source:
+      kind: StatefulSet
+      fieldPath: spec.template.spec.containers.0.env.[name=MACHINE].value
+    targets:
+      - select: { kind: Job }
+        fieldPaths: ["spec.template.spec.containers.0.env.[name=MACHINE].value"]

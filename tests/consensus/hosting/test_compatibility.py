@@ -191,6 +191,7 @@ def test_the_checkpoint_beside_a_machine_on_disk_is_checked(release, tmp_path):
         check_release(machines(release(RENAMED_FIELD)), tmp_path / "data")
 
 
+@pytest.mark.slow
 def test_the_command_has_exit_codes(member, release, tmp_path):
     def check(module, against, *options):
         arguments = ["check", f"{module.__name__}:Shop", "--against", str(against), *options]

@@ -14,6 +14,7 @@ OTHER_EFFECT = ("visits += 1", "visits += 2")
 LABEL = ("(MethodMachine)", '(MethodMachine, label="v2")')
 
 
+@pytest.mark.slow
 def test_the_last_line_is_the_verdict(member, release):
     def check(*changes, strict=False):
         machine = f"{release(*changes).__name__}:Shop"

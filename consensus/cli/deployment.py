@@ -1,0 +1,212 @@
+"""What ``raftyard switch --machine`` does before the members restart. The first row applies.
+
+| the group | the deployment |
+|---|---|
+| rejects the client | fails |
+| has no leader | fails. With ``allows_down``, runs the command, and then decides again |
+| switches to this label | joins that switch |
+| switches from this label | aborts that switch |
+| has this label | checks the program |
+| has another label | checks the program, and begins a switch |
+
+The row follows only from the group's report, so a deployment can be repeated at any point.
+"""
+
+from __future__ import annotations
+
+import socket
+import time
+from collections.abc import Iterable
+from typing import Final
+from urllib.parse import urlsplit
+
+import attrs
+import click
+
+from consensus.cli.checker import Check, CheckResult, Verdict
+from consensus.cli.rollout import (
+    POLL_S,
+    START_GRACE_S,
+    STILL_OPEN,
+    DeployCommand,
+    DeploymentFailed,
+    Exit,
+    Rollout,
+    Voters,
+    leaders_report,
+    reasons_to_wait,
+)
+from consensus.errors import ConsensusError, SwitchRefused
+from consensus.group.switch.messages import program
+from consensus.remote.client import SyncClient
+from consensus.report import GroupReport
+
+CONNECT_TIMEOUT_S: Final = 3.0
+SAVE_TIMEOUT_S: Final = 120.0
+"""A group that answers has at least this time to save its state."""
+
+
+@attrs.frozen(kw_only=True)
+class Deployment:
+    """The deployment of the program with ``label``. The fields are the command's options."""
+
+    client: SyncClient
+    label: str
+    check: Check
+    command: DeployCommand
+    timeout_s: float
+    wait_s: float
+    allows_down: bool
+    is_forced: bool
+
+    def run(self) -> None:
+        """Return if the deployment has succeeded; otherwise raise ``DeploymentFailed``."""
+        if report := self._find_group(self.timeout_s):
+            index = self._prepare(report)
+        else:
+            self._check_down()
+            click.echo("no group answers, so nothing was checked, and no switch has begun")
+            index = self._deploy_first() if self.command.words else 0
+        if self.command.words:
+            Rollout(
+                self.client, self.command, self.label, index, self.wait_s, aborts_late=True
+            ).run()
+
+    def _find_group(self, timeout_s: float) -> GroupReport | None:
+        ends_s = time.monotonic() + timeout_s
+        while (report := leaders_report(self.client)) is None and time.monotonic() < ends_s:
+            time.sleep(POLL_S)
+        return report
+
+    def _check_down(self) -> None:
+        """Refuse to continue without a group, unless it is down and the operator expects that."""
+        statuses = self.client.status()
+        errors = [status["error"] for status in statuses.values() if "error" in status]
+        is_silent = len(errors) == len(statuses)
+        if is_silent and (rejection := self._rejection(statuses)):
+            raise DeploymentFailed(Exit.REFUSED, f"{rejection}. Nothing was deployed")
+        if not self.allows_down:
+            cause = errors[0] if is_silent else "the members have no leader"
+            raise DeploymentFailed(
+                Exit.REFUSED,
+                f"no group answers: {cause}. For a first installation, or if the members do not "
+                "start, add --allow-down",
+            )
+
+    def _rejection(self, endpoints: Iterable[str]) -> str | None:
+        """Return the error of a port that is open, but ends a request instead of answering it.
+
+        With a wrong secret or certificate, a client may see only a closed connection. A member that
+        starts or crashes meanwhile does not listen both before and after the request.
+        """
+        listening = [endpoint for endpoint in endpoints if _listens(endpoint)]
+        statuses = self.client.status()
+        for endpoint in listening:
+            error: str = statuses[endpoint].get("error", "")
+            is_slow = error.endswith(("Timeout", "in time"))
+            if error and not is_slow and _listens(endpoint):
+                return error
+        return None
+
+    def _deploy_first(self) -> int:
+        """Run the command, and then prepare the group that it has started."""
+        self.command.start()
+        self.command.wait()
+        failure = self.command.failure
+        report = self._find_group(min(self.wait_s, START_GRACE_S) if failure else self.wait_s)
+        if report is None:
+            cause = failure or "the deploy command has run"
+            text = f"{cause}, and no group answers. Read the members' logs"
+            raise DeploymentFailed(Exit.WAITING, text)
+        try:
+            return self._prepare(report)
+        except (DeploymentFailed, ConsensusError) as error:  # the members have this program now
+            raise DeploymentFailed(Exit.WAITING, f"{error}\n{STILL_OPEN}") from None
+
+    def _prepare(self, report: GroupReport) -> int:
+        """Make it safe to restart the members; return the index of the last step of a switch."""
+        if self._needs_check(report):
+            self._check(report)
+            report = self._find_group(self.timeout_s) or report  # a check can take minutes
+        if report.next_label == self.label:
+            return self._join(report)
+        if report.label != self.label:
+            return self._begin()
+        if report.next_label is None:
+            click.echo(f"the group has {program(self.label)} already, so it needs no switch")
+            return report.switch_index
+        if self.client.abort_switch() != self.label:
+            text = "the open switch has finished meanwhile. Repeat the deployment"
+            raise DeploymentFailed(Exit.REFUSED, text)
+        click.echo(f"the switch to {program(report.next_label)} was aborted")
+        return report.switch_index + 1
+
+    def _needs_check(self, report: GroupReport) -> bool:
+        if report.label != self.label:
+            return report.next_label != self.label
+        # No check may prevent a return to the group's own program.
+        is_rollback = report.next_label is not None or not Voters(report).with_label(self.label)
+        return not is_rollback and self.command.started_s is None
+
+    def _check(self, report: GroupReport) -> None:
+        result = self.check.run()
+        result.print_findings()
+        doubt = _doubt(result)
+        if result.verdict is Verdict.CANNOT_START:
+            refusal = result.error
+        elif doubt and not self.is_forced:
+            refusal = f"{doubt}. No switch has begun. --force deploys the program nevertheless"
+        else:
+            click.echo(f"check: {doubt or result.verdict}")
+            return
+        for reason in reasons_to_wait(report):
+            click.echo(reason, err=True)
+        raise DeploymentFailed(Exit.REFUSED, refusal)
+
+    def _join(self, report: GroupReport) -> int:
+        # An interrupted run may not have waited until the voters had saved their state.
+        if report.label != self.label and not Voters(report).with_label(self.label):
+            return self._begin()
+        click.echo(f"the switch to {program(self.label)} is open already")
+        return report.switch_index
+
+    def _begin(self) -> int:
+        try:
+            return begin(self.client, self.label, max(self.timeout_s, SAVE_TIMEOUT_S))
+        except SwitchRefused:
+            report = leaders_report(self.client)
+            if report is None or report.label != self.label:
+                raise
+            return report.switch_index  # another run has been faster
+
+
+def begin(client: SyncClient, label: str, timeout_s: float | None = None) -> int:
+    """Begin a switch, or abort the open switch from ``label``; return the index of that step."""
+    before = leaders_report(client)
+    index = client.begin_switch(label, timeout_s)
+    if before and before.label == label:
+        click.echo(f"the open switch was aborted, and the group continues with {program(label)}")
+    else:
+        click.echo(f"commands wait until a majority of the voters has {program(label)}")
+    return index
+
+
+def _doubt(result: CheckResult) -> str:
+    """Return an uncertain reason against the deployment, or ""."""
+    if result.verdict is Verdict.NOT_CHECKED:
+        return f"the program was not checked: {result.error}"
+    if result.verdict is Verdict.NEEDS_SWITCH:
+        return "the program needs a switch, but has the group's label"
+    if result.lacks_migration:
+        return "stored values would keep another type than the program expects"
+    return ""
+
+
+def _listens(endpoint: str) -> bool:
+    url = urlsplit(endpoint)
+    port = url.port or (443 if url.scheme == "https" else 80)
+    try:
+        socket.create_connection((url.hostname, port), CONNECT_TIMEOUT_S).close()
+    except OSError:
+        return False
+    return True

@@ -1,0 +1,142 @@
+"""The decisions of ``raftyard switch --machine``. ``tests/deploy`` has whole deployments."""
+
+import contextlib
+import os
+import subprocess
+import sys
+
+import pytest
+
+from consensus import proxy
+from tests.deploy.hosts import SECRET, TIMEOUT_S, Hosts, start_unit
+from tests.deploy.releases import MACHINE, PASSES, RAISES, Releases, Shop
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(400)]
+
+DEPLOY = ("--", "echo", "DEPLOYING")
+
+
+def raftyard(release, *arguments, **variables):
+    result = subprocess.run(
+        [sys.executable, "-m", "consensus.cli", *arguments],
+        cwd=release,
+        env=os.environ | {"RAFTYARD_SECRET": SECRET} | variables,
+        capture_output=True,
+        text=True,
+        timeout=TIMEOUT_S,
+        check=False,
+    )
+    return result.returncode, result.stdout + result.stderr
+
+
+class Member(contextlib.ExitStack):
+    """The only member of a group. It has the label "v1", and one sale."""
+
+    def __init__(self, directory):
+        super().__init__()
+        self.hosts = self.enter_context(Hosts(directory))
+        self.client = self.enter_context(self.hosts.client("host-a"))
+        self.shop = proxy(self.client, Shop, timeout_s=TIMEOUT_S)
+        self.endpoint = self.hosts.address("host-a", 8001)
+        self.release = Releases(directory)
+        self.first = self.release(1, label="'v1'")
+
+    def start(self, release):
+        if self.hosts.processes:
+            self.hosts.stop("host-a")
+        settings = {"MACHINE": MACHINE, "MEMBERS": "a=http://host-a:7001", "START": ""}
+        start_unit(self.hosts, "host-a", PYTHONPATH=str(release), **settings)
+        self.hosts.wait_for("/livez", "host-a")
+
+    def switch(self, release, *arguments, **variables):
+        options = ["--machine", MACHINE, "--endpoints", self.endpoint, "--timeout=30"]
+        return raftyard(release, "switch", *options, *arguments, **variables)
+
+    def refusal(self, release, *options, **variables):
+        """Return the output of a deployment that must do nothing."""
+        index = self.client.report().switch_index
+        code, output = self.switch(release, *options, *DEPLOY, **variables)
+        assert (code, "DEPLOYING" in output) == (1, False), output
+        assert self.client.report().switch_index == index
+        return output
+
+    def verify(self, price):
+        self.shop.sell(1)
+        assert self.shop.read()[0] == [(0, 1), (1, price)]
+        self.hosts.wait_for("/health", "host-a")
+
+
+@pytest.fixture
+def member(tmp_path):
+    with Member(tmp_path) as member:
+        member.start(member.first)
+        member.shop.sell(0)
+        yield member
+
+
+def test_no_option_overrides_a_certain_failure(member):
+    wrong = {"RAFTYARD_SECRET": "another secret of these tests"}
+    assert "secret" in member.refusal(member.first, "--allow-down", "--timeout=1", **wrong)
+    assert "ValueError" in member.refusal(member.release(2, RAISES), "--force")
+    assert "ModuleNotFound" in member.refusal(member.release(2, "import missing"), "--force")
+
+
+@pytest.mark.drill("refusal: uncertain finding of the check")
+def test_force_overrides_an_uncertain_finding(member):
+    assert "needs a switch" in member.refusal(member.release(2, label="'v1'"))
+    assert "stays a list" in member.refusal(member.release(2, initial="set()"))
+    hanging = member.release(2, "time.sleep(1000)")
+    assert "longer than --check-timeout" in member.refusal(hanging, "--check-timeout=3")
+    ending = member.release(2, "if not IS_MEMBER: os._exit(0)")
+    assert raftyard(ending, "check", MACHINE, "--against", member.endpoint)[0] == 2
+    assert "--force deploys" in member.refusal(ending)
+    assert member.switch(ending, "--force")[0] == 0
+    member.start(ending)
+    member.verify(price=2)
+
+
+def test_an_open_switch_is_joined_replaced_or_aborted(member):
+    unlabelled = member.release(2, label="''")
+    assert member.switch(unlabelled)[0] == 0
+    begun = member.client.report()
+    assert member.switch(unlabelled)[0] == 0
+    assert (begun.next_label, begun.switch_index) == ("", member.client.report().switch_index)
+    code, output = member.switch(member.release(3, PASSES, initial="()"), "--wait=1", *DEPLOY)
+    assert (code, "continues with the program 'v1'" in output) == (4, True), output
+    member.verify(price=1)
+
+
+def test_a_failed_deployment_leaves_the_switch_of_another_operator(member):
+    other = (
+        f"{sys.executable} -m consensus.cli switch v3 --timeout=30 --endpoints {member.endpoint}"
+    )
+    assert member.switch(member.release(2), "--", "sh", "-c", f"{other}; false")[0] == 3
+    assert member.client.report().next_label == "v3"
+
+
+@pytest.mark.drill("SWITCH.md#special-cases")
+def test_a_label_that_was_deployed_without_a_switch(member):
+    second = member.release(2)
+    member.start(second)
+    code, output = member.switch(member.first, "--wait=1", *DEPLOY)
+    assert (code, "DEPLOYING" in output) == (3, True), output
+    code, output = member.switch(second, *DEPLOY)
+    assert code == 0, output
+    member.verify(price=2)
+
+
+def test_the_check_warns_about_code_outside_the_label(member):
+    def check(label):
+        release = member.release("build()", at_import="from shop.web import build", label=label)
+        return raftyard(release, "check", MACHINE, "--strict", "--against", member.endpoint)
+
+    code, output = check("source_label(__name__)")
+    assert (code, "commands use shop.web, whose" in output) == (1, True), output
+    assert check("source_label(__name__, 'shop.web')")[0] == 0
+
+
+def test_the_files_of_a_label_are_listed(tmp_path):
+    release = Releases(tmp_path)(1, label="source_label('shop')")
+    *files, label = raftyard(release, "label", MACHINE, "--files")[1].splitlines()
+    assert [line[66:] for line in files] == ["shop/__init__.py", "shop/domain.py", "shop/web.py"]
+    assert raftyard(release, "label", MACHINE) == (0, f"{label}\n")

@@ -1,0 +1,160 @@
+"""The manual's procedures for Kubernetes, with a real API server and real controllers.
+
+No kubelet runs, and ``deploy.sh`` imitates the order in which Helm and Argo CD run the hooks.
+``python -m tests.deploy.test_rollouts`` runs more cases, with the manifests' own delays.
+"""
+
+import contextlib
+import os
+import re
+import shutil
+import subprocess
+import tempfile
+from pathlib import Path
+
+import pytest
+
+from examples.kubernetes.control_plane import MEMBERS, PORTS, ControlPlane
+from tests.deploy.hosts import DEPLOY, ROOT, SECRET, TIMEOUT_S
+from tests.deploy.pods import Pods
+from tests.deploy.releases import (
+    KILLS_MEMBERS,
+    MACHINE,
+    PASSES,
+    RAISES,
+    RAISES_ON_MEMBERS,
+    Load,
+    Releases,
+)
+from tests.interop import free_ports, require_kubernetes
+from tests.waiting import wait_until_sync
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
+
+PAGE = (ROOT / "docs/library/SERVICE.md").read_text()
+MANIFESTS = "deploy/machine/kubernetes"
+
+
+def block(title):
+    return re.search(rf"(?s)# {title}\n.*?```sh\n(.*?)```", PAGE)[1]
+
+
+class Cluster(contextlib.ExitStack):
+    def __init__(self, directory):
+        super().__init__()
+        self.directory = directory
+        self.release = Releases(directory)
+        self._programs = require_kubernetes()
+        shutil.copytree(DEPLOY / "kubernetes", directory / MANIFESTS)
+        self.edit("statefulset.yaml", "statemachines:Map", MACHINE)
+
+    def install(self):
+        """Start the control plane, found the group, and return its release."""
+        plane = self.enter_context(ControlPlane(self.directory, self._programs, free_ports(PORTS)))
+        plane.start_members(*MEMBERS)
+        plane.start_apiserver()
+        plane._launch(
+            "controllers",
+            plane.programs["kube-controller-manager"],
+            *("--kubeconfig=kubeconfig", "--secure-port=0", "--leader-elect=false"),
+            "--controllers=statefulset,job,garbagecollector,serviceaccount",
+        )
+        self.pods = self.enter_context(Pods(self.directory, plane.api))
+        first = self.release(1)
+        self.set_image(first)
+        assert self.run(re.sub(r"secret=\$.*", f"secret='{SECRET}'", block("Kubernetes")))
+        assert self.run("kubectl wait jobs --all --for=condition=Complete --timeout=3m")
+        self.load = self.enter_context(Load(self.pods.endpoints))
+        assert self.load.price() == 1
+        return first
+
+    def edit(self, name, pattern, replacement):
+        path = self.directory / MANIFESTS / name
+        text, count = re.subn(pattern, replacement, path.read_text())
+        assert count
+        path.write_text(text)
+
+    def set_image(self, release):
+        self.edit("kustomization.yaml", "newTag: .*", f"newTag: {release.name}")
+
+    def run(self, script):
+        """Return whether commands succeed. They can reach only this cluster."""
+        variables = {
+            "PATH": f"{self._programs}:{os.environ['PATH']}",
+            "KUBECONFIG": str(self.directory / "kubeconfig"),
+            "HOME": str(self.directory),
+        }
+        command = ["timeout", "400", "sh", "-ec", script]
+        code = subprocess.call(command, cwd=self.directory, env=variables)
+        assert code != 124, f"{script} hangs"
+        return code == 0
+
+    def deploy(self, release):
+        self.set_image(release)
+        return self.run(f"{MANIFESTS}/deploy.sh")
+
+    def pods_with(self, release):
+        return sum(member["image"].endswith(release.name) for member in self.pods.containers())
+
+
+def fail_and_roll_back(cluster, bad, good):
+    price = cluster.load.price()
+    assert not cluster.deploy(bad)
+    assert cluster.load.price() == price
+    assert cluster.pods_with(bad) == 1
+    assert cluster.deploy(good)
+    assert cluster.pods_with(good) == 3
+
+
+def add_volume_for_backups(cluster):
+    cluster.edit("kustomization.yaml", "# patches", "patches")
+    assert cluster.run(block("Add a volume for backups"))
+    assert sum("/mnt/backups" in str(member) for member in cluster.pods.containers()) == 3
+    wait_until_sync(lambda: list(cluster.directory.glob("backups/*.backup")), TIMEOUT_S)
+    assert cluster.run("kubectl delete pod machine-2")  # ``verify`` needs its return
+
+
+@pytest.mark.drill("CHANGING.md#with-kubernetes")
+@pytest.mark.drill("SERVICE.md#add-a-volume-for-backups")
+def test_a_failed_trial_a_rollback_a_migration_and_a_new_volume(tmp_path):
+    with Cluster(tmp_path) as cluster:
+        cluster.edit("statefulset.yaml", "minReadySeconds: .*", "minReadySeconds: 0")
+        first = cluster.install()
+        fail_and_roll_back(cluster, cluster.release(2, RAISES_ON_MEMBERS), first)
+        assert cluster.deploy(cluster.release(2, PASSES))
+        assert cluster.load.price() == 2
+        add_volume_for_backups(cluster)
+        cluster.load.verify(migrated=[2])
+
+
+def main():
+    with tempfile.TemporaryDirectory() as directory, Cluster(Path(directory)) as cluster:
+        first = cluster.install()
+        assert not cluster.deploy(cluster.release(2, RAISES))
+        assert cluster.pods_with(first) == 3
+        fail_and_roll_back(cluster, cluster.release(2, KILLS_MEMBERS), first)
+
+        # Without the Jobs, the update stalls at the first pod. So it does after an early abort.
+        second = cluster.release(2, PASSES)
+        cluster.set_image(second)
+        assert cluster.run(f"kubectl apply --kustomize {MANIFESTS} --selector '!raftyard/step'")
+        assert not cluster.run("kubectl rollout status statefulset/machine --timeout=30s")
+        cluster.load.client.begin_switch(
+            cluster.load.client.report().details["machine-2"].label, 60
+        )
+        assert cluster.run("kubectl wait pod/machine-2 --for=condition=Ready")
+        cluster.load.client.abort_switch()
+        assert not cluster.run("kubectl rollout status statefulset/machine --timeout=20s")
+        assert (cluster.pods_with(second), cluster.load.price()) == (1, 1)
+        assert cluster.deploy(second)
+
+        switch_index = cluster.load.client.report().switch_index
+        assert cluster.deploy(cluster.release(2, PASSES))
+        assert cluster.load.client.report().switch_index == switch_index
+        add_volume_for_backups(cluster)
+        cluster.load.verify(migrated=[2])
+        print(f"each member has all {len(cluster.load.acknowledged)} acknowledged sales")
+
+
+if __name__ == "__main__":
+    main()
