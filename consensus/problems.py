@@ -130,7 +130,7 @@ class Code(enum.StrEnum):
     CODE_DIFFERS = (
         "code-differs",
         _WARNING,
-        "Finish the upgrade. Declare a command with another effect as a new version.",
+        "Finish the upgrade. Deploy another effect with a new label and a switch.",
     )
     REPLAYED_WITH_NEW_CODE = (
         "replayed-with-new-code",

@@ -12,9 +12,9 @@ import click
 
 from consensus.cli.checker import TIME_LIMIT_S, Check, Verdict
 from consensus.cli.common import EXIT_FAILED, client_settings, fail
-from consensus.cli.inspection import _load
 from consensus.errors import ConsensusError
 from consensus.hosting.compatibility import program_label
+from consensus.hosting.loading import load_machines
 from consensus.machines.sources import source_files
 
 EXIT_NOT_CHECKED: Final = 2
@@ -107,4 +107,4 @@ def show_label(machines: tuple[str, ...], files: bool) -> None:
 def load_label(machines: tuple[str, ...]) -> str:
     """Import a program, and return its label."""
     with tempfile.TemporaryDirectory(prefix="raftyard-") as directory:
-        return program_label(_load(machines, Path(directory)))
+        return program_label(load_machines(machines, Path(directory)))

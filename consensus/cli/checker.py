@@ -16,10 +16,10 @@ from typing import Any, Final, NamedTuple
 
 import click
 
-from consensus.cli.inspection import _load
 from consensus.errors import ConsensusError, IncompatibleProgram
 from consensus.group.checks.findings import Findings
 from consensus.hosting.compatibility import check_against
+from consensus.hosting.loading import load_machines
 
 TIME_LIMIT_S: Final = 600.0
 
@@ -91,7 +91,7 @@ def _run_child(check: Check, directory: str, sender: Connection) -> None:
     threading.Thread(target=_end_with_parent, daemon=True).start()
     tempfile.tempdir = directory
     try:
-        machine = _load(check.machines, Path(directory, "machine"))
+        machine = load_machines(check.machines, Path(directory, "machine"))
         findings = check_against(machine, check.against, check.skip_calls, **check.client_options)
         result = _result_of(findings)
     except IncompatibleProgram as error:

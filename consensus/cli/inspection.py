@@ -34,7 +34,6 @@ COMPARISON_TIMEOUT_S: Final = 60.0
 COMPARISON_SLOWDOWN: Final = 5
 """The replay without a skip also gets this multiple of the time of the replay with the skip."""
 
-_load = load_machines
 _PATH: Final = click.Path(path_type=Path)
 _INDEX: Final = click.IntRange(min=0)
 _data_dir = click.option(

@@ -238,8 +238,8 @@ class Rollout:
 
     def _can_abort(self, voters: Voters) -> bool:
         report = voters.report
-        is_own = report.next_label == self._label and report.label != self._label
-        return is_own and voters.have_majority(report.label)
+        is_own = report.next_label == self._label
+        return is_own and not report.is_migrating and voters.have_majority(report.label)
 
     def _wait_for_group(self, ended_s: float) -> GroupReport:
         """Return the first report in which the group takes commands with the label."""
@@ -286,9 +286,10 @@ class Rollout:
                 if kept_label != self._label:
                     raise self._ended_with(kept_label, f"{cause}, so the switch was aborted")
         elif self._is_stuck():
-            is_migrating = report.label == self._label
-            remedy = "a corrected program" if is_migrating else "the former or a corrected program"
-            raise DeploymentFailed(Exit.WAITING, f"{cause}, and commands wait. Deploy {remedy}")
+            remedy = "Deploy the former or a corrected program"
+            if report.is_migrating:  # only the members know whether there is a way back
+                remedy = "Follow the members' advice above"
+            raise DeploymentFailed(Exit.WAITING, f"{cause}, and commands wait. {remedy}")
 
     def _ended_with(self, label: str, cause: str) -> DeploymentFailed:
         """Return the outcome for a group that is to continue with another program."""

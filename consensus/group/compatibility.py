@@ -52,7 +52,7 @@ from consensus.group.time.schedule import TIME, Schedule
 from consensus.group.versions.activation import RELEASE, ActiveRelease
 from consensus.machines.calls import decode_call
 from consensus.machines.frames import read_sections
-from consensus.machines.labels import are_labels_ignored, label_of
+from consensus.machines.labels import label_of
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.progress import with_progress
 from consensus.machines.router import PROGRAM, Router, SectionReader, missing_machine
@@ -117,8 +117,6 @@ class CompatibilityCheck:
     @property
     def changes_label(self) -> bool:
         """Whether the program needs a switch, so that it never runs beside the former program."""
-        if are_labels_ignored():
-            return True
         last_label = self._stored.last_label
         return self._label != (self._snapshot_label if last_label is None else last_label)
 

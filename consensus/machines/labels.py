@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Iterable
 from typing import Final
 
@@ -12,7 +11,6 @@ from consensus.machines.sources import require_sources
 
 LABEL_CHARACTERS_MAX: Final = 100
 
-_IGNORED: Final = threading.Event()
 _overriding_label: str | None = None
 
 
@@ -20,16 +18,6 @@ def override_label(label: str) -> None:
     """Give all programs in this process a label that their host has chosen."""
     global _overriding_label
     _overriding_label = label
-
-
-def ignore_labels() -> None:
-    """Give all programs in this process the empty label, because its host never mixes programs."""
-    _IGNORED.set()
-
-
-def are_labels_ignored() -> bool:
-    """Return whether ``ignore_labels`` was called, as ``raftyard dev`` does."""
-    return _IGNORED.is_set()
 
 
 def check_label(label: object) -> None:
@@ -58,4 +46,4 @@ def label_of(adapters: Iterable[Adapter]) -> str:
         )
     if _overriding_label is not None:
         return _overriding_label
-    return "" if are_labels_ignored() else str(next(iter(labels), ""))
+    return str(next(iter(labels), ""))

@@ -125,6 +125,16 @@ def test_a_label_that_was_deployed_without_a_switch(member):
     member.verify(price=2)
 
 
+def test_a_rollback_after_migrate_names_the_restore(member):
+    is_live = "IS_MEMBER and threading.current_thread().name != 'raftyard-trial'"
+    second = member.release(2, PASSES, f"if {is_live}: {RAISES}", at_import="import threading")
+    assert member.switch(second)[0] == 0
+    member.start(second)
+    code, output = member.switch(second, *DEPLOY)
+    assert (code, "Follow the members' advice" in output) == (3, True), output
+    assert "restore all members" in member.refusal(member.first, "--force")
+
+
 def test_the_check_warns_about_code_outside_the_label(member):
     def check(label):
         release = member.release("build()", at_import="from shop.web import build", label=label)
