@@ -12,7 +12,7 @@ from tests.waiting import wait_until_sync
 pytestmark = pytest.mark.slow
 
 
-class Former(MethodMachine, name="shop", label="v1"):
+class Former(MethodMachine, label="v1"):
     def __init__(self):
         self.total = 0
 
@@ -29,7 +29,7 @@ class Former(MethodMachine, name="shop", label="v1"):
         return self.total
 
 
-class Hotfix(Former, name="shop"):
+class Hotfix(Former):
     @command
     def buy(self):
         self.total += 2
@@ -39,8 +39,11 @@ class Hotfix(Former, name="shop"):
         self.total -= 2
 
 
-class Labelled(Hotfix, name="shop", label="v2"):
+class Labelled(Hotfix, label="v2"):
     pass
+
+
+Hotfix.__name__ = Labelled.__name__ = Former.__name__  # they are releases of one class
 
 
 @pytest.mark.drill("code-differs")
@@ -69,12 +72,13 @@ def test_a_former_client_is_told_that_its_call_has_run():
     class Receipt(enum.Enum):
         PAID = 1
 
-    class Later(Former, name="shop"):
+    class Later(Former):
         @command
         def buy(self) -> Receipt:
             self.total += 1
             return Receipt.PAID
 
+    Later.__name__ = Former.__name__
     with ReplicaGroup(Later, size=1, ports=True) as group:
         with pytest.raises(InvalidValue, match=r"the call has run.*Do not repeat"):
             proxy(group.client(), Former, timeout_s=60).buy()
