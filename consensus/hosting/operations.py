@@ -91,7 +91,12 @@ class LocalOperations(MemberOperations):
             return error.args[0]
         if not self._runner.is_live:
             return Problem(Code.MEMBER_HALTED, str(error))
-        has_leader = self._runner.status().engine.leader is not None
+        status = self._runner.status()
+        # Equal texts count as one problem, and a client that wants a backup looks for this code.
+        for problem in map(Problem.of, status.problems):
+            if problem.code is Code.LABEL_DIFFERS and problem.text == str(error):
+                return problem
+        has_leader = status.engine.leader is not None
         return Problem(Code.NOT_READY if has_leader else Code.NO_LEADER, str(error))
 
     async def report(self, timeout_s: float | None = None) -> GroupReport:

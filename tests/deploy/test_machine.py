@@ -44,6 +44,14 @@ def start_pod(hosts, number, founding=False, survivor=None, **overrides):
     return hosts.start(pod_host(number), CONTAINER["command"], variables | overrides)
 
 
+def assert_intact(hosts, host, value):
+    """Check that the group has its data, takes a command, and has no warning."""
+    assert hosts.value_on(host) == value
+    hosts.put_on(host)
+    with hosts.client(host) as client:
+        wait_until_sync(lambda: not client.report().problems, TIMEOUT_S)
+
+
 def test_systemd_accepts_the_unit(tmp_path):
     unit = tmp_path / "raftyard@shop.service"
     unit.write_text(UNIT)
@@ -71,6 +79,8 @@ def test_the_patch_for_backups_gives_a_valid_manifest(tmp_path):
     assert "passed for resource" in subprocess.check_output(command, cwd=tmp_path, text=True)
 
 
+@pytest.mark.drill("SERVICE.md#add-or-replace-a-member")
+@pytest.mark.drill("SERVICE.md#remove-a-member")
 def test_the_unit_founds_a_group_only_on_request(tmp_path, capfd):
     with Hosts(tmp_path) as hosts, socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
         assert start_unit(hosts, "host-a").wait(TIMEOUT_S) != 0
@@ -97,7 +107,13 @@ def test_the_unit_founds_a_group_only_on_request(tmp_path, capfd):
         hosts.wait_for("/health", "host-c")
         assert hosts.value_on("host-c") == value
 
+        with hosts.client("host-a") as client:
+            client.remove_member("b")
+        hosts.processes["host-b"].terminate()
+        assert_intact(hosts, "host-c", value)
 
+
+@pytest.mark.drill("SERVICE.md#restore-a-backup")
 def test_shards_and_a_restore(tmp_path):
     page = (ROOT / "docs/library/SERVICE.md").read_text()
     exec(re.search(r"```python\n(.*?)```", page, re.DOTALL)[1], example := {})
@@ -121,6 +137,7 @@ def test_shards_and_a_restore(tmp_path):
             start_unit(first, "host-a", "shard0", START=start, **alone)
             first.wait_for("/health", "host-a")
             assert first.value_on("host-a") == value
+        assert_intact(first, "host-a", value)
 
 
 def test_pods_found_a_group_once_and_then_join_it(tmp_path, capfd):
@@ -161,6 +178,7 @@ def test_pods_found_a_group_once_and_then_join_it(tmp_path, capfd):
             assert hosts.value_on(pods[number]) == value
 
 
+@pytest.mark.drill("SERVICE.md#recover-from-a-lost-majority")
 def test_a_recovery_survives_restarts_and_can_be_repeated(tmp_path):
     alone = {"MEMBERS": "a=http://host-a:7001"}
     with Hosts(tmp_path) as hosts:
@@ -181,3 +199,4 @@ def test_a_recovery_survives_restarts_and_can_be_repeated(tmp_path):
             for flags in "--force-new-cluster", "--force-new-cluster", "":
                 restart_survivor(flags)
             assert hosts.value_on("host-a") == value
+        assert_intact(hosts, "host-a", value)
