@@ -91,6 +91,8 @@ class TrialRun:
                 self._copies[name] = copy
         self.ended = Flag()
         self._abandoned = Flag()
+        self._has_begun = False
+        """From then on, no error may look like a trial that could not begin."""
         self._outcome: MigrationTrial | BaseException = Stopped(_ABANDONED)
 
     def start(self) -> None:
@@ -111,7 +113,11 @@ class TrialRun:
         try:
             self._outcome = self.run()
         except BaseException as error:
-            self._outcome = error
+            if not self._has_begun:
+                self._outcome = error
+            elif not isinstance(self._outcome, MigrationTrial):  # otherwise it is of the cleanup
+                problem = f"the migrations have ended with {type(error).__name__}"
+                self._outcome = MigrationTrial([problem], is_complete=False)
         finally:
             self._copies.clear()
             self.ended.set()
@@ -133,7 +139,9 @@ class TrialRun:
             try:
                 runner.run(node.start())
                 _reload_states(node)
-                return runner.run(self._migrate_unless_abandoned(node))
+                self._has_begun = True
+                self._outcome = runner.run(self._migrate_unless_abandoned(node))
+                return self._outcome
             finally:
                 runner.run(node.stop())
 

@@ -263,7 +263,7 @@ class FormerCheckpointAttachment(Attachment):
         with storage_directory(self._engine, resources) as directory:
             checkpoint = former_checkpoint(directory, gate.label) if gate.is_enforced else None
             if checkpoint is not None:
-                self._machine.open_storage(directory, checkpoint)
+                self._machine.start_from(directory, checkpoint)
                 return
         log.warning(
             "this program has no machine on disk any more, so it does not read the checkpoint. "

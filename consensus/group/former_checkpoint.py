@@ -37,7 +37,7 @@ class FormerCheckpointMachine(GroupMachine):
     """The position of the checkpoint from which the member has started, while that file exists."""
     is_starting = True
 
-    def open_storage(self, directory: Path, checkpoint: Checkpoint) -> None:
+    def start_from(self, directory: Path, checkpoint: Checkpoint) -> None:
         """Load the checkpoint, unless a snapshot has replaced it."""
         self._directory = directory
         self._position = checkpoint.position

@@ -82,7 +82,7 @@ class LeaderRetry:
             if failed is None:
                 raise NotLeader(None, "the group had no leader in time") from error
             try:
-                return await call(ends_s - loop.time())
+                return await call(max(0.0, ends_s - loop.time()))
             except (ProposalDropped, ReadFailed) as latest:
                 error = latest
         raise error

@@ -127,6 +127,13 @@ class ProposalQueue:
         self._stamps: dict[bytes, int] = {}
         """Commands that do not wait, with their timestamps."""
 
+    def use_gate(
+        self, prefixes: tuple[bytes, ...], certain_to_run: Callable[[], Sequence[Committed]]
+    ) -> None:
+        """Serve a layer that can drop committed commands, and whose entries get no header."""
+        self.without_header += prefixes
+        self.unapplied = certain_to_run
+
     def add(
         self, command: bytes, timeout_s: float, applied: asyncio.Future[Applied]
     ) -> tuple[int, TimeoutGroup]:

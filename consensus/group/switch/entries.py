@@ -16,10 +16,12 @@ import json
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
+from consensus.errors import InvalidCommand
 from consensus.group.calls.headers import MAGIC
 from consensus.group.switch.rules import Action, Kind, SwitchState, SwitchStep
 from consensus.group.time.schedule import TIME
 from consensus.group.versions import activation
+from consensus.machines.calls import decode_call
 from consensus.machines.prefixes import prefix_of
 from consensus.node.layer import VOTE_PREFIX
 from consensus.runtime.releases import RELEASE_0_5, RELEASE_0_6, Release
@@ -37,7 +39,6 @@ DIGEST_BYTES: Final = 8
 HEADER_BYTES: Final = len(COMMAND_KIND) + DIGEST_BYTES
 
 _TIME_PREFIX: Final = prefix_of(TIME)
-_TIMER_SUFFIX: Final = b'"method":"run"}'
 
 
 class LabelledCommand(NamedTuple):
@@ -88,10 +89,19 @@ def read_entry(logged: bytes) -> SwitchStep | LabelledCommand:
     if command.startswith((COMMAND_KIND, MIGRATION_KIND)):
         digest = command[len(COMMAND_KIND) : HEADER_BYTES]
         command = command[HEADER_BYTES:]
-    sets_clock = command.startswith(_TIME_PREFIX) and not command.endswith(_TIMER_SUFFIX)
-    if sets_clock or command.startswith(VOTE_PREFIX):
+    if _sets_clock(command) or command.startswith(VOTE_PREFIX):
         kind = Kind.FRAMEWORK
     return LabelledCommand(kind, digest, command)
+
+
+def _sets_clock(command: bytes) -> bool:
+    """The service of the time also logs the runs of timers, which are commands of the program."""
+    if not command.startswith(_TIME_PREFIX):
+        return False
+    try:
+        return decode_call(command.removeprefix(_TIME_PREFIX)).method != "run"
+    except InvalidCommand:  # the bytes of a plain machine
+        return False
 
 
 def without_program_headers(logged: bytes) -> bytes:

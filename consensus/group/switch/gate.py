@@ -144,8 +144,8 @@ class ProgramGate(Service):
         self.label = label if self.is_enforced else ""
         self._header = formats.command_header(self.label)
         self._reports.own["label"] = self.label
-        self._parts.proposals.without_header += (*formats.LOGGED_STEPS, formats.MIGRATION_KIND)
-        self._parts.proposals.unapplied = self._certain_to_run
+        own_entries = (*formats.LOGGED_STEPS, formats.MIGRATION_KIND)
+        self._parts.proposals.use_gate(own_entries, self._certain_to_run)
         self._update()
 
     def start(self) -> None:

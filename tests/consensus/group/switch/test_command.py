@@ -107,6 +107,6 @@ def test_each_failure_says_how_to_continue(tmp_path):
         code, output = switch(cluster, 1, LEDGER_IS_BROKEN="1")
         assert code == 1 and "has failed with ValueError" in output
         code, output = outcome(raftyard(cluster, "switch", "--abort"))
-        assert code == 1 and "corrected program" in output
+        assert code == 0 and "continues with the program without a label" in output
         assert switch(cluster, 2)[0] == 0
         assert state_of(cluster.members[0]) == ([("first", 0)], 0)

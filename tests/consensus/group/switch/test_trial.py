@@ -126,7 +126,7 @@ def test_the_remedies_of_a_failed_trial(replica_group, program, remedy):
     assert_recovered(group, [100, 2])
 
 
-@pytest.mark.parametrize("error", [ValueError, ImportError, MemoryError, SystemExit])
+@pytest.mark.parametrize("error", [ValueError, MemoryError, SystemExit, KeyboardInterrupt])
 def test_a_switch_back_after_a_failed_trial_finds_a_removed_field(replica_group, error):
     def fail():
         raise error
