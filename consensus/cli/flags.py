@@ -250,7 +250,7 @@ def read_accepted_secret(path: Path | str | None) -> bytes:
     """
     if path is not None:
         return _read_file(Path(path), "--accepted-secret-file", may_be_empty=True)
-    return os.environb.get(b"RAFTYARD_ACCEPTED_SECRET", b"").strip()
+    return os.fsencode(os.environ.get("RAFTYARD_ACCEPTED_SECRET", "")).strip()
 
 
 def _read_file(path: Path, flag: str, *, may_be_empty: bool = False) -> bytes:

@@ -16,8 +16,11 @@ import pytest
 from consensus.errors import StorageError
 from consensus.launcher.ports import ReservedPorts, free_addresses, is_in_use
 from consensus.launcher.processes import log_tail, spawn, stop_all
+from consensus.runtime.system import IS_WINDOWS
 from consensus.storage.durable import lock_file, unlock_file
 from consensus.storage.files import RealFileSystem
+from consensus.syncobj import SyncObj
+from consensus.syncobj.batteries import ReplCounter
 from consensus.testing import ReplicaGroup
 from consensus.testing.lifecycle import check_lifecycle
 from statemachines import Counter
@@ -29,6 +32,8 @@ from tests.waiting import wait_until_sync
 pytestmark = pytest.mark.timeout(600)
 
 TIMEOUT_S = 180
+TIMING = {"election_timeout_ms": 1000, "heartbeat_interval_ms": 200}
+"""Under Wine, the short timeouts of tests can cause endless elections."""
 RAFTYARD = ("-m", "consensus.cli")
 
 
@@ -150,7 +155,7 @@ def test_a_database_survives_a_catch_up_a_crash_and_a_restore(directory):
         with contextlib.closing(connection):
             return connection.execute(sql).fetchall()
 
-    with ReplicaGroup(Database, ports=True, snapshot_entries=10, timeout_s=60) as group:
+    with ReplicaGroup(Database, ports=True, snapshot_entries=10, timeout_s=60, **TIMING) as group:
         execute("CREATE TABLE numbers (n)")
         group.stop("c")
         for number in range(40):
@@ -163,5 +168,15 @@ def test_a_database_survives_a_catch_up_a_crash_and_a_restore(directory):
     assert "numbers" in python(*RAFTYARD, "backup", "show", "backup")
 
 
+@pytest.mark.skipif(IS_WINDOWS, reason="needs Linux or macOS")
+def test_the_api_of_pysyncobj_replicates():
+    counter = ReplCounter()
+    node = SyncObj(*free_addresses(1), [], consumers=[counter])
+    try:
+        assert counter.add(5, sync=True, timeout=TIMEOUT_S) == 5
+    finally:
+        node.destroy_synchronous()
+
+
 def test_a_history_of_the_lifecycle():
-    check_lifecycle(Counter, seeds=[0])
+    check_lifecycle(Counter, seeds=[0], steps=30, **TIMING)

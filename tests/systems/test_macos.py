@@ -43,5 +43,6 @@ def test_the_simulation_refuses_what_macos_refuses():
     ids=["library", "kvstore", "pysyncobj"],
 )
 def test_these_tests_pass(tests, tmp_path):
-    options = "-q", "-p", "no:cacheprovider", f"--basetemp={tmp_path}"
+    options = "-qx", "-p", "no:cacheprovider", f"--basetemp={tmp_path}"
+    options += "-k", "not import_nothing"  # the simulation itself imports ``consensus``
     assert " passed" in python("-m", "pytest", *options, *tests.split())

@@ -19,7 +19,7 @@ LACKING = {
     "sched_getaffinity sched_setaffinity",
     select: "EPOLLERR EPOLLET EPOLLHUP EPOLLIN EPOLLOUT epoll",
     signal: "pidfd_send_signal",
-    socket: "TCP_KEEPIDLE TCP_USER_TIMEOUT",
+    socket: "TCP_USER_TIMEOUT",
     time: "CLOCK_BOOTTIME",
 }
 REUSE = socket.SOL_SOCKET, socket.SO_REUSEADDR
