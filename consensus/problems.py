@@ -142,11 +142,7 @@ class Code(enum.StrEnum):
         _ERROR,
         "Give all members the same libraries and settings.",
     )
-    SWITCH_OPEN = (
-        "switch-open",
-        _WARNING,
-        "Restart the members with the new program, or run `raftyard switch --abort`.",
-    )
+    SWITCH_OPEN = ("switch-open", _WARNING, "Wait for the end of the switch, or follow the text.")
     LABEL_DIFFERS = (
         "label-differs",
         _ERROR,
@@ -176,11 +172,7 @@ class Code(enum.StrEnum):
     )
 
     # -- migrations
-    MIGRATION_FAILED = (
-        "migration-failed",
-        _ERROR,
-        "Correct the migration or the data, and let the group run the migration again.",
-    )
+    MIGRATION_FAILED = ("migration-failed", _ERROR, "Follow the remedy at the end of the text.")
     MIGRATION_EDITED = "migration-edited", _ERROR, "Undo the edit, and append a new migration."
     MIGRATION_UNKNOWN = "migration-unknown", _ERROR, "Upgrade this member's program."
 
