@@ -145,7 +145,9 @@ class _NativeProvider(EngineProvider):
 
     def _refuse_own_group(self) -> None:
         settings = self._settings
-        if self._stored and self._stored.origin == settings.name:
+        # The first member of a group gets ``join`` after the growth, and may be the last one left.
+        has_shrunk = bool(self.engine.member.driver.core.configuration.removed)
+        if self._stored and self._stored.origin == settings.name and not has_shrunk:
             raise ConfigError(
                 f"cannot join {settings.join}: {settings.directory} has the data of a group that "
                 "this member founded alone. To keep these data, start without join. To join "

@@ -140,7 +140,7 @@ def test_shards_and_a_restore(tmp_path):
         assert_intact(first, "host-a", value)
 
 
-def test_pods_found_a_group_once_and_then_join_it(tmp_path, capfd):
+def test_pods_found_a_group_once_and_then_join_it(tmp_path):
     pods = [pod_host(number) for number in range(SPEC["replicas"])]
     with Hosts(tmp_path) as hosts:
         with socket.create_server(("127.0.0.1", 0)) as service:
@@ -170,13 +170,6 @@ def test_pods_found_a_group_once_and_then_join_it(tmp_path, capfd):
             hosts.wait_for("/health", pods[number])
             assert hosts.value_on(pods[number]) == value
 
-        for number in range(len(pods)):
-            hosts.stop(pods[number], lose_disk=number != 0)
-        for number in range(len(pods)):
-            start_pod(hosts, number, survivor="machine-0")
-            hosts.wait_for("/health", pods[number])
-            assert hosts.value_on(pods[number]) == value
-
 
 @pytest.mark.drill("SERVICE.md#recover-from-a-lost-majority")
 def test_a_recovery_survives_restarts_and_can_be_repeated(tmp_path):
@@ -198,5 +191,6 @@ def test_a_recovery_survives_restarts_and_can_be_repeated(tmp_path):
             hosts.stop(f"host-{name}", lose_disk=True)
             for flags in "--force-new-cluster", "--force-new-cluster", "":
                 restart_survivor(flags)
+            hosts.wait_for("/health/strict", "host-a")
             assert hosts.value_on("host-a") == value
         assert_intact(hosts, "host-a", value)

@@ -27,6 +27,8 @@ def join(hosts, host, name):
     return start_unit(hosts, host, NAME=name, **settings)
 
 
+@pytest.mark.drill("SERVICE.md#add-or-replace-a-member")
+@pytest.mark.drill("SERVICE.md#remove-a-member")
 def test_a_member_that_has_joined_is_replaced_and_its_replacement_is_removed(hosts):
     value = hosts.put_on("host-a")
     for name in "bc":
@@ -46,8 +48,11 @@ def test_a_member_that_has_joined_is_replaced_and_its_replacement_is_removed(hos
         assert hosts.processes["host-c"].wait(TIMEOUT_S) != 0
         assert join(hosts, "host-c", "e").wait(TIMEOUT_S) != 0
         assert set(client.members()) == {"a", "b"}
+    hosts.wait_for("/health/strict", "host-a", "host-b")
+    assert hosts.value_on("host-b") == value
 
 
+@pytest.mark.drill("SERVICE.md#restore-a-backup")
 def test_a_restart_during_a_restore_keeps_later_commands(hosts, tmp_path):
     value = hosts.put_on("host-a")
     with hosts.client("host-a") as client:
@@ -64,7 +69,7 @@ def test_a_restart_during_a_restore_keeps_later_commands(hosts, tmp_path):
 
         hosts.stop("host-a")
         start_unit(hosts, "host-a", START=f"--restore {backup}", **ALONE)
-        hosts.wait_for("/health", "host-a")
+        hosts.wait_for("/health/strict", "host-a")
         assert "later" in str(hosts.value_on("host-a"))
 
 

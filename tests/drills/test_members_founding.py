@@ -120,6 +120,16 @@ def test_the_endpoints_of_two_lone_members_are_not_healthy(group):
     group.assert_whole("ab")
 
 
+def test_the_first_member_keeps_join_when_the_group_shrinks_again(group):
+    group.create("grown", "ab")
+    group.join("a", "b")
+    group["a"].transfer_leadership("a")
+    group["a"].remove_member("b")
+    group.lose("b")
+    group.run("a")
+    group.assert_whole("a")
+
+
 def test_two_groups_with_equal_names_differ_by_their_directories(group):
     group.create("founded", "a")
     with group.pop("a"):

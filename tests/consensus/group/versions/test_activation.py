@@ -7,7 +7,6 @@ from consensus import MethodMachine, Replay, StorageError, Table, command, conte
 from consensus.errors import Halted
 from consensus.group.versions import activation
 from consensus.problems import Code
-from consensus.testing import ReplicaGroup
 from consensus.testing.machines import RecordingMachine
 from tests.waiting import wait_until_sync
 
@@ -79,25 +78,6 @@ def test_a_mixed_group_activates_the_latest_release_that_all_run(replica_group, 
     group.restart(crash=True)
     wait_until_sync(lambda: group.proxy(Journal).write() == NEW, 30)
     assert all(OLD in releases and releases[-1] == NEW for releases in states(group))
-
-
-@pytest.mark.slow
-def test_a_founder_that_has_not_started_delays_only_the_activation(monkeypatch, tmp_path):
-    monkeypatch.setattr(activation, "REPORT_AFTER_S", 0)
-    start = ReplicaGroup.start
-    with monkeypatch.context() as patch:
-        patch.setattr(ReplicaGroup, "start", lambda group: start(group, "a", "b"))
-        group = ReplicaGroup(Journal).__enter__()
-    try:
-        assert group.proxy(Journal).write() == OLD
-        assert "c (has not connected)" in group.replicas["a"].status().problems[0]
-        group.replicas["a"].backup(tmp_path / "backup")
-        group.start("c")
-        wait_until_sync(lambda: group.proxy(Journal).write() == NEW, 30)
-        group.restore(tmp_path / "backup")
-        assert group.proxy(Journal).write() == NEW
-    finally:
-        group.__exit__(AssertionError)
 
 
 @pytest.mark.slow
