@@ -15,13 +15,15 @@ from consensus.testing import disks
 from consensus.testing.lifecycle.history import Violation
 from consensus.testing.lifecycle.invariants import check_invariants
 from consensus.testing.lifecycle.registry import Choices, Work, operation
-from consensus.testing.lifecycle.run import TIMEOUT_S, Skip
+from consensus.testing.lifecycle.run import RETRY_S, TIMEOUT_S, Skip
 from tests.lifecycle.switches.programs import LATE_DEFECTS, PROGRAMS, SHOPS, Defect, Program
 from tests.lifecycle.switches.run import SwitchRun
 
 DEFECTS = [defect.value for defect in Defect if defect]
 CHANGES = ["constant", "constant", "migration", "migration", "migration", "former", *DEFECTS]
 SHAPES = ["", "field", "class", "field and class"]
+BEGIN_ELECTIONS = 6
+"""The default timeout of Begin, in election timeouts. These grow with the load of the host."""
 WAY_BACK = re.compile(r"without loss, copy (\S+) from \w+, and restore all members")
 STOPS = ["stop", "crash", "lose_power" if disks.IS_SUPPORTED else "crash"]
 
@@ -41,7 +43,7 @@ def begin_switch(
     member: int = 0,
     change: str = "constant",
     shapes: str = "",
-    timeout_s: float = TIMEOUT_S,
+    timeout_s: float = 0,
 ) -> Work:
     """Begin a switch to a new program, or without a ``change`` to the last published program."""
     replica = run.replica(run.member(member))
@@ -52,7 +54,7 @@ def begin_switch(
 
     def work() -> None:
         with contextlib.suppress(ConsensusError):
-            replica.begin_switch(program.label, timeout_s)
+            replica.begin_switch(program.label, timeout_s or BEGIN_ELECTIONS * run.election_s)
             run.counts["event switch begun"] += 1
 
     return work
@@ -93,10 +95,17 @@ def publish(run: SwitchRun, change: str = "constant", shapes: str = "") -> None:
     _publish(run, change, shapes)
 
 
-@operation(0, seconds=[0.2, 0.4, 0.8])
-def await_trial(run: SwitchRun, seconds: float = 0.2) -> None:
+@operation(0)
+def await_begin(run: SwitchRun) -> None:
+    """Wait for the outcome of Begin, as a deployment should."""
+    while "begin_switch" in run.in_progress():
+        time.sleep(RETRY_S)
+
+
+@operation(0, elections=[0.5, 1, 2])
+def await_trial(run: SwitchRun, elections: float = 1) -> None:
     """Let the members elect a leader, so that the next faults meet trials and migrations."""
-    time.sleep(seconds)
+    time.sleep(elections * run.election_s)
 
 
 @operation(0, goes_back=[True, False])

@@ -79,7 +79,7 @@ class Operator(Extension):
         now_s = time.monotonic()
         shown = () if "begin_switch" in run.in_progress() else self._read()
         self._since_s = {advice: self._since_s.get(advice, now_s) for advice in shown}
-        pause_s = ELECTIONS_BEFORE_ACTING * run._options["election_timeout_ms"] / 1000
+        pause_s = ELECTIONS_BEFORE_ACTING * run.election_s
         advice = sorted(key for key, since_s in self._since_s.items() if since_s + pause_s < now_s)
         if not advice:
             return

@@ -43,6 +43,7 @@ class SwitchRun(Run):
     def __init__(self, *arguments: Any, has_labels: bool) -> None:
         super().__init__(*arguments)
         self.has_labels = has_labels
+        self.election_s = self._options["election_timeout_ms"] / 1000
         first = Program("v1" if has_labels and not self.setup.earlier else "")
         self.programs = [first]
         """The programs in the order of their publication."""

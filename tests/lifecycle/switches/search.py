@@ -81,6 +81,8 @@ def _changes(choices: Choices, count: int) -> Iterator[Step]:
     for remaining in reversed(range(count)):
         for name in random.choice(PLANS).split():
             yield _planned_step(name, choices)
+            if name.startswith("begin") and random.random() < 0.7:
+                yield Step("await_begin")
             for other in random.choices([*WEIGHTS], [*WEIGHTS.values()], k=random.randrange(4)):
                 yield _short_step(other, choices, 1)
         if not remaining or random.random() < 0.7:
