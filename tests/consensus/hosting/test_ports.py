@@ -14,6 +14,7 @@ from consensus.launcher.ports import free_addresses
 from consensus.runtime.secret import secret_contexts
 from consensus.sync import SyncNode
 from tests.consensus.hosting.hosts import SECRET, addresses
+from tests.consensus.hosting.reports import wait_for
 from tests.consensus.served import Notes, StrictNotes
 from tests.consensus.shop import Shop
 from tests.waiting import wait_until_sync
@@ -101,6 +102,12 @@ def test_wrong_requests_are_refused(hosts, http):
 
 
 @pytest.mark.slow
+def refusal_of_backup(client, directory):
+    with pytest.raises(ConsensusError) as raised:
+        client.backup(directory / "backup", timeout_s=0.1)
+    return str(raised.value)
+
+
 def test_only_holders_of_the_secret_are_members_and_clients(hosts, tmp_path):
     members, (address,) = addresses("abc"), free_addresses(1)
     hosts.start("c", members, secret=SECRET + "!")
@@ -111,8 +118,8 @@ def test_only_holders_of_the_secret_are_members_and_clients(hosts, tmp_path):
         with SyncClient([address], secret=secret) as client:
             with pytest.raises(ConsensusError):
                 proxy(client, Notes, timeout_s=0.3).add("refused")
-            with pytest.raises(ConsensusError, match="secret"):
-                client.backup(tmp_path / "backup", timeout_s=0.1)
+            # The first unknown secret makes the member derive keys, which can outlast the timeout.
+            wait_for(lambda: refusal_of_backup(client, tmp_path), lambda text: "secret" in text)
     with SyncClient([address], secret=SECRET) as client:
         assert proxy(client, Notes).all() == ["one"]
 
