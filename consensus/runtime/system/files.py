@@ -15,7 +15,7 @@ import time
 from pathlib import Path
 from typing import Final
 
-from consensus.runtime.system import IS_WINDOWS
+from consensus.runtime.system import IS_LINUX, IS_WINDOWS
 
 with contextlib.suppress(ImportError):
     import fcntl
@@ -166,3 +166,8 @@ def memory_file(data: bytes, opened: contextlib.ExitStack) -> str:
         memory.write(data)
         return f"/proc/self/fd/{memory.fileno()}"
     return ""
+
+
+def memory_directory() -> str | None:
+    """Return a directory whose files are only in memory, if the system has one."""
+    return "/dev/shm" if IS_LINUX and os.access("/dev/shm", os.W_OK) else None

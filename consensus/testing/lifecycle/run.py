@@ -20,6 +20,7 @@ from consensus.hosting.replica import Replica
 from consensus.machines.adapter import adapter_of
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.problems import Code, Problem
+from consensus.runtime.system.files import memory_directory
 from consensus.runtime.system.host import load_per_core
 from consensus.statemachine import StateMachine
 from consensus.testing import disks
@@ -157,13 +158,13 @@ class Run:
         self._used_names = setup.founders
 
     def __enter__(self) -> Self:
-        setup, in_memory = self.setup, "TMPDIR" not in os.environ and os.access("/dev/shm", os.W_OK)
+        setup = self.setup
         if setup.snapshot_entries is not None:
             self._options["snapshot_entries"] = setup.snapshot_entries
         if setup.secret:
             self._options["secret"] = "the secret of a generated history"
         with contextlib.ExitStack() as cleanup:
-            parent = "/dev/shm" if in_memory else None
+            parent = None if "TMPDIR" in os.environ else memory_directory()
             temporary = tempfile.TemporaryDirectory(prefix="raftyard-", dir=parent)
             self.directory = Path(cleanup.enter_context(temporary))
             cleanup.callback(self._end)
