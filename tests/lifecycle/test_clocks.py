@@ -12,8 +12,8 @@ from random import Random
 import pytest
 
 from consensus import ConsensusError, MethodMachine, command, context, query, with_options
-from consensus.group.time.timekeeper import Timekeeper
-from consensus.testing import HostClocks
+from consensus.group.time.timekeeper import FIRST_TIMEOUT_S, Timekeeper
+from consensus.testing import HostClocks, ReplicaGroup
 from consensus.testing.lifecycle import Setup, Step, Subject, Violation, check_lifecycle
 from consensus.testing.lifecycle.registry import OPERATIONS, Choices
 from consensus.testing.lifecycle.run import Run, Skip
@@ -130,3 +130,14 @@ class Reminders(MethodMachine):
 
 def test_a_machine_with_timers_passes_a_history() -> None:
     check_lifecycle(Reminders, arguments={"ring": None}, seeds=[1], shrink_s=0)
+
+
+@pytest.mark.slow
+def test_a_member_behind_a_slow_link_learns_a_time_that_stands_still() -> None:
+    with ReplicaGroup(Locks, election_timeout_ms=5000, heartbeat_interval_ms=200) as group:
+        follower = min(set(group.names) - {group.leader()})
+        group.stop(follower)
+        group._network.delay(follower, FIRST_TIMEOUT_S / 2)
+        group.start(follower, wait=False)
+        group.replicas[follower].wait_ready(30)
+        assert group.replicas[follower].health(30).ready

@@ -286,12 +286,13 @@ class Timekeeper(Service):
         timeout_s, timeout_max_s = FIRST_TIMEOUT_S, self._engine.scaled_timeout_s(TIMEOUT_S)
         while True:
             sent_ms = self._clock.steady_ms()
+            sent_s = asyncio.get_running_loop().time()  # the clock of a test stands still
             try:
                 answer = await self._ask(timeout_s, reading=self._reading())
             except Unsupported:
                 break
             except (ProposalDropped, ReadFailed):
-                waited_s = (self._clock.steady_ms() - sent_ms) / 1000
+                waited_s = asyncio.get_running_loop().time() - sent_s
                 answer, timeout_s = {}, min(max(timeout_s, 2 * waited_s), timeout_max_s)
             if answer.get("term") != term:
                 failures += 1
