@@ -90,6 +90,7 @@ class GroupMachine(StateMachine):
         self.capture = StateCapture(group.parts, lambda: (self.applied_index, self.snapshot()))
         self._applied_ms = 0
         self._begun_index = 0
+        self._first_hashed_index = 1
         self.changed_at: dict[str, int] = {}
         """The applied index after the last change of each machine."""
         self.changes: defaultdict[str, asyncio.Event] = defaultdict(asyncio.Event)
@@ -197,7 +198,11 @@ class GroupMachine(StateMachine):
         """Begin to hash the current state; skip this hash if the state cannot have changed."""
         if self._hasher.is_busy:  # ``was_used`` stays set for the next hash
             return
-        if self.applied_index and self.was_used and self.is_consistent():
+        if (
+            self.applied_index >= self._first_hashed_index
+            and self.was_used
+            and self.is_consistent()
+        ):
             self.was_used = False
             self.schedule.freeze(self.applied_index)
             yield from self._hasher.begin_steps(self.applied_index, self._applied_ms)
@@ -324,8 +329,10 @@ class GroupMachine(StateMachine):
         if not (applied and applied[0] is result):
             is_skipped = self._resolver.is_skipped(entry.index)
             self.schedule.command_failed(entry.index, is_skipped=is_skipped)
-            if is_skipped:  # the hashes of the last run may include the command
+            if is_skipped:
+                # Up to the vote, the hashes of the last run and of others may include the command.
                 self._replay.cancel()
+                self._first_hashed_index = self._group.parts.applier.delivered_index
         self._router.used.update(self._router.adapters.keys() & {name})  # also if it has not run
         return result
 
