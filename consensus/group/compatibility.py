@@ -322,7 +322,7 @@ class CompatibilityCheck:
         table = self._adapters[name].table
         commands = [method.function for method in table if method.mark.kind == "command"]
         for changed in sorted(misread & table.codec.classes.in_arguments_of(commands)):
-            text, remedy = changes[changed]
+            text, remedy, _ = changes[changed]
             reason = f"other members can log calls with {changed} during the upgrade"
             if not self.findings.is_refused(changes[changed]):
                 self._add("", True, Change(f"{text} ({reason})", remedy))
