@@ -39,7 +39,8 @@ with replica:
 def wine(tmp_path_factory):
     if not (shutil.which("wine") and (HOME / "complete").exists()):
         unavailable("Wine or Windows' Python is not installed: run `make setup`")
-    return Wine(tmp_path_factory.mktemp("wine"))
+    with Wine(tmp_path_factory.mktemp("wine")).session() as installed:
+        yield installed
 
 
 def test_the_sample_passes(wine):

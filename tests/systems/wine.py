@@ -3,6 +3,7 @@
 ``python -m tests.systems.wine ARGUMENT...`` passes its arguments to that Python.
 """
 
+import contextlib
 import os
 import shutil
 import subprocess
@@ -36,6 +37,22 @@ class Wine:
             "WINEPATH": windows_path(HOME / "python/Library/bin"),
             "WINEPREFIX": str(HOME / "prefix"),
         }
+
+    @contextlib.contextmanager
+    def session(self):
+        """Keep Wine's services running, and install the library.
+
+        The first program starts these services, which keep its output open until they end.
+        """
+        command = ["wine", self.python, "-uc", "import sys; print(); sys.stdin.read()"]
+        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
+        with subprocess.Popen(command, env=self.environment, **pipes) as first:
+            while first.stdout.readline() not in (b"\r\n", b""):
+                pass
+            self._install()
+            yield self
+
+    def _install(self):
         git = "git", "-c", "core.symlinks=false", "checkout-index", "--all"
         subprocess.run([*git, f"--prefix={self.checkout}/"], cwd=ROOT, check=True)
         options = "--user", "--no-deps", "--no-index", "--no-build-isolation"
@@ -60,5 +77,5 @@ class Wine:
 
 
 if __name__ == "__main__":
-    with tempfile.TemporaryDirectory() as temporary:
-        print(Wine(Path(temporary)).run(*sys.argv[1:], timeout_s=3600))
+    with tempfile.TemporaryDirectory() as temporary, Wine(Path(temporary)).session() as wine:
+        print(wine.run(*sys.argv[1:], timeout_s=3600))
