@@ -55,9 +55,9 @@ def _value_digests(program: Program) -> Digests:
         for attribute, value in machine.get("initial", {}).items():
             values[f"self.{attribute}"].add(value)
         for name, shape in machine["classes"].items():
-            for section in "defaults", "private", "members":
-                for field, value in shape.get(section, {}).items():
-                    values[f"{name}.{field}"].add(str(value))
+            defaults = shape.get("defaults", {}) | shape.get("private", {})
+            for field, constant in [*defaults.items(), *shape.get("members", {}).items()]:
+                values[f"{name}.{field}"].add(str(constant))
     return {aspect: _digest(texts) for aspect, texts in values.items()}
 
 

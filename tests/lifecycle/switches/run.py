@@ -17,7 +17,7 @@ from consensus.testing.lifecycle.model import Model
 from consensus.testing.lifecycle.records import Answer
 from consensus.testing.lifecycle.registry import invariant
 from consensus.testing.lifecycle.replay import ModelReplay
-from consensus.testing.lifecycle.run import MemberState, Run
+from consensus.testing.lifecycle.run import OPTIONS, MemberState, Run
 from consensus.testing.lifecycle.subject import MEMBERS_COMMANDS, Release, Subject
 from consensus.types import Entry
 from tests.lifecycle.switches.programs import (
@@ -30,6 +30,7 @@ from tests.lifecycle.switches.programs import (
     Program,
 )
 
+PATIENCE_FACTOR_MAX = 3
 HANGING_TRIAL_TIMEOUT_S = 0.5
 
 
@@ -43,6 +44,9 @@ class SwitchRun(Run):
     def __init__(self, *arguments: Any, has_labels: bool) -> None:
         super().__init__(*arguments)
         self.has_labels = has_labels
+        # A recovery can take several remedies, each with restarts and elections.
+        slowdown = self._options["election_timeout_ms"] / OPTIONS["election_timeout_ms"]
+        self.patience_s *= min(slowdown, PATIENCE_FACTOR_MAX)
         self.election_s = self._options["election_timeout_ms"] / 1000
         first = Program("v1" if has_labels and not self.setup.earlier else "")
         self.programs = [first]
