@@ -76,37 +76,50 @@ nav:
   - Home: README.md
   - Library:
       - Tutorial: library/TUTORIAL.md
+      - library/WRITING.md
+      - library/PRODUCTION.md
+      - library/TROUBLESHOOTING.md
+      - Examples: repository/examples/README.md
       - Concepts:
           - library/CONCEPTS.md
           - library/GUARANTEES.md
           - library/ALTERNATIVES.md
-      - Write:
-          - Examples: repository/examples/README.md
-          - library/MACHINES.md
-          - library/CALLS.md
-          - library/TIME.md
-          - library/RECIPES.md
-          - library/TABLES.md
-          - library/TESTING.md
-          - Change your program: library/CHANGING.md
-          - library/PYSYNCOBJ.md
-          - library/EXTENDING.md
       - Use SQL:
           - library/SQLITE.md
           - library/DBAPI.md
           - library/ORM.md
-      - Run:
-          - library/HOSTING.md
-          - library/SERVICE.md
-          - library/MONITORING.md
-          - library/CONSOLE.md
-          - library/BACKUP.md
-      - Repair:
-          - library/TROUBLESHOOTING.md
-          - library/INSPECTION.md
-          - library/FAILURES.md
       - Reference:
           - Overview: library/REFERENCE.md
+          - Write:
+              - library/MACHINES.md
+              - library/TYPES.md
+              - library/TABLES.md
+              - library/CALLS.md
+              - library/TIME.md
+              - library/RECIPES.md
+              - library/TESTING.md
+              - library/LIMITS.md
+              - library/PYSYNCOBJ.md
+              - library/EXTENDING.md
+          - Change:
+              - library/CHANGING.md
+              - library/SWITCH.md
+              - library/TRIAL.md
+          - Run:
+              - library/HOSTING.md
+              - library/SERVICE.md
+              - library/MONITORING.md
+              - library/CONSOLE.md
+              - library/BACKUP.md
+              - library/MEMBERS.md
+              - library/CLOCKS.md
+              - library/HTTP.md
+              - library/FILES.md
+              - library/SYSTEMS.md
+          - Repair:
+              - library/INSPECTION.md
+              - library/FAILURES.md
+              - library/CHECKS.md
           - Python API:
               - reference/replica.md
               - reference/options.md
@@ -123,17 +136,8 @@ nav:
               - reference/nodes.md
               - reference/engines.md
               - reference/syncobj.md
+              - reference/superseded.md
           - The raftyard command: reference/commands.md
-          - library/TYPES.md
-          - library/SWITCH.md
-          - library/LIMITS.md
-          - library/CHECKS.md
-          - library/TRIAL.md
-          - library/CLOCKS.md
-          - library/MEMBERS.md
-          - library/HTTP.md
-          - library/FILES.md
-          - library/SYSTEMS.md
           - library/SUPERSEDED.md
   - kvstore:
       - Tutorial:

@@ -36,6 +36,12 @@ INTERNAL = {
     Locks: {"thing", "grant"},
 }
 """Members that only the framework uses."""
+SUPERSEDED = {
+    *("consensus.Handle", "consensus.sync.SyncNode"),
+    *("statemachines.Session", "statemachines.SessionMachine"),
+    *("statemachines.TimedMachine", "statemachines.tick_while_leading"),
+}
+"""These names have a page of their own. ``docs/library/SUPERSEDED.md`` gives their successors."""
 TWINS: dict[type, type] = {AwaitableCaller: BlockingCaller, dbapi.AsyncCursor: dbapi.Cursor}
 """For a class with coroutines, the blocking class whose descriptions also apply to it."""
 
@@ -59,7 +65,7 @@ TOPICS = {
     "machines": Topic(
         "State machines",
         "consensus.machines consensus.codec consensus.methods",
-        "MethodMachine command query migration Table MachineSet register_type",
+        "MethodMachine command query Table source_label migration MachineSet register_type",
     ),
     "context": Topic("The context of a command", "consensus.context"),
     "calls": Topic(
@@ -87,7 +93,7 @@ TOPICS = {
         "Nodes and plain state machines",
         "consensus.node consensus.group.node "
         "consensus.statemachine consensus.hosting consensus.sync",
-        "StateMachine Node SyncNode",
+        "StateMachine Node",
     ),
     "engines": Topic(
         "Engines and storage",
@@ -100,6 +106,7 @@ TOPICS = {
     "kvstore": Topic("The Python client of kvstore", "kvstore", "Client AsyncClient"),
     "embed": Topic("kvstore inside a program", "kvstore.embed", "EmbeddedMember"),
     "chaos": Topic("The Python interface of chaos", "chaos", "check_cell Scenario run_cell"),
+    "superseded": Topic("Superseded classes and functions", ""),
 }
 
 
@@ -143,6 +150,8 @@ def main_paths() -> dict[Any, str]:
 def topic_of(path: str) -> str:
     """Return the key in ``TOPICS`` of a public name."""
     item = public_names()[path]
+    if any(item is public_names()[name] for name in SUPERSEDED):
+        return "superseded"
     module = item.__module__ if is_definition(item) else path.rpartition(".")[0]
     matches = [
         (len(prefix), key)

@@ -53,6 +53,8 @@ def _topic(key: str) -> Iterator[str]:
     yield f"# {TOPICS[key].title}"
     if key == "replica":
         yield "[Options of Replica](options.md) lists every argument with its default."
+    if key == "superseded":
+        yield "These keep working. New programs use their [successors](../library/SUPERSEDED.md)."
     aliases = []
     for path in sorted((path for path in public_names() if topic_of(path) == key), key=order):
         item, name = public_names()[path], path.rpartition(".")[2]

@@ -16,10 +16,8 @@ import tempfile
 from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
 
-from consensus import ConsensusError, MethodMachine, Refused, Replica, proxy
-from consensus.engines.local import LocalEngine
+from consensus import ConsensusError, MethodMachine, Refused, Replica
 from consensus.launcher.ports import free_addresses
-from consensus.sync import SyncNode
 
 NAMES = ("n1", "n2", "n3")
 
@@ -33,15 +31,15 @@ def run(machine: type[M], example: Callable[[M, M, M], Coroutine[Any, Any, None]
     engine = parser.parse_args().engine
     logging.basicConfig(level=logging.ERROR)
     with tempfile.TemporaryDirectory() as directory, contextlib.ExitStack() as running:
+        names = NAMES[:1] if engine == "local" else NAMES
+        members = dict(zip(names, free_addresses(len(names)), strict=True))
+        proxies = []
+        for name in names:
+            replica = Replica(name, members, f"{directory}/{name}", engine=engine)
+            proxies.append(replica.replicate(machine()))
+            running.enter_context(replica)
         if engine == "local":
-            node = running.enter_context(SyncNode(machine(), LocalEngine()))
-            proxies = [proxy(node, machine) for _ in NAMES]
-        else:
-            members, proxies = dict(zip(NAMES, free_addresses(3), strict=True)), []
-            for name in NAMES:
-                replica = Replica(name, members, f"{directory}/{name}", engine=engine)
-                proxies.append(replica.replicate(machine()))
-                running.enter_context(replica)
+            proxies *= len(NAMES)
         try:
             asyncio.run(example(*proxies))
         except (ConsensusError, Refused) as error:

@@ -3,7 +3,10 @@
 Start it once for each address::
 
     export MEMBERS=127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003
-    ADDRESS=127.0.0.1:7001 uvicorn examples.web.fastapi_app:app --port 8001
+    export ADDRESS=127.0.0.1:7001
+    uvicorn examples.web.fastapi_app:app --port 8001 --timeout-graceful-shutdown 1
+
+During a switch, calls wait for the restart. Without that limit, the restart would wait for them.
 """
 
 import os

@@ -15,7 +15,7 @@ from concurrent.futures import ThreadPoolExecutor
 from tests.deploy.hosts import ROOT, SECRET, Hosts, start_unit
 from tests.deploy.releases import MACHINE
 
-PAGE = (ROOT / "docs/library/CHANGING.md").read_text()
+PAGE = (ROOT / "docs/library/PRODUCTION.md").read_text()
 SCRIPTS = {
     "deploy.sh": re.search(r"(?s)(#!/bin/sh.*?)```", PAGE)[1],
     # `timeout` passes the deploy script's signal on to the whole remote command.

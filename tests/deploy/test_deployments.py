@@ -45,7 +45,7 @@ class Site(contextlib.ExitStack):
             assert self.load.price() == price
 
 
-@pytest.mark.drill("CHANGING.md#switch-to-a-new-program")
+@pytest.mark.drill("PRODUCTION.md#deploy-a-release")
 @pytest.mark.drill("refusal: no group answers")
 def test_the_remedy_for_each_exit_code_works(tmp_path):
     with Site(tmp_path) as site:

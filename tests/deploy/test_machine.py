@@ -79,8 +79,8 @@ def test_the_patch_for_backups_gives_a_valid_manifest(tmp_path):
     assert "passed for resource" in subprocess.check_output(command, cwd=tmp_path, text=True)
 
 
-@pytest.mark.drill("SERVICE.md#add-or-replace-a-member")
-@pytest.mark.drill("SERVICE.md#remove-a-member")
+@pytest.mark.drill("PRODUCTION.md#add-or-replace-a-member")
+@pytest.mark.drill("PRODUCTION.md#remove-a-member")
 def test_the_unit_founds_a_group_only_on_request(tmp_path, capfd):
     with Hosts(tmp_path) as hosts, socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
         assert start_unit(hosts, "host-a").wait(TIMEOUT_S) != 0
@@ -113,7 +113,7 @@ def test_the_unit_founds_a_group_only_on_request(tmp_path, capfd):
         assert_intact(hosts, "host-c", value)
 
 
-@pytest.mark.drill("SERVICE.md#restore-a-backup")
+@pytest.mark.drill("PRODUCTION.md#restore-a-backup")
 def test_shards_and_a_restore(tmp_path):
     page = (ROOT / "docs/library/SERVICE.md").read_text()
     exec(re.search(r"```python\n(.*?)```", page, re.DOTALL)[1], example := {})
@@ -171,7 +171,7 @@ def test_pods_found_a_group_once_and_then_join_it(tmp_path):
             assert hosts.value_on(pods[number]) == value
 
 
-@pytest.mark.drill("SERVICE.md#recover-from-a-lost-majority")
+@pytest.mark.drill("PRODUCTION.md#recover-from-a-lost-majority")
 def test_a_recovery_survives_restarts_and_can_be_repeated(tmp_path):
     alone = {"MEMBERS": "a=http://host-a:7001"}
     with Hosts(tmp_path) as hosts:

@@ -27,8 +27,8 @@ def join(hosts, host, name):
     return start_unit(hosts, host, NAME=name, **settings)
 
 
-@pytest.mark.drill("SERVICE.md#add-or-replace-a-member")
-@pytest.mark.drill("SERVICE.md#remove-a-member")
+@pytest.mark.drill("PRODUCTION.md#add-or-replace-a-member")
+@pytest.mark.drill("PRODUCTION.md#remove-a-member")
 def test_a_member_that_has_joined_is_replaced_and_its_replacement_is_removed(hosts):
     value = hosts.put_on("host-a")
     for name in "bc":
@@ -52,7 +52,7 @@ def test_a_member_that_has_joined_is_replaced_and_its_replacement_is_removed(hos
     assert hosts.value_on("host-b") == value
 
 
-@pytest.mark.drill("SERVICE.md#restore-a-backup")
+@pytest.mark.drill("PRODUCTION.md#restore-a-backup")
 def test_a_restart_during_a_restore_keeps_later_commands(hosts, tmp_path):
     value = hosts.put_on("host-a")
     with hosts.client("host-a") as client:
