@@ -43,6 +43,7 @@ def status(client: SyncClient, as_json: bool) -> None:
     else:
         if report:
             _print_report(report)
+            _print_outsiders(report, statuses)
         for error in errors:
             print_wrapped(error, "endpoint".ljust(14))
     problems = [problem for fields in statuses.values() for problem in problems_in(fields)]
@@ -74,6 +75,19 @@ def _print_report(report: GroupReport) -> None:
         click.echo()
     for label, text in _facts(report):
         print_wrapped(text, label.ljust(14))
+
+
+def _print_outsiders(report: GroupReport, statuses: dict[str, Any]) -> None:
+    """Print the errors of the endpoints that the group does not hear, such as one that joins."""
+    shown = report.problems
+    heard = {member.name for member in report.members if member.reachable}
+    for endpoint, fields in statuses.items():
+        if fields.get("name") in heard:
+            continue
+        for problem in problems_in(fields):
+            if not problem.is_warning and problem not in shown:
+                text = f"{endpoint} has the error {problem.code}: {problem.text}"
+                print_wrapped(text, "endpoint".ljust(14))
 
 
 def _headline(report: GroupReport) -> str:

@@ -110,8 +110,9 @@ def _peer_addresses(settings: MemberSettings, members: tuple[Member, ...]) -> di
                 f"cannot join the group: it has a member {member.id!r} at {member.address}. Use a "
                 "new name and address; an address is free again when its member is removed"
             )
-    reachable = addresses | corrected_addresses(settings, addresses)
-    if reason := wildcards.obstacle(reachable, settings.address):
+    corrected = corrected_addresses(settings, addresses)
+    wildcards.check_corrections(corrected, settings.address)
+    if reason := wildcards.obstacle(addresses | corrected, settings.address):
         raise errors.ConfigError(f"cannot join the group: {reason}")
     return addresses
 

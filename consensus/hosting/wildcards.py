@@ -28,6 +28,16 @@ def check_own_address(settings: MemberSettings) -> None:
         )
 
 
+def check_corrections(corrected: Mapping[str, str], new_address: str) -> None:
+    """Raise ``ConfigError`` if loopback would replace a wildcard beside a real address."""
+    for name, address in corrected.items():
+        if _is_remote(new_address) and not _is_remote(address):
+            raise ConfigError(
+                f"cannot join the group: {address} would become the address of {name}, and other "
+                f"hosts cannot connect to it. Give the real address of {name} in join= (--join)"
+            )
+
+
 def check_additions(members: Iterable[Member], changes: Sequence[MemberChange]) -> None:
     """Raise ``ChangeRefused`` if a wildcard would separate an added member from the others."""
     addresses = {member.id: member.address for member in members}

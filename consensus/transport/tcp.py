@@ -175,15 +175,21 @@ class TcpTransport:
         return known is not None and known.writer is not None
 
     def refusals(self) -> dict[NodeId, Refusal]:
-        """Return the reason of each peer that refuses this member."""
-        # A peer that runs with another secret also fails in its own connections to this member.
+        """Return the reason for each peer that runs, but with which a handshake fails."""
+        # A failed TLS handshake does not name its client. The other direction shows who runs.
         since_s = time.monotonic() - self._config.scaled_timeout_s(VALID_S)
-        is_mutual = any(acceptor.tls_failed_s > since_s for acceptor in self._acceptors)
-        return {
-            name: peer.refusal
-            for name, peer in self._peers.items()
-            if peer.refusal and (peer.refusal.is_certain or is_mutual)
-        }
+        refuses_tls = any(acceptor.tls_failed_s > since_s for acceptor in self._acceptors)
+        found = {}
+        for name, peer in self._peers.items():
+            has_incoming = name in self._readers
+            if peer.refusal and (peer.refusal.is_certain or refuses_tls or has_incoming):
+                found[name] = peer.refusal
+            elif refuses_tls and self.connected(name) and not has_incoming:
+                found[name] = Refusal(
+                    f"{name} runs, but its own connections seem to fail in the TLS handshake. Give "
+                    f"{name} a secret or certificate that the others accept"
+                )
+        return found
 
     def unacknowledged_bytes(self, peer: NodeId) -> int:
         """Bytes that were sent to this peer and have not arrived."""

@@ -6,6 +6,7 @@ from consensus import ChangeRefused, ConfigError, StorageError, SyncClient, prox
 from tests.consensus.hosting.hosts import SECRET
 from tests.consensus.served import Notes
 from tests.drills.members import any_origin, group, load, wait_for_health  # noqa: F401
+from tests.waiting import wait_until_sync
 
 # ruff: noqa: F811
 
@@ -151,22 +152,25 @@ def test_a_founder_with_a_wildcard_is_refused(group):
 @pytest.mark.parametrize("way", ["join", "add"])
 @pytest.mark.drill("refusal: a new member cannot connect to")
 def test_a_lone_member_with_a_wildcard_grows(group, way):
-    remote = "b.invalid:7001"
+    real, remote = "a.invalid:7001", "b.invalid:7001"
+    second = {"members": {"b": remote}, "listen": group.at["b"], "dial": {real: group.at["a"]}}
     lone = {"a": wildcard(group.at["a"])}
     group.run("a", members=lone, listen=group.at["a"], dial={remote: group.at["b"]})
     group.assert_whole("a")
     if way == "join":
-        group.run("b", members={"b": remote}, listen=group.at["b"], join=group.at["a"])
+        with pytest.raises(ConfigError, match="Give the real address of a in join="):
+            group.run("b", join=group.at["a"], **second)
+        group.run("b", join=real, **second)
     else:
         with pytest.raises(ChangeRefused, match=r"update_member\(\)"):
             group["a"].add_member("b", remote, learner=True)
-        group["a"].update_member("a", group.at["a"])
+        group["a"].update_member("a", real)
         members = group["a"].add_member("b", remote)
-        group.run("b", members=members, listen=group.at["b"], join=True)
+        group.run("b", join=True, **second | {"members": members})
     group.assert_whole("ab")
     group.run("a")
     group.assert_whole("ab")
-    assert group["b"].members() == {"a": group.at["a"], "b": remote}
+    assert group["b"].members() == {"a": real, "b": remote}
 
 
 @pytest.mark.drill("member-refused")
@@ -190,4 +194,28 @@ def test_a_member_with_another_secret_is_not_shown_as_down(group):
     group.run("c", secret=SECRET + "!")
     assert "restart the member" in group.problem("a", "member-refused", "with c").remedy
     group.run("c", secret=SECRET)
+    group.assert_whole("abc")
+
+
+@pytest.mark.drill("member-refused")
+def test_a_member_that_uses_the_new_secret_too_early_is_not_shown_as_down(group):
+    new = SECRET + "!"
+    group.create("founded", secret=SECRET)
+    group.run("c", secret=new, accepted_secret=SECRET)
+    group.problem("a", "member-refused", "Give c a secret or certificate that the others accept")
+    wait_until_sync(lambda: "another secret" in group["c"].report().members[0].refusal, 60)
+    group.run("c", secret=SECRET, accepted_secret=None)
+    group.assert_whole("abc")
+
+
+@pytest.mark.drill("not-joined")
+def test_the_status_shows_why_an_endpoint_has_not_joined(group):
+    group.create("founded", "ab")
+    group.stop("b")
+    wait_until_sync(lambda: group["a"].report().leader is None, 60)
+    group.join("c", "a")
+    group.problem("c", "not-joined", "no leader has answered")
+    _, output = group.command("status", "ac")
+    assert f"{group.endpoints['c']} has the error not-joined" in output
+    group.run("b")
     group.assert_whole("abc")
