@@ -13,6 +13,7 @@ from consensus.problems import Code, Problem
 from consensus.runtime.logs import get_logger
 from consensus.runtime.renewal import RenewingContext
 from consensus.runtime.tls import TlsFiles, client_context, server_context
+from consensus.runtime.validity import Validity, utc_text, validities_in
 
 log = get_logger(__name__)
 
@@ -90,15 +91,15 @@ class Certificates:
         for context in self._contexts:
             files = context.files
             cert_flag, _, ca_flag = files.flags
-            # A chain needs all its certificates. Of several authorities, one can be enough.
-            for flag, path, choose in (
-                (cert_flag, files.cert, min),
-                (ca_flag, files.trusted_ca, max),
-            ):
-                if path is None or path in self._unverified:
-                    continue
-                if expiries := _expiries_in(context.content(path)):
-                    found[flag] = choose(expiries)
+            chain = _validities(context, files.cert)
+            if chain and files.cert not in self._unverified:
+                found[cert_flag] = min(map(_expiry, chain))
+            trusted = _validities(context, files.trusted_ca)
+            if trusted and files.trusted_ca not in self._unverified:
+                # One authority can be enough, but a new one does not help before it has signed.
+                issuers = {each.issuer for each in chain}
+                in_use = [each for each in trusted if each.subject in issuers]
+                found[ca_flag] = max(map(_expiry, in_use or trusted))
         return found
 
     def problems(self) -> list[Problem]:
@@ -112,7 +113,7 @@ class Certificates:
     def _expiry_problems(self) -> Iterator[Problem]:
         now_s = time.time()
         for flag, expiry in self.expiries().items():
-            end = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(expiry.end_s))
+            end = utc_text(expiry.end_s)
             if now_s > expiry.end_s:
                 text = f"the certificate of {flag} expired at {end}, so new connections fail"
                 yield Problem(Code.CERTIFICATE_EXPIRED, text, [flag])
@@ -121,18 +122,10 @@ class Certificates:
                 yield Problem(Code.CERTIFICATE_EXPIRING, text, [flag])
 
 
-@functools.lru_cache(maxsize=16)
-def _expiries_in(pem: bytes) -> Sequence[Expiry]:
-    from cryptography import x509
+def _validities(context: RenewingContext, path: Path | None) -> Sequence[Validity]:
+    return validities_in(context.content(path)) if path else ()
 
-    try:
-        certificates = x509.load_pem_x509_certificates(pem)
-    except (ValueError, x509.InvalidVersion) as error:  # OpenSSL is more tolerant
-        log.warning("the expiry of a certificate cannot be read", reason=str(error))
-        return ()
-    expiries = []
-    for certificate in certificates:
-        end_s = certificate.not_valid_after_utc.timestamp()
-        life_s = end_s - certificate.not_valid_before_utc.timestamp()
-        expiries.append(Expiry(end_s, end_s - min(WARNING_SHARE * life_s, WARNING_MAX_S)))
-    return expiries
+
+def _expiry(validity: Validity) -> Expiry:
+    life_s = validity.end_s - validity.begin_s
+    return Expiry(validity.end_s, validity.end_s - min(WARNING_SHARE * life_s, WARNING_MAX_S))

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import os
 import ssl
+import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple, Self
@@ -16,6 +17,7 @@ from typing import Any, NamedTuple, Self
 from consensus.errors import ConfigError
 from consensus.runtime.logs import get_logger
 from consensus.runtime.tls import TlsFiles
+from consensus.runtime.validity import utc_text, validities_in
 from consensus.runtime.verification import VerifyingContext
 
 log = get_logger(__name__)
@@ -81,7 +83,9 @@ class RenewingContext(VerifyingContext):
             self.failure = ""
             return
         try:
-            self._loaded = _Loaded(version, self._create(self.files))
+            context = self._create(self.files)
+            self._check_begun(version)
+            self._loaded = _Loaded(version, context)
         except (ConfigError, OSError) as error:
             if str(error) != self.failure:
                 log.warning("a new certificate cannot be used", reason=str(error))
@@ -89,6 +93,17 @@ class RenewingContext(VerifyingContext):
         else:
             self.failure = ""
             log.info("loaded a new certificate", files=[*map(os.fspath, self._paths)])
+
+    def _check_begun(self, version: Version) -> None:
+        """Refuse a new certificate until it is valid. Its issuer's clock may be ahead."""
+        path = self.files.cert
+        if path is None:
+            return
+        pem = version[self._paths.index(path)] or b""
+        chain = validities_in(pem) if pem != self.content(path) else ()
+        if chain and chain[0].begin_s > time.time():
+            begin = utc_text(chain[0].begin_s)
+            raise ConfigError(f"{self.files.flags[0]}: {path} is not valid before {begin}")
 
     def wrap_bio(self, *arguments: Any, **keywords: Any) -> ssl.SSLObject:
         self.reload()
