@@ -18,7 +18,6 @@ from consensus.remote.blocking import PoolDispatcher
 from consensus.remote.endpoints import ClientConfig, Endpoints, endpoint_url
 from consensus.remote.operations import RemoteOperations
 from consensus.runtime.loopthread import LoopThread, ProcessLoopThread
-from consensus.runtime.renewal import RenewingContext
 from consensus.runtime.timeouts import PROPOSE_TIMEOUT_S, READ_TIMEOUT_S
 from consensus.runtime.tls import TlsFiles, client_context
 from consensus.types import Applied, Consistency
@@ -163,6 +162,8 @@ def _configure(endpoints: list[str], files: TlsFiles, secret: str | bytes | None
             raise ConfigError("pass either secret or cacert, cert and key")
         return ClientConfig(endpoints, context_of_client(secret), "another secret")
     if any(endpoint.startswith("https:") for endpoint in endpoints):
+        from consensus.runtime.renewal import RenewingContext
+
         tls: ssl.SSLContext = RenewingContext.of(files, client_context)
     else:
         tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
