@@ -194,7 +194,11 @@ def _address_refusal(config: TransportConfig, registry: PeerRegistry, hello: wir
         return ""
     mismatch = f"this is {config.node_id}, not {hello.receiver}"
     if not registry.members:
-        return f"{mismatch}, and it waits to join. If {hello.receiver} is lost, remove that member"
+        return (
+            f"{mismatch}, and it waits to join. If {hello.receiver} is lost, remove that member "
+            'while a majority runs. If a majority is lost, see "Recover from a lost majority" in '
+            "the manual"
+        )
     return (
         f"{mismatch}. {hello.sender} has a wrong address for {hello.receiver}: compare the URLs "
         "in --initial-cluster and `member list` with each member's --listen-peer-urls (in Python: "
