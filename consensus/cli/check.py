@@ -10,7 +10,7 @@ from typing import Any, Final
 
 import click
 
-from consensus.cli.checker import TIME_LIMIT_S, Check, Verdict
+from consensus.cli.checker import TIME_LIMIT_S, Check, CheckOutcome
 from consensus.cli.common import EXIT_FAILED, client_settings, fail
 from consensus.errors import ConsensusError
 from consensus.hosting.compatibility import program_label
@@ -78,7 +78,7 @@ def check(
         fail(f"not checked: {error}", EXIT_NOT_CHECKED)
     result = Check(machines, against, skip_calls, settings, check_timeout).run()
     result.print_findings()
-    if result.verdict is Verdict.NOT_CHECKED:
+    if result.verdict is CheckOutcome.NOT_CHECKED:
         fail(f"not checked: {result.error}", EXIT_NOT_CHECKED)
     if result.error:
         click.echo(f"raftyard: {result.error}", err=True)

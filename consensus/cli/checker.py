@@ -24,7 +24,7 @@ from consensus.hosting.loading import load_machines
 TIME_LIMIT_S: Final = 600.0
 
 
-class Verdict(enum.StrEnum):
+class CheckOutcome(enum.StrEnum):
     """The outcomes of a check, as ``raftyard check`` prints them."""
 
     CANNOT_START = "cannot start"
@@ -42,7 +42,7 @@ class CheckResult(NamedTuple):
         lacks_migration: stored values keep a former type, and no new version converts them.
     """
 
-    verdict: Verdict
+    verdict: CheckOutcome
     error: str = ""
     warnings: Sequence[str] = ()
     lacks_migration: bool = False
@@ -83,7 +83,7 @@ class Check(NamedTuple):
             finally:
                 child.kill()
                 child.join()
-        return CheckResult(Verdict.NOT_CHECKED, error)
+        return CheckResult(CheckOutcome.NOT_CHECKED, error)
 
 
 def _run_child(check: Check, directory: str, sender: Connection) -> None:
@@ -95,9 +95,9 @@ def _run_child(check: Check, directory: str, sender: Connection) -> None:
         findings = check_against(machine, check.against, check.skip_calls, **check.client_options)
         result = _result_of(findings)
     except IncompatibleProgram as error:
-        result = CheckResult(Verdict.CANNOT_START, str(error))
+        result = CheckResult(CheckOutcome.CANNOT_START, str(error))
     except ConsensusError as error:
-        result = CheckResult(Verdict.NOT_CHECKED, str(error))
+        result = CheckResult(CheckOutcome.NOT_CHECKED, str(error))
     sys.stdout.flush()  # the parent kills this process at once
     sender.send(result)
 
@@ -111,11 +111,11 @@ def _end_with_parent() -> None:
 def _result_of(findings: Findings) -> CheckResult:
     warnings = findings.all_warnings()
     if findings.lacks_trial:
-        return CheckResult(Verdict.NOT_CHECKED, "the migrations have not run", warnings)
+        return CheckResult(CheckOutcome.NOT_CHECKED, "the migrations have not run", warnings)
     if findings.changes_label:
-        verdict = Verdict.FITS_SWITCH
+        verdict = CheckOutcome.FITS_SWITCH
     elif findings.obstacles:
-        verdict = Verdict.NEEDS_SWITCH
+        verdict = CheckOutcome.NEEDS_SWITCH
     else:
-        verdict = Verdict.FITS_RESTART
+        verdict = CheckOutcome.FITS_RESTART
     return CheckResult(verdict, "", warnings, findings.lacks_migration, findings.notes)

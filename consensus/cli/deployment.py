@@ -23,7 +23,7 @@ from urllib.parse import urlsplit
 import attrs
 import click
 
-from consensus.cli.checker import Check, CheckResult, Verdict
+from consensus.cli.checker import Check, CheckOutcome, CheckResult
 from consensus.cli.rollout import (
     POLL_S,
     START_GRACE_S,
@@ -152,7 +152,7 @@ class Deployment:
         result = self.check.run()
         result.print_findings()
         doubt = _doubt(result)
-        if result.verdict is Verdict.CANNOT_START:
+        if result.verdict is CheckOutcome.CANNOT_START:
             refusal = result.error
         elif doubt and not self.is_forced:
             refusal = f"{doubt}. No switch has begun. --force deploys the program nevertheless"
@@ -193,9 +193,9 @@ def begin(client: SyncClient, label: str, timeout_s: float | None = None) -> int
 
 def _doubt(result: CheckResult) -> str:
     """Return an uncertain reason against the deployment, or ""."""
-    if result.verdict is Verdict.NOT_CHECKED:
+    if result.verdict is CheckOutcome.NOT_CHECKED:
         return f"the program was not checked: {result.error}"
-    if result.verdict is Verdict.NEEDS_SWITCH:
+    if result.verdict is CheckOutcome.NEEDS_SWITCH:
         return "the program needs a switch, but has the group's label"
     if result.lacks_migration:
         return "stored values would keep another type than the program expects"
