@@ -76,6 +76,7 @@ class Command:
 def programs() -> list[Command]:
     """Return all programs of the distribution."""
     roots = {"kvctl": kvctl("3"), "raftyard": consensus.cli.main, "chaos": chaos.cli.main}
+    roots["raftyard-chaos"] = chaos.cli.main
     return [
         _server(),
         *(_from_click(name, root) for name, root in roots.items()),
