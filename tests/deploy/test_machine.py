@@ -13,35 +13,11 @@ import pytest
 import yaml
 
 from tests.deploy.hosts import DEPLOY, ROOT, SECRET, TIMEOUT_S, UNIT, Hosts, start_unit
+from tests.deploy.statefulset import CONTAINER, SPEC, pod_host, start_pod
 from tests.interop import require_program
 from tests.waiting import wait_until_sync
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
-
-SPEC = yaml.safe_load((DEPLOY / "kubernetes/statefulset.yaml").read_text())["spec"]
-(CONTAINER,) = SPEC["template"]["spec"]["containers"]
-
-
-def pod_host(number):
-    return f"machine-{number}.{SPEC['serviceName']}.test.svc"
-
-
-def start_pod(hosts, number, founding=False, survivor=None, **overrides):
-    fields = {"metadata.name": f"machine-{number}", "metadata.namespace": "test"}
-    variables = {}
-    for entry in CONTAINER["env"]:
-        match entry:
-            case {"name": name, "value": text}:
-                variables[name] = re.sub(r"\$\((\w+)\)", lambda used: variables[used[1]], text)
-            case {"name": name, "valueFrom": {"fieldRef": {"fieldPath": path}}}:
-                variables[name] = fields[path]
-            case {"name": name, "valueFrom": {"secretKeyRef": {"key": "secret"}}}:
-                variables[name] = SECRET
-            case {"name": name, "valueFrom": {"configMapKeyRef": {"key": "found"}}} if founding:
-                variables[name] = "yes"
-            case {"name": name, "valueFrom": {"configMapKeyRef": {"key": "pod"}}} if survivor:
-                variables[name] = survivor
-    return hosts.start(pod_host(number), CONTAINER["command"], variables | overrides)
 
 
 def assert_intact(hosts, host, value):

@@ -6,8 +6,8 @@ import shutil
 import pytest
 
 from kvstore.server.datadir import RESTORE_PART
+from tests.kvstore.server.commands import command
 from tests.kvstore.server.processes import READY, Processes, assert_one_cluster, listed
-from tests.kvstore.server.test_peers import command
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 

@@ -7,7 +7,7 @@ import pytest
 from consensus import SyncClient, proxy
 from statemachines import Counter
 from tests.deploy.hosts import SECRET, TIMEOUT_S, Hosts
-from tests.deploy.test_machine import CONTAINER, pod_host, start_pod
+from tests.deploy.statefulset import CONTAINER, pod_host, start_pod
 from tests.drills.members import load, wait_for_health
 from tests.waiting import wait_until_sync
 

@@ -3,7 +3,6 @@
 ``python -m tests.upgrade.test_switch_format FILE.tar.xz`` writes such a sample.
 """
 
-import contextlib
 import shutil
 import subprocess
 import sys
@@ -13,19 +12,10 @@ from unittest import mock
 
 import pytest
 
-from consensus import Replica
-from consensus.launcher.ports import free_addresses
 from tests.consensus.group.switch.programs import on_disk
+from tests.upgrade.switch_samples import opened
 
 SAMPLE = Path(__file__).parent / "stored" / "switch-1.tar.xz"
-
-
-@contextlib.contextmanager
-def opened(directory, program):
-    replica = Replica("a", {"a": free_addresses(1)[0]}, directory)
-    shop = replica.replicate(program())
-    with replica:
-        yield replica, shop
 
 
 @pytest.mark.parametrize(("place", "prices"), [("begun", [100]), ("finished", [100, 2])])

@@ -17,7 +17,7 @@ from consensus.launcher.ports import free_addresses
 from tests.consensus.group.switch.processes import deployment
 from tests.consensus.group.switch.programs import in_memory
 from tests.upgrade.releases import previous_release
-from tests.upgrade.test_switch_format import opened
+from tests.upgrade.switch_samples import opened
 from tests.waiting import wait_until_sync
 
 SAMPLE = Path(__file__).parent / "stored" / "trial-1.tar.xz"

@@ -7,17 +7,14 @@ from pathlib import Path
 import pytest
 
 from tests.certificates import Authority
-from tests.kvstore.cli.kvctl.running import Output, kvctl
+from tests.kvstore.server.commands import command
 from tests.kvstore.server.processes import (
     READY,
-    TIMEOUT_S,
-    Process,
     Processes,
     assert_one_cluster,
     https,
     listed,
 )
-from tests.waiting import wait_until_sync
 
 pytestmark = pytest.mark.slow
 
@@ -29,18 +26,6 @@ def certificate(authority: Authority, name: str, host: str = "127.0.0.1") -> lis
         f"--peer-key-file={key}",
         f"--peer-trusted-ca-file={authority.file}",
     ]
-
-
-def command(member: Process, *words: str) -> Output:
-    """Repeat a command of kvctl until it succeeds."""
-    outputs = []
-
-    def succeeds() -> bool:
-        outputs.append(kvctl(words, {"ETCDCTL_ENDPOINTS": member.client}))
-        return outputs[-1].status == 0
-
-    wait_until_sync(succeeds, TIMEOUT_S, str(words))
-    return outputs[-1]
 
 
 def test_several_urls_and_unix_sockets(members: Processes) -> None:

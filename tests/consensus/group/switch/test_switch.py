@@ -27,6 +27,7 @@ from consensus.group.switch.entries import encode_step
 from consensus.group.switch.rules import Action, SwitchProgress, SwitchStep
 from consensus.problems import Code
 from statemachines import Counter
+from tests.consensus.group.switch.groups import redeploy, shop_of
 from tests.consensus.group.switch.programs import in_memory, on_disk
 from tests.waiting import wait_until_sync
 
@@ -34,15 +35,6 @@ from tests.waiting import wait_until_sync
 @pytest.fixture(params=[in_memory, pytest.param(on_disk, marks=pytest.mark.slow)])
 def program(request):
     return request.param
-
-
-def shop_of(group, member=""):
-    return group.proxy(in_memory("", 0), member=member)
-
-
-def redeploy(group, machine, *names, crash=False):
-    group.stop(*names, crash=crash)
-    group.start(*names, machines=(machine,), wait=False)
 
 
 def wait_for_problem(group, member, text):

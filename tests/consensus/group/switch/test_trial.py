@@ -22,8 +22,8 @@ from consensus.group.switch import messages
 from consensus.problems import Code
 from consensus.testing import check_release
 from statemachines import Database
+from tests.consensus.group.switch.groups import redeploy, shop_of
 from tests.consensus.group.switch.programs import in_memory, on_disk
-from tests.consensus.group.switch.test_switch import redeploy, shop_of
 from tests.waiting import wait_until_sync
 
 pytestmark = pytest.mark.slow
