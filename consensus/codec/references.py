@@ -44,6 +44,12 @@ class References:
         self._unknown = set(owner)
         """Objects that have a number, but do not exist yet for the reader."""
 
+    def anew(self) -> References:
+        """Return references to the same shared objects, none of which has been written."""
+        references = References(self._empty_text, self._owner)
+        references.shared = self.shared
+        return references
+
     def has(self, value: Any) -> bool:
         """Return whether an object is written with a number."""
         return id(value) in self.shared or id(value) in self._owner

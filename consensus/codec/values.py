@@ -43,6 +43,7 @@ from consensus.codec.readers import Reader
 from consensus.codec.references import ReadObjects, References
 from consensus.codec.table.mapping import Table, encoded_rows
 from consensus.codec.table.rows import Rows
+from consensus.codec.writing.deep import DeepWalk, write_deep
 from consensus.codec.writing.selection import Writers
 from consensus.codec.writing.walk import CyclicRow, quote
 
@@ -194,7 +195,11 @@ class ValueCodec:
     def tagged_text(self, value: Any, references: References | None = None) -> str:
         """Return the text of any value; see ``dumps``."""
         try:
-            return self.text(value, references)
+            try:
+                return self.text(value, references)
+            except RecursionError:
+                walk = DeepWalk(self, references and references.anew())
+            return write_deep(value, walk)
         except RecursionError:
             raise TypeError(ENDLESS) from None
         except TypeError as error:
