@@ -172,7 +172,7 @@ class Code(enum.StrEnum):
     )
 
     # -- migrations
-    MIGRATION_FAILED = ("migration-failed", _ERROR, "Follow the remedy at the end of the text.")
+    MIGRATION_FAILED = ("migration-failed", _ERROR, "Follow the remedy in the text.")
     MIGRATION_EDITED = "migration-edited", _ERROR, "Undo the edit, and append a new migration."
     MIGRATION_UNKNOWN = "migration-unknown", _ERROR, "Upgrade this member's program."
 

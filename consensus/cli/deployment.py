@@ -149,7 +149,10 @@ class Deployment:
         return not is_rollback and self.command.started_s is None
 
     def _check(self, report: GroupReport) -> None:
-        result = self.check.run()
+        try:
+            result = self.check.run()
+        except KeyboardInterrupt:
+            raise DeploymentFailed(Exit.REFUSED, "interrupted. No switch has begun") from None
         result.print_findings()
         doubt = _doubt(result)
         if result.verdict is CheckOutcome.CANNOT_START:
@@ -159,7 +162,7 @@ class Deployment:
         else:
             click.echo(f"check: {doubt or result.verdict}")
             return
-        for reason in reasons_to_wait(report):
+        for reason in reasons_to_wait(report).values():
             click.echo(reason, err=True)
         raise DeploymentFailed(Exit.REFUSED, refusal)
 

@@ -32,7 +32,8 @@ STOP_GRACE_S: Final = 10.0
 STILL_OPEN: Final = "Commands may be waiting. `raftyard status` says how to continue"
 _NO_LEADER: Final = (
     "the group has no leader. If the new program does not start, deploy the former program "
-    "with `raftyard switch --machine` and --allow-down"
+    "with `raftyard switch --machine` and --allow-down. If a migration ends the members, "
+    "start them again, and follow their logs and `raftyard status`"
 )
 
 
@@ -62,15 +63,15 @@ def leaders_report(client: SyncClient) -> GroupReport | None:
     return None
 
 
-def reasons_to_wait(report: GroupReport | None) -> list[str]:
-    """Return the problems that can keep a group from taking commands."""
+def reasons_to_wait(report: GroupReport | None) -> dict[str, str]:
+    """Return a line for each problem that can keep a group from taking commands, by its text."""
     if report is None:
-        return [_NO_LEADER]
-    return [
-        f"{', '.join(members)}: {problem.text}"
+        return {_NO_LEADER: _NO_LEADER}
+    return {
+        problem.text: f"{', '.join(members)}: {problem.text}"
         for problem, members in report.problems.items()
         if problem.code is Code.SWITCH_OPEN or problem.severity is Severity.ERROR
-    ]
+    }
 
 
 class Voters:
@@ -225,7 +226,7 @@ class Rollout:
             # The command may be about to install a corrected program with the same label.
             is_outdated = self._command.ended_s is None and details.uptime_s > elapsed_s
             if (problem := _problem(details, Code.MIGRATION_FAILED)) and not is_outdated:
-                self._print_once(f"{name}: {problem.text}")
+                self._print_once(problem.text, f"{name}: {problem.text}")
                 failures += 1
         if failures and failures == len(members):
             self._trials_failed_s = min(self._trials_failed_s, time.monotonic())
@@ -255,8 +256,8 @@ class Rollout:
                 # A slow migration blocks the event loops, so the group then seems to be down.
                 had_majority |= voters.have_majority(self._label)
             if waited_s >= min(QUIET_S, self._wait_s):
-                for reason in reasons_to_wait(voters.report if voters else None):
-                    self._print_once(reason)
+                for text, line in reasons_to_wait(voters.report if voters else None).items():
+                    self._print_once(text, line)
             is_hopeless = self._command.failure and not had_majority and waited_s >= START_GRACE_S
             if is_hopeless or waited_s >= self._wait_s:
                 cause = self._command.failure or self._lateness()
@@ -302,10 +303,11 @@ class Rollout:
             time.sleep(POLL_S)
         return DeploymentFailed(Exit.WAITING, f"{cause}. {STILL_OPEN}")
 
-    def _print_once(self, text: str) -> None:
+    def _print_once(self, text: str, line: str) -> None:
+        """Print a problem's ``line``, unless other members have reported the same ``text``."""
         if text not in self._printed:
             self._printed.add(text)
-            click.echo(text, err=True)
+            click.echo(line, err=True)
 
 
 def _print_result(report: GroupReport) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+import signal
 from typing import Any, Final
 
 import click
@@ -68,6 +69,8 @@ def switch(words: tuple[str, ...], machines: tuple[str, ...], abort: bool, **opt
         fail(f"{command.words[0]} is not an executable file, so the switch has not begun")
     settings = client_settings(options)
     with SyncClient(options["endpoints"], **settings) as client:
+        # A cancelled pipeline sends SIGTERM. COMMAND must not go on restarting members unwatched.
+        former_handler = signal.signal(signal.SIGTERM, signal.default_int_handler)
         try:
             if abort:
                 click.echo(f"the group continues with {program(client.abort_switch())}")
@@ -89,6 +92,7 @@ def switch(words: tuple[str, ...], machines: tuple[str, ...], abort: bool, **opt
         except KeyboardInterrupt:
             fail(f"interrupted. {STILL_OPEN}", Exit.WAITING if machines else Exit.REFUSED)
         finally:
+            signal.signal(signal.SIGTERM, former_handler)
             command.stop()
 
 

@@ -20,7 +20,10 @@ OVERDUE_S: Final = 60.0
 """A switch that has waited so long for restarts also names the way back."""
 
 _CORRECT: Final = "Switch to a corrected program with another label"
-_OPTION: Final = "--trial-timeout 0 (trial_timeout_s=0) omits the trial"
+_OPTION: Final = (
+    "Only for a correct migration whose trial lacks time or memory, "
+    "--trial-timeout 0 (trial_timeout_s=0) omits the trial"
+)
 
 
 def program(label: str) -> str:

@@ -114,6 +114,19 @@ def test_a_failed_deployment_leaves_the_switch_of_another_operator(member):
     assert member.client.report().next_label == "v3"
 
 
+def test_sigterm_ends_the_deploy_command_and_leaves_the_switch_open(member):
+    script = "trap 'echo ENDED; kill $!; exit' TERM; sleep 60 & kill $PPID; wait"
+    code, output = member.switch(member.release(2), "--", "sh", "-c", f"sleep 1; {script}")
+    assert (code, "ENDED" in output, "may be waiting" in output) == (3, True, True), output
+    assert member.switch(member.first)[0] == 0
+    member.verify(price=1)
+
+
+def test_an_interrupted_check_has_deployed_nothing(member):
+    interrupting = member.release(2, "os.kill(os.getppid(), 15); time.sleep(1000)")
+    assert "interrupted. No switch has begun" in member.refusal(interrupting, "--force")
+
+
 @pytest.mark.drill("SWITCH.md#special-cases")
 def test_a_label_that_was_deployed_without_a_switch(member):
     second = member.release(2)
