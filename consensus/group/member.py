@@ -172,6 +172,7 @@ class GroupMember(Layer):
             tasks,
             save_state=lambda index: self.attachment.save_up_to(index),
             is_skipped=self.failures.resolver.is_skipped,
+            migrate_index=self.kept_backup.migrate_index,
         )
         self.switch_requests = SwitchRequests(
             parts, self.gate, self.coordinator, self.reported.texts

@@ -54,6 +54,7 @@ class Coordinator(Service):
         admission: knows the pending scripts and migrations.
         save_state: returns when a restart runs no command up to the given index.
         is_skipped: returns whether an operator has skipped the entry at an index.
+        migrate_index: returns the index of the last Migrate, or 0.
     """
 
     def __init__(
@@ -65,6 +66,7 @@ class Coordinator(Service):
         tasks: TaskSupervisor,
         save_state: Callable[[int], Awaitable[None]],
         is_skipped: Callable[[int], bool],
+        migrate_index: Callable[[], int],
     ) -> None:
         self._parts = parts
         self._engine = parts.engine
@@ -74,6 +76,7 @@ class Coordinator(Service):
         self._tasks = tasks
         self._save_state = save_state
         self._is_skipped = is_skipped
+        self._migrate_index = migrate_index
         self._could_commit_s = time.monotonic()
 
     def start(self) -> None:
@@ -115,7 +118,9 @@ class Coordinator(Service):
 
     def _has_skipped_migration(self) -> bool:
         """After Migrate, the only entries that an operator has a reason to skip are migrations."""
-        indexes = range(self._gate.state.value.step_index, self._parts.applier.applied.index + 1)
+        # The last step may be the Abort of a further Begin.
+        first_index = self._migrate_index() or self._gate.state.value.step_index
+        indexes = range(first_index, self._parts.applier.applied.index + 1)
         is_pending = self._gate.is_current and self._admission.needs_migration()
         return is_pending and any(map(self._is_skipped, indexes))
 

@@ -111,6 +111,8 @@ class ProgramGate(Service):
         self.state = self.new_state()
         self.loaded = SwitchState()
         """The state in the snapshot that was loaded last."""
+        self.migrate_index = 0
+        """The index of the last Migrate or Adopt since that snapshot, or 0."""
         self.has_trials = False
         """Whether the member's host tries migrations, and calls ``note_trial``."""
         self.stall: Problem | None = None
@@ -424,6 +426,8 @@ class ProgramGate(Service):
         if state != self.state.value:
             log.info("switch", step=step.action.value, label=step.label, index=entry.index)
             self.state.value = state
+            if step.action in (rules.Action.MIGRATE, rules.Action.ADOPT):
+                self.migrate_index = entry.index
             self._opened_ms = (self._opened_ms or entry.clock_ms) if state.is_open else 0
             self._save_error = ""
             self._update()
@@ -452,6 +456,7 @@ class ProgramGate(Service):
     def _continue_with(self, state: SwitchState, *, has_machines: bool) -> None:
         self.state.value = state
         self.loaded = state
+        self.migrate_index = 0
         self._opened_ms = 0
         self._has_machines = has_machines
         self._is_blocked = not has_machines

@@ -30,11 +30,13 @@ class BackupNote(NamedTuple):
         label: the label of the program whose state it has.
         step_index: the switch has been open from the backup to this step.
         needs_restore: after Migrate, a switch back to ``label`` could lose stored values.
+        migrate_index: of the last Migrate, or 0. The snapshot of a later Begin lacks that index.
     """
 
     label: str
     step_index: int
     needs_restore: bool
+    migrate_index: int = 0
 
 
 class KeptBackup(Service):
@@ -67,6 +69,10 @@ class KeptBackup(Service):
             log.warning(f"cannot write {NOTE.name}", error=repr(error))
         self._announce(note)
 
+    def migrate_index(self) -> int:
+        """Return the index of the last Migrate, also after a restart; 0 if it is not known."""
+        return self._gate.migrate_index or (self.note.migrate_index if self.note else 0)
+
     def _follow(self) -> None:
         note = self.note
         state = self._gate.state.value
@@ -79,7 +85,7 @@ class KeptBackup(Service):
         needs_restore = note.needs_restore or (
             state.is_migrating and state.next_label not in (None, note.label)
         )
-        self.keep(BackupNote(note.label, state.step_index, needs_restore))
+        self.keep(BackupNote(note.label, state.step_index, needs_restore, self.migrate_index()))
 
     def _remove(self) -> None:
         with contextlib.suppress(OSError):  # the next start finds that the note is out of date

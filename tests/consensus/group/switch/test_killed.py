@@ -46,6 +46,11 @@ def test_after_migrate_a_skipped_migration_counts_as_failed(group):
     group.start("a", "v2", convert)
     group.wait_for_advice("skipped a migration. Switch to a corrected program with another label")
     group.client.begin_switch("v3")
+    group.client.abort_switch()
+    group.wait_for_advice("skipped a migration")
+    group.start("a", "v2", convert)  # from the snapshot of the aborted Begin
+    group.wait_for_advice("skipped a migration")
+    group.client.begin_switch("v3")
     group.start("a", "v3", "self.total *= 100")
     assert group.shop.add() == 101
     group.wait_until_healthy()
