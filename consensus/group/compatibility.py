@@ -144,8 +144,8 @@ class CompatibilityCheck:
                     self.findings.add(change, "")
         if lost := {field for _, values in self._inspectors for field in values.lost_fields}:
             self.findings.notes.append(
-                f"this program drops {', '.join(sorted(lost))}. Once it has taken commands, only "
-                "a backup returns these values, and a switch back does not"
+                f"this program drops {', '.join(sorted(lost))}. Once it has taken commands, a "
+                "switch back may not return these values, so keep a backup"
             )
         return self.findings
 
