@@ -50,6 +50,11 @@ COMMANDS_GROUP: Final = "raftyard.commands"
 class _Commands(click.Group):
     """Finds the commands of other packages, and prints the errors of all commands in one line."""
 
+    def main(self, *args: Any, **options: Any) -> Any:
+        # On Windows, click would expand "$", "%" and "*" in values and SQL, even inside quotes.
+        options["windows_expand_args"] = False
+        return super().main(*args, **options)
+
     def list_commands(self, ctx: click.Context) -> list[str]:
         return sorted({*self.commands, *entry_points(group=COMMANDS_GROUP).names})
 

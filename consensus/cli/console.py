@@ -14,7 +14,7 @@ from consensus.console.development import DevelopmentGroup
 from consensus.console.operations import ConsoleOperations
 from consensus.console.server import serving
 from consensus.remote.client import Client
-from consensus.runtime.system.processes import on_stop
+from consensus.runtime.system.processes import export_commands, on_stop
 from consensus.runtime.timeouts import PROPOSE_TIMEOUT_S
 
 _port = click.option(
@@ -86,10 +86,9 @@ def dev(
             await group.start()
             if application:
                 group.run_application(application)
-            click.echo(
-                f"Clients: export RAFTYARD_ENDPOINTS={','.join(group.endpoints)}\n"
-                f"Console: {address}\nCtrl-C stops the members and removes their data."
-            )
+            for export in export_commands("RAFTYARD_ENDPOINTS", ",".join(group.endpoints)):
+                click.echo(f"Clients: {export}")
+            click.echo(f"Console: {address}\nCtrl-C stops the members and removes their data.")
             await group.follow_source()
 
     with (

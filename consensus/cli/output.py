@@ -19,6 +19,8 @@ from typing import Any, Final
 import click
 from rich.cells import cell_len
 
+from consensus.runtime.system.outputs import open_unbuffered, write_as_on_linux
+
 _DIRECTIONS: Final = r"\u202a-\u202e\u2066-\u2069"
 """Embeddings, overrides and isolates, which reorder the rest of a line."""
 _CONTROL: Final = re.compile(rf"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f{_DIRECTIONS}]|\r(?!\n)")
@@ -36,7 +38,7 @@ class _TerminalBuffer(io.BufferedWriter):
     """Escapes the control characters in all text and bytes that are written to a terminal."""
 
     def __init__(self, descriptor: int, encoding: str) -> None:
-        super().__init__(io.FileIO(descriptor, "w", closefd=False))
+        super().__init__(open_unbuffered(descriptor))
         self._encoding = encoding
 
     def write(self, data: Any) -> int:
@@ -56,6 +58,7 @@ def protect_streams() -> None:
             buffer = _TerminalBuffer(stream.fileno(), stream.encoding)
             stream = io.TextIOWrapper(buffer, stream.encoding, line_buffering=True)
             setattr(sys, name, stream)
+        write_as_on_linux(stream)
         stream.reconfigure(errors="backslashreplace")
 
 

@@ -13,6 +13,7 @@ from typing import Final
 from consensus.runtime.addresses import split_address
 from consensus.runtime.connections import ATTEMPT_DELAY_S, first_success, open_socket
 from consensus.runtime.resolver import resolve
+from consensus.runtime.system.sockets import error_text
 from consensus.runtime.trust import without_added_trust
 from consensus.transport.codec import BadFrame
 
@@ -96,7 +97,7 @@ def unreachable_reason(error: Exception) -> str:
     if isinstance(error, asyncio.IncompleteReadError | ConnectionResetError):
         return "it ended the connection without an answer"
     if isinstance(error, OSError) and error.errno:
-        return os.strerror(error.errno).lower()
+        return error_text(error.errno).lower()
     return str(error) or type(error).__name__
 
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import errno
 import ipaddress
-import os
 import socket
 from collections.abc import Sequence
 from typing import Final
@@ -15,6 +14,7 @@ from consensus.runtime.addresses import split_address
 from consensus.runtime.logs import get_logger
 from consensus.runtime.resolver import is_ip_address, resolve
 from consensus.runtime.sockets import NO_IPV6, UNSPECIFIED, listen
+from consensus.runtime.system.sockets import error_text
 
 log = get_logger(__name__)
 
@@ -77,13 +77,13 @@ def listen_error(address: str, error: Exception) -> ConfigError:
         )
     elif number == errno.EADDRINUSE:
         reason = (
-            f"{os.strerror(number)}; is another member running with this address, in this process "
+            f"{error_text(number)}; is another member running with this address, in this process "
             "or in another one?"
         )
     elif number == errno.EACCES:
-        reason = f"{os.strerror(number)}; ports below 1024 need privileges"
+        reason = f"{error_text(number)}; ports below 1024 need privileges"
     else:
-        reason = os.strerror(number) if number else str(error)
+        reason = error_text(number) if number else str(error)
     return ConfigError(f"cannot listen for peers on {address}: {reason}")
 
 

@@ -6,6 +6,7 @@
 import contextlib
 import re
 import shutil
+import socket
 import subprocess
 import sys
 from pathlib import Path
@@ -13,7 +14,8 @@ from pathlib import Path
 import httpx
 import pytest
 
-from consensus.errors import StorageError
+from consensus import Replica
+from consensus.errors import ConfigError, StorageError
 from consensus.launcher.ports import ReservedPorts, free_addresses, is_in_use
 from consensus.launcher.processes import log_tail, spawn, stop_all
 from consensus.runtime.system import IS_WINDOWS
@@ -46,8 +48,9 @@ def directory(tmp_path, monkeypatch):
 
 
 def python(*arguments):
+    command = [sys.executable, *arguments]
     done = subprocess.run(
-        [sys.executable, *arguments], input="", capture_output=True, text=True, timeout=TIMEOUT_S
+        command, input="", capture_output=True, errors="replace", timeout=TIMEOUT_S
     )
     assert done.returncode == 0, done.stdout + done.stderr
     assert "Traceback" not in done.stderr, done.stderr
@@ -82,6 +85,23 @@ def test_a_reserved_port_is_free_for_a_server_and_not_for_a_search(monkeypatch):
         monkeypatch.setattr("consensus.launcher.ports.PORTS", [int(address.split(":")[1])])
         with pytest.raises(OSError, match="no free port"):
             ports.reserve()
+
+
+def test_a_member_says_that_its_port_is_in_use():
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        replica = Replica(f"127.0.0.1:{server.getsockname()[1]}")
+        replica.replicate(Counter())
+        with pytest.raises(ConfigError, match="in use; is another member"), replica:
+            pass
+
+
+def test_the_command_changes_neither_arguments_nor_output():
+    text = "茶 é $$5 $PATH %PATH%"
+    with ReplicaGroup(Database, ports=True, timeout_s=60, **TIMING) as group:
+        sql = "sql", f"--endpoints={group.client_address('a')}", "--timeout=60", "--format=csv"
+        command = [sys.executable, *RAFTYARD, *sql, f"SELECT '{text}' AS text"]
+        done = subprocess.run(command, input=b"", capture_output=True, timeout=TIMEOUT_S)
+    assert done.stdout == f"text\r\n{text}\r\n".encode(), done.stderr
 
 
 def test_an_open_file_can_be_renamed_and_removed(directory):

@@ -4,14 +4,17 @@ The gate runs this file alone, in the stage ``windows``. Under Wine most system 
 another process, so busy cores slow a program down many times.
 """
 
+import pty
 import shutil
 import subprocess
 import sys
+import termios
 
 import pytest
 
 from consensus.launcher.ports import ReservedPorts
 from kvstore.embed import EmbeddedMember
+from tests.consensus.cli.test_output import read_all
 from tests.interop import unavailable
 from tests.systems.wine import HOME, Wine
 
@@ -34,6 +37,16 @@ with replica:
     replica.backup("moved.backup")
 """
 
+WRITE_TO_CONSOLE = r"""
+import sys, click
+from consensus.cli.output import protect_streams
+from consensus.runtime.logoutput import stream_output
+protect_streams()
+print("print:é\a")
+click.echo("echo:é\a")
+stream_output(sys.__stderr__).write("log:é\n")
+"""
+
 
 @pytest.fixture(scope="module")
 def wine(tmp_path_factory):
@@ -49,6 +62,19 @@ def test_the_sample_passes(wine):
 
 def test_the_command_lists_its_subcommands(wine):
     assert "serve" in wine.run("--help", program=wine.scripts / "raftyard.exe")
+
+
+def test_a_console_shows_letters_and_escapes_control_characters(wine):
+    ours, theirs = pty.openpty()
+    termios.tcsetwinsize(theirs, (24, 80))
+    with open(theirs, "wb") as terminal:
+        streams = dict.fromkeys(["stdin", "stdout", "stderr"], terminal)
+        command = ["wine", wine.python, "-c", WRITE_TO_CONSOLE]
+        process = subprocess.Popen(command, cwd=wine.checkout, env=wine.environment, **streams)
+    with process:
+        shown = read_all(ours)
+    for line in r"print:é\u0007", r"echo:é\u0007", "log:é":
+        assert line in shown
 
 
 def test_directories_and_backups_move_between_systems(wine, request):

@@ -1,8 +1,9 @@
-"""Writes to standard streams without blocking."""
+"""Writes to standard streams without blocking, and in the encoding of their reader."""
 
 from __future__ import annotations
 
 import errno
+import io
 import os
 import select
 import socket
@@ -17,13 +18,31 @@ Writer = Callable[[bytes], int]
 """Writes without blocking and returns the number of accepted bytes; raises ``OSError``."""
 
 
+def open_unbuffered(descriptor: int) -> io.FileIO:
+    """Return a file that writes to a descriptor, and never closes it.
+
+    A console of Windows gets UTF-8 only through ``open``; ``os.write`` uses its code page. There
+    the file has another descriptor, because click bypasses a stream with the number 1 or 2.
+    """
+    if IS_WINDOWS and os.isatty(descriptor):
+        descriptor = os.dup(descriptor)
+    return open(descriptor, "wb", buffering=0, closefd=False)
+
+
+def write_as_on_linux(stream: io.TextIOWrapper) -> None:
+    """Let a standard stream keep line ends, and write UTF-8 instead of a code page of Windows."""
+    if IS_WINDOWS:
+        encoding = stream.encoding if os.environ.get("PYTHONIOENCODING") else "utf-8"
+        stream.reconfigure(encoding=encoding, newline="\n")
+
+
 def descriptor_writer(descriptor: int) -> Writer:
     """Return a writer for an inherited descriptor.
 
     Its ``O_NONBLOCK`` must not be set: other processes may share it.
     """
     if IS_WINDOWS:  # it cannot tell whether a write would block
-        return partial(os.write, descriptor)
+        return open_unbuffered(descriptor).write
     mode = os.fstat(descriptor).st_mode
     if stat.S_ISSOCK(mode):
         return partial(_send_to_socket, descriptor)

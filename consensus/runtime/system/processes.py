@@ -151,6 +151,13 @@ def restored_terminal() -> Iterator[None]:
                     termios.tcsetattr(0, termios.TCSANOW, attributes)
 
 
+def export_commands(name: str, value: str) -> list[str]:
+    """Return for each usual shell the command that sets a variable to a value without spaces."""
+    if IS_WINDOWS:
+        return [f"in cmd: set {name}={value}", f'in PowerShell: $env:{name}="{value}"']
+    return [f"export {name}={value}"]
+
+
 def start_method() -> str:
     """Return the fastest start method of ``multiprocessing`` that is safe with threads."""
     # The fork server has a socket in the temporary directory. Its path can have about 100 bytes.

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
+import os
 import select
 import socket
 import sys
@@ -26,6 +28,13 @@ def set_option(connection: Any, level: int, name: str, value: int | bytes) -> No
 def can_bind_twice() -> bool:
     """Return whether a server can have the address of another socket that does not listen."""
     return sys.platform == "linux"
+
+
+def error_text(number: int) -> str:
+    """Describe an error of a socket. For those of Windows, ``os.strerror`` says "Unknown error"."""
+    if IS_WINDOWS and errno.errorcode.get(number, "").startswith("WSA"):
+        return "Address already in use" if number == errno.EADDRINUSE else errno.errorcode[number]
+    return os.strerror(number)
 
 
 def file_descriptor(connection: socket.socket) -> int:
