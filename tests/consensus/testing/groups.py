@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from pathlib import Path
 
 from consensus.engine import Engine
 from consensus.engines.local import LocalEngine, LocalLog
 from consensus.engines.native import NativeEngine
-from consensus.engines.pysyncobj import PySyncObjEngine
 from consensus.testing import EngineGroup
 from tests.interop import free_ports
 
@@ -31,7 +31,7 @@ class LoopbackGroup(EngineGroup):
 
     def __init__(
         self,
-        kind: type[NativeEngine | PySyncObjEngine],
+        kind: Callable[..., Engine],
         directory: Path,
         snapshot_entries: int = 10_000,
     ) -> None:

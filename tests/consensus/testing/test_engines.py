@@ -6,11 +6,15 @@ from pathlib import Path
 
 import pytest
 
-from consensus.engines.pysyncobj import PySyncObjEngine
+from consensus.runtime.system import IS_WINDOWS
 from consensus.testing import EngineContract, EngineGroup, MembershipContract
 from tests.consensus.testing.groups import LocalGroup, LoopbackGroup, NativeGroup
 
+if not IS_WINDOWS:
+    from consensus.engines.pysyncobj import PySyncObjEngine
+
 pytestmark = pytest.mark.slow
+needs_pysyncobj = pytest.mark.skipif(IS_WINDOWS, reason="needs Linux or macOS")
 
 
 class TestLocalEngine(EngineContract):
@@ -18,11 +22,13 @@ class TestLocalEngine(EngineContract):
         return LocalGroup()
 
 
+@needs_pysyncobj
 class TestPySyncObjEngine(EngineContract):
     def make_group(self, directory: Path) -> EngineGroup:
         return LoopbackGroup(PySyncObjEngine, directory)
 
 
+@needs_pysyncobj
 class TestPySyncObjEngineThatCompactsAllTheTime(EngineContract):
     def make_group(self, directory: Path) -> EngineGroup:
         return LoopbackGroup(PySyncObjEngine, directory, snapshot_entries=2)
