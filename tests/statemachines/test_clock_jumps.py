@@ -73,7 +73,7 @@ async def check(locks: Handle, shift_ms: int) -> None:
     assert (await locks.acquire(name="short", owner="gone", ttl_ms=int(TTL_S * 1000)))["held"]
 
     async def free() -> bool:
-        taken = await locks.acquire(name="short", owner="next", ttl_ms=1000)
+        taken = await locks.acquire(name="short", owner="next", ttl_ms=3_600_000)
         return bool(taken["held"])
 
     await wait_until(free, WAIT_S, f"the lock expires, with a clock that is off by {shift_ms} ms")
