@@ -14,6 +14,7 @@ T = TypeVar("T")
 
 CANCEL_AFTER_S: Final = 1.0
 """A call of a ``Control`` that exceeds its timeout by so much is cancelled."""
+GRACE_S: Final = 0.25
 CANCEL_AGAIN_S: Final = 1.0
 """The time that a cancelled call has for its cleanup."""
 
@@ -39,6 +40,10 @@ async def _in_own_task(call: Awaitable[T]) -> T:
     outcome = asyncio.gather(task, return_exceptions=True)  # retrieves the error of a cleanup
     try:
         await asyncio.wait([outcome])
+    except asyncio.CancelledError:
+        # A client that is cancelled while it closes its connection leaves the connection open.
+        await asyncio.wait([outcome], timeout=GRACE_S)
+        raise
     finally:
         while task.cancel():
             await asyncio.wait([outcome], timeout=CANCEL_AGAIN_S)
