@@ -86,9 +86,11 @@ def dev(
             await group.start()
             if application:
                 group.run_application(application)
-            for export in export_commands("RAFTYARD_ENDPOINTS", ",".join(group.endpoints)):
-                click.echo(f"Clients: {export}")
-            click.echo(f"Console: {address}\nCtrl-C stops the members and removes their data.")
+            exports = export_commands("RAFTYARD_ENDPOINTS", ",".join(group.endpoints))
+            clients = "".join(f"Clients: {export}\n" for export in exports)
+            click.echo(
+                f"{clients}Console: {address}\nCtrl-C stops the members and removes their data."
+            )
             await group.follow_source()
 
     with (
