@@ -12,7 +12,7 @@ from typing import Any, cast
 import attrs
 import pytest
 
-from chaos.toxid.registry import Registry
+from chaos.toxid.registry import Registry, new_toxic
 from consensus.engines.native.config import Services
 from consensus.engines.native.snapshots import outgoing
 from consensus.engines.native.snapshots.incoming import (
@@ -466,7 +466,7 @@ async def test_interrupted_transfers_send_no_data_twice(
             await away_past_compaction(running, victim)
             seen = Streams(monkeypatch)
             limit = {"bytes": CUT_AFTER_BYTES}
-            proxies.add_toxic(proxy, "limit_data", "cut", "upstream", 1.0, limit)
+            proxy.add_toxic(new_toxic("limit_data", "cut", "upstream", 1.0, limit))
             await running.start(victim)
             await wait_until(lambda: bool(seen.finished), PATIENCE_S, "a snapshot arrives")
             proxies.remove_toxic(proxy, "cut")
