@@ -5,8 +5,9 @@ import threading
 import pytest
 
 from consensus import ConsensusError, with_options
-from tests.drills.shop import adding
+from tests.drills.shop import WAIT_S, adding
 from tests.drills.shop import drill as drill
+from tests.waiting import wait_until_sync
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
@@ -90,6 +91,15 @@ def test_a_member_is_paused_on_request(drill, remedy):
     ends_with(drill, command=remedy != "skip")
 
 
+def has_skipped(drill, index):
+    """Skip the command again on a member whose log did not have it yet, as the manual says."""
+    replicas = drill.group.replicas.values()
+    for replica in replicas:
+        if replica.status().halted:
+            replica.skip_entry(index)
+    return all(replica.status().applied_index >= index for replica in replicas)
+
+
 @pytest.mark.drill("member-halted", "skip-pending")
 @pytest.mark.parametrize("remedy", ["restart", "skip"])
 def test_a_command_halts_the_members(drill, remedy):
@@ -104,6 +114,8 @@ def test_a_command_halts_the_members(drill, remedy):
         drill.advice("skip-pending", "on each member")
         for directory in directories:
             assert drill.invoke("skip", index, "--data-dir", directory, "--force").exit_code == 0
+        drill.group.start(wait=False)
+        wait_until_sync(lambda: has_skipped(drill, index), WAIT_S)
     else:
         for host in hosts.values():
             host.error = None

@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import re
 import uuid
 from concurrent.futures import ThreadPoolExecutor
 
@@ -83,7 +84,9 @@ def test_a_wrong_command_is_found_and_the_state_repaired(reader, tmp_path):
     assert state["machines"]["Shop"]["stock"] == {"tea": 470118}
     _, wrong = reader.follow("INSPECTION", "List the log").splitlines()
     assert wrong.endswith('Shop.restock {"line": {"item": "tea", "count": 470113}}')
-    assert "states from index 0 to" in reader.follow("INSPECTION", "Step through the commands")
+    # A founder that starts late receives the state after the group's label.
+    states = reader.follow("INSPECTION", "Step through the commands")
+    assert re.search("states from index [012] to 6", states)
     assert run_program("Step through the commands") == f"{wrong}\n"
     assert reader.follow("INSPECTION", "Leave out a command").endswith("\n5\n")
     assert '"tea": 8' in reader.follow("INSPECTION", "Restore the state before a command")
