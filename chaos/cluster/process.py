@@ -106,7 +106,9 @@ class ManagedProcess:
             self._stopped = self._stop_all()
         self.paused = True
         deadline = time.monotonic() + STOP_TIMEOUT_S
-        while self.state() != "T":
+        # After ``vfork``, a parent waits uninterruptibly for its child, which may be stopped now.
+        paused_states = ("T", "D") if len(self._stopped) > 1 else ("T",)
+        while self.state() not in paused_states:
             if time.monotonic() > deadline:
                 raise ProcessFailed(f"{self.name} (pid {self.pid}) did not stop on SIGSTOP")
             time.sleep(0.001)
