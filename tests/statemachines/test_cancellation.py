@@ -165,6 +165,8 @@ async def test_a_transaction(host):
     await cancel_at_each_suspension(use, is_free)
     for connection in (*connections, other):
         await connection.close()
+    if isinstance(host, Client):  # it owns the watches for locks whose outcome was unknown
+        await host.close()
 
 
 async def test_a_backup(host, tmp_path):

@@ -45,4 +45,5 @@ def test_the_simulation_refuses_what_macos_refuses():
 def test_these_tests_pass(tests, tmp_path):
     options = "-qx", "-p", "no:cacheprovider", f"--basetemp={tmp_path}"
     options += "-k", "not import_nothing"  # the simulation itself imports ``consensus``
+    options += ("-Wignore::pytest.PytestAssertRewriteWarning",)
     assert " passed" in python("-m", "pytest", *options, *tests.split())

@@ -14,7 +14,7 @@ import pytest
 
 from consensus.launcher.ports import ReservedPorts
 from kvstore.embed import EmbeddedMember
-from tests.consensus.cli.test_output import read_all
+from tests.consensus.cli.terminals import read_all
 from tests.interop import unavailable
 from tests.systems.wine import HOME, Wine
 

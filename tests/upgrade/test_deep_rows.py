@@ -3,8 +3,8 @@
 import pytest
 
 from tests.upgrade.deep_program import CHAINS
+from tests.upgrade.outputs import output_of
 from tests.upgrade.releases import PRESENT, previous_release
-from tests.upgrade.test_same_texts import output_of
 
 
 @pytest.mark.slow

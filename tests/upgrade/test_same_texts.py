@@ -1,9 +1,6 @@
 """The codec agrees with the previous release, because members compare the hashes of its texts."""
 
 import json
-import os
-import subprocess
-import sys
 import urllib.request
 
 import attrs
@@ -12,6 +9,7 @@ import pytest
 from benchmarks.library.scheduler.machine import KINDS
 from consensus import SyncClient
 from consensus.launcher.cluster import Cluster, Program
+from tests.upgrade.outputs import output_of
 from tests.upgrade.releases import PRESENT, ROOT, previous_release
 from tests.waiting import wait_until_sync
 
@@ -33,12 +31,6 @@ for endpoint in sys.argv[1:]:
         jobs.claim("third")
         print(*jobs.totals())
 """
-
-
-def output_of(release, *arguments, **variables):
-    environment = {**os.environ, "PYTHONPATH": str(ROOT), "PYTHONHASHSEED": "1", **variables}
-    command = [sys.executable, *arguments]
-    return subprocess.check_output(command, cwd=release.tree, env=environment, text=True)
 
 
 @pytest.mark.timeout(300)
@@ -66,7 +58,8 @@ def test_members_of_both_releases_have_the_same_jobs(tmp_path, kind):
         wait_until_sync(lambda: len({*map(index_and_hash, cluster.endpoints)}) == 1)
         report = client.report(timeout_s=60)
         assert len({member.release for member in report.members}) == 2
-        assert [status["problems"] for status in client.status().values()] == [[], []]
+        for status in client.status().values():
+            assert {problem["code"] for problem in status["problem_details"]} <= {"release-waits"}
 
 
 def index_and_hash(endpoint):

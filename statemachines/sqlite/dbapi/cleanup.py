@@ -62,9 +62,11 @@ class Cleanup:
     async def _finish(self) -> None:
         holders = [holder for each in self._holders.valuerefs() if (holder := each())]
         leaving = [holder.leave_queue() for holder in holders]
-        await asyncio.gather(*self._tasks, *leaving, return_exceptions=True)
-        for task in self._watches:
-            task.cancel()
+        try:
+            await asyncio.gather(*self._tasks, *leaving, return_exceptions=True)
+        finally:
+            for task in self._watches:
+                task.cancel()
 
 
 _CLEANUPS: Final[WeakKeyDictionary[Any, Cleanup]] = WeakKeyDictionary()

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import json
 import os
 import pty
@@ -15,18 +14,10 @@ from consensus import MethodMachine, Refused, command
 from consensus.cli.output import print_table, protect_streams
 from consensus.testing import ReplicaGroup
 from statemachines import Database
+from tests.consensus.cli.terminals import read_all
 
 TEXT = "\x1b]0;title\x07 \u202e\x9b2J\r!"
 ESCAPED = r"\u001b]0;title\u0007 \u202e\u009b2J"
-
-
-def read_all(descriptor):
-    """Return what a terminal has received, once its other end is closed."""
-    received = b""
-    with open(descriptor, "rb", 0) as terminal, contextlib.suppress(OSError):
-        while data := terminal.read(65536):
-            received += data
-    return received.decode().replace("\r\n", "\n")
 
 
 @pytest.mark.parametrize("name", ["stdout", "stderr"])

@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from consensus import command
+from consensus import command, with_options
 from statemachines import SqliteMachine
 from statemachines.sqlite import Database, dbapi
 from tests.statemachines.sqlite.members import TIMEOUT_S
@@ -73,9 +73,11 @@ def test_transactions_work_in_a_mixed_group_and_hashes_raise_no_false_alarm(
 
     with subprocess.Popen(program, cwd=tmp_path, env=environment, text=True, **pipes) as old:
         try:
-            (database, places), _ = (members.start(name, Database(), Places()) for name in "ab")
+            # Two new founders would activate their release without the old founder.
+            database, places = members.start("a", Database(), Places())
+            with_options(database, timeout_s=TIMEOUT_S).execute("CREATE TABLE t (a)")
+            members.start("b", Database(), Places())
             members.wait_for_reports()
-            database.execute("CREATE TABLE t (a)")
             connection = dbapi.connect(database, timeout=TIMEOUT_S)
             wait_until_sync(is_committed, TIMEOUT_S)
             wait_until_sync(
