@@ -1,6 +1,6 @@
 """Values of classes that only Windows or an earlier pydantic creates."""
 
-from pathlib import Path, PureWindowsPath, WindowsPath
+from pathlib import Path, PurePath, PureWindowsPath, WindowsPath
 
 import pydantic
 import pydantic_core
@@ -13,8 +13,11 @@ from consensus.runtime.releases import RELEASE_0_5
 
 
 def test_the_path_of_a_windows_client_arrives_as_a_path():
-    path = PureWindowsPath(r"reports\2030\may.txt")
-    path.__class__ = WindowsPath  # its constructor works only on Windows
+    pure = PureWindowsPath(r"reports\2030\may.txt")
+    path = object.__new__(WindowsPath)  # its constructor works only on Windows
+    for slot in PurePath.__slots__:
+        if hasattr(pure, slot):
+            setattr(path, slot, getattr(pure, slot))
     codec = ValueCodec()
     assert codec.dumps([path]) == codec.dumps([Path("reports/2030/may.txt")])
 
