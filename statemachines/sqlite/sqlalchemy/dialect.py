@@ -5,6 +5,7 @@ from __future__ import annotations
 import importlib.util
 from typing import Any, Final
 from urllib.parse import urlencode
+from weakref import WeakSet
 
 from sqlalchemy import URL, Connection, Engine, exc, pool
 from sqlalchemy.dialects.sqlite.base import SQLiteDialect
@@ -24,6 +25,8 @@ _LEVELS: Final = {
 "IMMEDIATE" takes the lease before the first read in both of the driver's modes.
 "READ UNCOMMITTED" is serializable, as in SQLite without a shared cache.
 """
+_READ_UNCOMMITTED: Final[WeakSet[object]] = WeakSet()
+"""The states of the connections that have asked for that level. SQLAlchemy expects to read it."""
 
 
 class RaftyardDialect(SQLiteDialect):
@@ -123,11 +126,16 @@ class RaftyardDialect(SQLiteDialect):
         return list(_LEVELS)
 
     def get_isolation_level(self, dbapi_connection: Any) -> Any:
+        if dbapi_connection._state in _READ_UNCOMMITTED:
+            return "READ UNCOMMITTED"
         waits = dbapi_connection.isolation_level in ("IMMEDIATE", "EXCLUSIVE")
         return "IMMEDIATE" if waits else "SERIALIZABLE"
 
     def set_isolation_level(self, dbapi_connection: Any, level: str) -> None:
         dbapi_connection.isolation_level, dbapi_connection.autocommit = _LEVELS[level]
+        _READ_UNCOMMITTED.discard(dbapi_connection._state)
+        if level == "READ UNCOMMITTED":
+            _READ_UNCOMMITTED.add(dbapi_connection._state)
 
     def reset_isolation_level(self, dbapi_conn: Any) -> None:
         """Return to the engine's level, or else to the options with which the driver connected."""
@@ -135,6 +143,7 @@ class RaftyardDialect(SQLiteDialect):
             super().reset_isolation_level(dbapi_conn)
         else:
             dbapi_conn.isolation_level, dbapi_conn.autocommit = self._connected_with
+            _READ_UNCOMMITTED.discard(dbapi_conn._state)
 
     def initialize(self, connection: Connection) -> None:
         driver: Any = connection.connection.dbapi_connection
