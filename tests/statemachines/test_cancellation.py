@@ -145,7 +145,9 @@ async def test_a_stream(host, open_stream):
     await cancel_at_each_suspension(use, lambda: all(it._subscription.closed for it in entered))
 
 
-async def test_a_transaction(host):
+async def test_a_transaction(host, monkeypatch):
+    # For this time, the client watches whether a cancelled request for the lease still arrives.
+    monkeypatch.setattr("statemachines.sqlite.dbapi.calls._LATE_LOCK_S", 5)
     other = dbapi.connect_async(host, autocommit=True, timeout=PATIENCE_S)
     await other.execute("CREATE TABLE numbers (n)")
     connections = []  # so that no finalizer ends a transaction
@@ -165,8 +167,6 @@ async def test_a_transaction(host):
     await cancel_at_each_suspension(use, is_free)
     for connection in (*connections, other):
         await connection.close()
-    if isinstance(host, Client):  # it owns the watches for locks whose outcome was unknown
-        await host.close()
 
 
 async def test_a_backup(host, tmp_path):
