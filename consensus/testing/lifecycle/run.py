@@ -78,6 +78,10 @@ class MemberState:
 class Extension:
     """What an operation leaves in ``Run.extensions``, to take part in the later steps."""
 
+    def options_of(self, name: str) -> dict[str, Any]:
+        """Return further arguments for the ``Replica`` of a member that is about to start."""
+        return {}
+
     def intervene(self) -> None:
         """Do what an operator would. It is called repeatedly while the test waits for the group."""
 
@@ -177,6 +181,7 @@ class Run:
                 timeout_s=TIMEOUT_S,
                 **self._options,
             )
+            self.group._options_of = self._options_of
             cleanup.enter_context(self.group)
             cleanup.callback(self._stop)
             self.times = [self.group.clock.now()]
@@ -231,6 +236,12 @@ class Run:
 
         factories = {name: partial(new_machine, each) for name, each in self.subjects.items()}
         return tuple(factories.values()) if len(factories) == 1 else (factories,)
+
+    def _options_of(self, name: str) -> dict[str, Any]:
+        options: dict[str, Any] = {}
+        for extension in list(self.extensions.values()):
+            options |= extension.options_of(name)
+        return options
 
     def _adopt_founders(self) -> None:
         """Create the members of a new group, which has started them in reverse order."""

@@ -36,9 +36,8 @@ class _Arguments(Extension):
         self.of_former_groups: set[Path] = set()
         self._run = run
         self._records = run.records
-        run.group._options_of = self._at_start
 
-    def _at_start(self, name: str) -> dict[str, Any]:
+    def options_of(self, name: str) -> dict[str, Any]:
         if self._records is not self._run.records:  # the first member after a restore
             self._records = self._run.records
             self.of_former_groups |= self.files("*")

@@ -140,8 +140,10 @@ class SwitchRun(Run):
         super().start(member)
 
     def _options_of(self, name: str) -> dict[str, Any]:
-        hangs = self.installed.get(name, self.default).defect is Defect.HANGS
-        return {"trial_timeout_s": HANGING_TRIAL_TIMEOUT_S} if hangs else {}
+        options = super()._options_of(name)
+        if self.installed.get(name, self.default).defect is Defect.HANGS:
+            options["trial_timeout_s"] = HANGING_TRIAL_TIMEOUT_S
+        return options
 
     def check_members(self) -> None:
         """Also end the members whose migration kills them, and restart them as systemd does."""
@@ -184,7 +186,6 @@ class SwitchRun(Run):
     def _adopt_founders(self) -> None:
         super()._adopt_founders()
         self.installed = dict.fromkeys(self.members, self.default)
-        self.group._options_of = self._options_of
         # Until its first entry, a group takes the label of any leader without a switch.
         self.sell()
 

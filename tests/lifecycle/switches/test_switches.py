@@ -66,6 +66,12 @@ def test_a_failed_release_changes_nothing(machine, defect, shapes, goes_back) ->
     assert any(event.startswith("event failed") for event in result.counts)
 
 
+def test_a_hanging_trial_ends_on_members_with_further_arguments() -> None:
+    begin = Step("begin_switch", change="hangs", timeout_s=30)
+    steps = [Step("set_priority", priority=0), SETTLE, begin, Step("end_switch")]
+    assert verdict(("Till",), steps) == "correct"
+
+
 @pytest.mark.drill("migration-failed")
 def test_the_kept_backup_undoes_a_failure_after_migrate() -> None:
     steps = [Step("restore_kept_backup", shapes="field and class")]
