@@ -25,7 +25,12 @@ async def nothing_left(grace_s: float = GRACE_S) -> AsyncIterator[None]:
     findings: list[str] = []
     former_handler = loop.get_exception_handler()
     former_tasks = asyncio.all_tasks()
-    loop.set_exception_handler(lambda _, context: findings.append(_describe_error(context)))
+
+    def note_error(_: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+        if not _concerns_another_loop(context):
+            findings.append(_describe_error(context))
+
+    loop.set_exception_handler(note_error)
     try:
         yield
         findings += await _remaining_tasks(former_tasks, grace_s)
@@ -44,6 +49,18 @@ async def _remaining_tasks(former_tasks: set[asyncio.Task[Any]], grace_s: float)
             break
         await asyncio.wait(tasks, timeout=deadline - loop.time())
     return [f"a task was left running; cancel and await it: {task!r}" for task in tasks]
+
+
+def _concerns_another_loop(context: dict[str, Any]) -> bool:
+    """gRPC has one queue of events for all loops of a process, and wakes them through one socket.
+
+    grpcio 1.76 raises if another loop has read that socket first, or if the loop of an event is
+    closed. The running loop loses no event in either case.
+    """
+    if "PollerCompletionQueue._handle_events" not in context["message"]:
+        return False
+    error = context.get("exception")
+    return isinstance(error, BlockingIOError) or str(error) == "Event loop is closed"
 
 
 def _describe_error(context: dict[str, Any]) -> str:

@@ -116,6 +116,16 @@ def test_client_works_in_a_new_event_loop(server: Server) -> None:
         asyncio.run(in_two_loops())
 
 
+async def test_both_clients_work_in_one_process(server: Server, client: AsyncClient) -> None:
+    blocking = Client(server.endpoint)
+    try:
+        for number in range(50):
+            await asyncio.to_thread(blocking.put, "/both", str(number))
+            assert (await client.get("/both")).value == b"%d" % number
+    finally:
+        await asyncio.to_thread(blocking.close)
+
+
 async def test_a_watch_that_is_dropped_ends_its_stream(client: AsyncClient) -> None:
     async def first_change() -> bytes:
         async for event in client.watch("/dropped", start_revision=1):
