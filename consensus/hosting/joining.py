@@ -254,6 +254,7 @@ async def join(
     name = engine.node_id
     updates = starmap(UpdateMember, corrected_addresses(settings, found).items())
     steps: list[MemberChange] = [*updates, AddMember(name, settings.address, learner=True)]
+    request = engine._request_replacement if settings.replaces_lost else engine.request_change
     while True:
         status = engine.status()
         own = next((member for member in status.members if member.id == name), None)
@@ -261,11 +262,7 @@ async def join(
             # A new leader may have discarded the entry that added this member.
             if status.leader is None or own is None:
                 try:
-                    await engine.request_change(
-                        steps,
-                        engine.scaled_timeout_s(ASK_TIMEOUT_S),
-                        replaces_lost=settings.replaces_lost,
-                    )
+                    await request(steps, engine.scaled_timeout_s(ASK_TIMEOUT_S))
                 except errors.MemberExists:  # its log has not arrived yet
                     reason = await _why_without_state(engine)
                     report(Problem(Code.NOT_JOINED, f"{NOT_JOINED}: {reason}"))

@@ -245,13 +245,13 @@ class NativeEngine(Engine):
         """Let ``request_change`` also reach these members, which the log may not have yet."""
         self._running().peers.set_contacts(addresses)
 
-    async def request_change(
-        self, changes: Sequence[MemberChange], timeout_s: float, *, replaces_lost: bool = False
-    ) -> None:
+    async def request_change(self, changes: Sequence[MemberChange], timeout_s: float) -> None:
         """Ask for a change of members without knowing the leader."""
-        await self._running().changes.request_from_all(
-            changes, timeout_s, replaces_lost=replaces_lost
-        )
+        await self._running().changes.request_from_all(changes, timeout_s)
+
+    async def _request_replacement(self, changes: Sequence[MemberChange], timeout_s: float) -> None:
+        """Like ``request_change``; the added member may replace a lost member at its address."""
+        await self._running().changes.request_from_all(changes, timeout_s, replaces_lost=True)
 
     def match_indexes(self) -> dict[NodeId, int]:
         """Return a leader's commit index, and the match index of each available member.
