@@ -1,7 +1,7 @@
 """Histories of ``chaos`` can be checked by later releases.
 
 The samples are runs of the oracle's machine ``Room``, and of its service ``BreakerStaysOpen``.
-Release 0.4.0 wrote version 1.
+The sample "unanswered" is of a workload with four methods. Release 0.4.0 wrote version 1.
 """
 
 import lzma
@@ -9,7 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from chaos.api import Kind, Verdict, check_history
+from chaos.api import Kind, LoadFloor, Verdict, check_history
+from chaos.checkers.assumptions import check_assumptions
 from chaos.cluster.targets.base import TargetUnavailable
 from chaos.history.reader import parse_history
 from chaos.runner.origin import recorded_target
@@ -47,3 +48,8 @@ def test_a_header_without_an_origin_names_its_target():
 
 def test_a_method_that_has_not_recovered_is_stored():
     assert check_history(stored_history("2-unrecovered")).violations == {Kind.NOT_RECOVERED: 1}
+
+
+def test_the_methods_without_an_answer_in_an_isolation_are_stored():
+    result = check_assumptions(stored_history("2-unanswered"), LoadFloor(0, 0, 0))
+    assert [finding.kind for finding in result.findings] == [Kind.UNANSWERED] * 4

@@ -13,7 +13,9 @@ from unittest import mock
 import pytest
 
 from consensus import restore_backup
+from consensus.group.switch.kept_backup import NOTE, BackupNote
 from consensus.launcher.ports import free_addresses
+from consensus.storage.program_record import ProgramRecord
 from tests.consensus.group.switch.processes import deployment
 from tests.consensus.group.switch.programs import in_memory
 from tests.upgrade.releases import previous_release
@@ -31,6 +33,13 @@ def test_the_member_passes_migrate_again_and_names_its_backup(tmp_path):
     restore_backup(backup, "a", {"a": free_addresses(1)[0]}, tmp_path / "restored")
     with opened(tmp_path / "restored", in_memory("v1", 1)) as (_, shop):
         assert shop.prices() == [1]
+
+
+def test_the_note_has_the_index_of_migrate(tmp_path):
+    subprocess.run(["tar", "-xf", SAMPLE, "-C", tmp_path], check=True)
+    note = NOTE.read(tmp_path / "a", lambda fields: BackupNote(**fields))
+    switches = ProgramRecord.read(tmp_path / "a").switches
+    assert switches[note.migrate_index] == ("v2", None, True, note.migrate_index)
 
 
 @pytest.mark.slow
