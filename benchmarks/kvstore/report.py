@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 import statistics
 from collections.abc import Iterable
 from itertools import chain
@@ -152,9 +153,11 @@ def main(
     groups = group_samples(one for one in samples if one.p50_ms is None)
     paced = group_samples(one for one in samples if one.p50_ms is not None)
     tables = [table_of(each, paced=each is paced) for each in (groups, paced) if each]
-    option = f" --large-store {large_store}" if large_store else ""
+    options = "".join(f" --sync-ms {delay_ms:g}" for delay_ms in delays_ms)
+    options += f" --only {shlex.quote(only)}" if only else ""
+    options += f" --large-store {large_store}" if large_store else ""
     text = (
-        f"`python -m benchmarks.report --rounds {rounds} --seconds {seconds:g}{option}` on "
+        f"`python -m benchmarks.report --rounds {rounds} --seconds {seconds:g}{options}` on "
         f"{machine['CPU']}; load average {machine['load average']}.\n"
         f"Pairs are the medians of kvstore / {etcd}. Ratios are kvstore ÷ etcd within a round: "
         f"median (lowest–highest).\n\n"

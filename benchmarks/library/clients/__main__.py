@@ -79,8 +79,8 @@ def main(
         samples = _collect(run_rounds(kinds, clients, rounds, seconds, MODES[mode]))
         records += [{"mode": mode, **each._asdict()} for each in samples]
         text = (
-            f"`python -m benchmarks.clients --mode {mode} --rounds {rounds} --seconds {seconds:g}`"
-            f" with {releases}."
+            f"`python -m benchmarks.clients --mode {mode} --clients {','.join(map(str, clients))}"
+            f" --rounds {rounds} --seconds {seconds:g}` with {releases}."
             "\nPairs are the medians of Raftyard / PostgreSQL. Ratios are within a round: "
             f"median (lowest–highest).\n\n{table(samples).markdown()}"
         )
