@@ -362,9 +362,10 @@ class Cluster:
             process = self.processes[member]
             while member not in self.removed:
                 if not process.running:
-                    raise ClusterFailed(
-                        f"{member} ended with exit code {process.exit_code}:\n{process.log_tail()}"
-                    )
+                    cause = f"{member} ended with exit code {process.exit_code}"
+                    if process.exit_code == 0:
+                        cause += ", but its command must stay in the foreground"
+                    raise ClusterFailed(f"{cause}:\n{process.log_tail()}")
                 obstacle = await self._why_not_ready(member)
                 if not obstacle:
                     self._check_directory(member)

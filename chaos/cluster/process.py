@@ -32,7 +32,7 @@ class ManagedProcess:
     Faults affect all its descendants, because it may be a script or a server with workers.
 
     Args:
-        log_path: standard output and error are appended here.
+        log_path: standard output and error are appended here. No other program may write it.
         environment: added to this process's own environment.
     """
 
@@ -153,4 +153,4 @@ class ManagedProcess:
             self._stopped = set()
 
     def _stop_all(self) -> set[int]:
-        return stop_program(self._group, self._token) if self._group else set()
+        return stop_program(self._group, self._token, self.log_path) if self._group else set()

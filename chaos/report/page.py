@@ -116,7 +116,7 @@ def page(history: History, report: Report, source: str) -> str:
         operations_in_all=data["operations_in_all"],
         operations_shown=data["operations_shown"],
         operations_shown_max=OPERATIONS_SHOWN_MAX,
-        header=json.dumps(history.header, ensure_ascii=False, indent=2),
+        header=json.dumps(_settings(history), ensure_ascii=False, indent=2),
     )
 
 
@@ -153,3 +153,9 @@ def facts_of(history: History) -> dict[str, str]:
                 f"election timeout {cluster.get('election_ms')} ms"
             )
     return facts
+
+
+def _settings(history: History) -> dict[str, object]:
+    """Return the header. For another system, omit the settings that it need not use."""
+    omitted = ("cluster", "engine", "machine") if is_other_system(history) else ()
+    return {name: value for name, value in history.header.items() if name not in omitted}

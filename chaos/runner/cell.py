@@ -36,6 +36,7 @@ from chaos.report.page import write_report
 from chaos.runner.origin import Origin, origin_of
 from chaos.workloads.base import Setting, Workload, WorkloadFailed, WorkloadOptions, workload_errors
 from chaos.workloads.error_paths import ANSWER_WITHIN_S, RECOVER_WITHIN_S
+from chaos.workloads.modelled import ModelCheck
 from chaos.workloads.program import error_paths_of
 from chaos.workloads.register import RegisterWorkload
 from chaos.workloads.registry import find_workload
@@ -176,6 +177,17 @@ def _check_api(options: CellOptions) -> None:
         )
 
 
+def _check_workload(options: CellOptions) -> None:
+    """Find the mistakes that need no run."""
+    kind = find_workload(options.workload)
+    if missing := sorted(kind.__abstractmethods__):
+        raise WorkloadFailed(f"the workload {options.workload} must define {', '.join(missing)}")
+    with workload_errors():
+        for check in kind.checks():
+            if isinstance(check, ModelCheck):
+                check.load(options.model)
+
+
 def _check_hosts(name: str, plan: Plan) -> None:
     for fault in plan.faults:
         if _affects_peer_links(fault):
@@ -274,6 +286,7 @@ async def run_cell(options: CellOptions, directory: Path, progress: Progress) ->
     if path.exists() or (directory / "data").exists():
         raise ClusterFailed(f"{directory} already holds a run; choose another directory")
     _check_api(options)
+    _check_workload(options)
     plan = options.plan()
     cluster, outcomes = await _record_with_retries(options, plan, path, progress)
     progress("checking")

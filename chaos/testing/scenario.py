@@ -255,7 +255,10 @@ class Scenario:
     def _check_names(self, members: Sequence[str]) -> None:
         for member in members:
             if member not in self.members:
-                raise ValueError(f"{member!r} is not a member; there are {', '.join(self.members)}")
+                known = ", ".join(self.members)
+                if self._programs:
+                    known += f", and the clients {', '.join(self._programs)}"
+                raise ValueError(f"{member!r} is not a member; there are {known}")
 
     def _run(self, work: Coroutine[Any, Any, T]) -> T:
         if self._cluster.is_stopped:

@@ -11,6 +11,7 @@ wait               members           what counts
 ================== ================= ==========================================================
 
 Meanwhile ``choose_member`` sends each drawn call to a member where its method is still awaited.
+``check_recovery`` also waits for each key that has failed at a member; see ``failed_keys``.
 """
 
 from __future__ import annotations
@@ -25,6 +26,7 @@ import attrs
 
 from chaos.history.format import UNANSWERED, UNRECOVERED, Operation, Outcome
 from chaos.history.recorder import Recorder
+from chaos.workloads.failed_keys import FailedKeys
 
 ANSWER_WITHIN_S: Final = 45.0
 """How long a request stays open. The library's proxies give up after 30 s."""
@@ -84,6 +86,7 @@ class ErrorPaths:
         self._sent_s: dict[_Route, float] = {}
         self._ever_succeeded: set[_Route] = set()
         self._has_recovered = True
+        self._failed_keys = FailedKeys()
 
         # The present wait.
         self._awaited: set[_Route] = set()
@@ -98,6 +101,7 @@ class ErrorPaths:
         self._open[operation.id] = request
         self._may_write[operation.method] = operation.may_write
         self._sent_s[request.route] = time.monotonic()
+        self._failed_keys.sent(operation)
 
     def left_open(self, operation: Operation) -> None:
         if request := self._open.get(operation.id):
@@ -106,6 +110,7 @@ class ErrorPaths:
     def ended(self, operation: Operation, *, has_expired: bool) -> None:
         request = self._open.pop(operation.id)
         route = request.route
+        self._failed_keys.ended(operation)
         if operation.outcome is Outcome.OK:
             self._ever_succeeded.add(route)
         if not self._counts(request):
@@ -121,13 +126,17 @@ class ErrorPaths:
     def methods_without_result(self) -> set[str]:
         return self._may_write.keys() - {route.method for route in self._ever_succeeded}
 
-    def choose_member(self, member: str, method: str, reads: bool) -> str:
-        """Return a member at which an answer of this method is awaited, or else ``member``."""
+    def choose_member(self, member: str, method: str, reads: bool, key: str) -> str:
+        """Return a member at which an answer of this call is awaited, or else ``member``."""
+        self._failed_keys.drawn(method, key)
         for route in sorted(self._awaited):
             idle_s = time.monotonic() - self._sent_s.get(route, -math.inf)
             is_due = route.method == method and idle_s > REDIRECT_INTERVAL_S
             if is_due and self.admits(route.member, method, reads):
                 return route.member
+        for other in self._failed_keys.members_to_ask(method, key, REDIRECT_INTERVAL_S):
+            if self.admits(other, method, reads):
+                return other
         return member
 
     def admits(self, member: str, method: str, reads: bool) -> bool:
@@ -193,6 +202,7 @@ class ErrorPaths:
             excused = {route for route in self._refused if route.method in served}
             return required - self._succeeded - excused
 
+        deadline = time.monotonic() + self._recover_within_s
         missing = await self._wait(without_result, self._recover_within_s)
         hanging = {request.route for request in self._open.values() if request.is_late}
         period = f"within {self._recover_within_s:g} s after {fault}"
@@ -204,6 +214,18 @@ class ErrorPaths:
             self._has_recovered = False
             error = last.error if last else "no answer"
             self._record(UNRECOVERED, route, f"{route.method} had no result {period} ({error})")
+        await self._check_failed_keys(required, deadline, period)
+
+    async def _check_failed_keys(self, required: set[_Route], deadline: float, period: str) -> None:
+        self._failed_keys.begin_wait(required)
+        while self._failed_keys.missing():
+            if time.monotonic() >= deadline:
+                break
+            await asyncio.sleep(POLL_S)
+        for (member, method, key), error in self._failed_keys.end_wait().items():
+            self._has_recovered = False
+            text = f"{method} had no result for the key {key!r} {period} ({error})"
+            self._record(UNRECOVERED, _Route(member, method), text)
 
     def _begin_wait(self) -> None:
         for request in self._open.values():

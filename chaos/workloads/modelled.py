@@ -6,6 +6,8 @@ import abc
 from collections.abc import Sequence
 from typing import Any, ClassVar
 
+import attrs
+
 from chaos.checkers.assumptions import LoadFloor
 from chaos.checkers.durability import check_convergence
 from chaos.checkers.modelled import SequentialModel, check_against
@@ -39,7 +41,7 @@ class ModelWorkload(MachineWorkload):
 
     @classmethod
     def checks(cls) -> Sequence[Check]:
-        return (model_check(cls), check_convergence)
+        return (ModelCheck(cls), check_convergence)
 
     async def step(self, process: MachineProcess) -> None:
         await self._make(process, self.draw(process))
@@ -56,14 +58,20 @@ class ModelWorkload(MachineWorkload):
         await self.make_call(process, call)
 
 
-def model_check(workload: type[Workload[Any]]) -> Check:
-    """Return the check against the model that the history names, or else the workload."""
+@attrs.frozen
+class ModelCheck:
+    """The check against the model that a run names, or else its workload."""
 
-    def check_model(history: History) -> CheckResult:
-        model = _load_model(history.header.get("model") or getattr(workload, "model", ""))
-        return check_against(history, model, workload.machine)
+    workload: type[Workload[Any]]
+    __name__: ClassVar[str] = "check_model"  # A report names each check after its function.
 
-    return check_model
+    def load(self, name: str) -> SequentialModel:
+        """Return the model; raise ``WorkloadFailed`` if there is none."""
+        return _load_model(name or getattr(self.workload, "model", ""))
+
+    def __call__(self, history: History) -> CheckResult:
+        model = self.load(history.header.get("model", ""))
+        return check_against(history, model, self.workload.machine)
 
 
 def _load_model(name: str) -> SequentialModel:

@@ -33,7 +33,7 @@ from chaos.workloads.base import (
 )
 from chaos.workloads.error_paths import ANSWER_WITHIN_S, RECOVER_WITHIN_S, ErrorPaths
 from chaos.workloads.machine import collect_states
-from chaos.workloads.modelled import model_check
+from chaos.workloads.modelled import ModelCheck
 from chaos.workloads.open_requests import OwnApiProcess
 from chaos.workloads.recording import Call, record_call
 
@@ -135,9 +135,9 @@ class OwnApiWorkload(Workload[Any]):
         except expected as error:
             raise _NotConnected(repr(error)) from error
 
-    def _direct_call(self, process: Process[Any], method: str, reads: bool) -> bool:
+    def _direct_call(self, process: Process[Any], method: str, reads: bool, key: str = "") -> bool:
         """Choose the member for a call. Return False if the call must be left out."""
-        process.member = self._error_paths.choose_member(process.member, method, reads)
+        process.member = self._error_paths.choose_member(process.member, method, reads, key)
         if self._error_paths.admits(process.member, method, reads):
             return True
         process.switch_member()
@@ -217,7 +217,7 @@ class ProgramWorkload(OwnApiWorkload):
 
     @classmethod
     def checks(cls) -> Sequence[Check]:
-        return (model_check(cls),)
+        return (ModelCheck(cls),)
 
     async def step(self, process: Process[Any]) -> None:
         call: object = self.draw(process)
@@ -225,7 +225,7 @@ class ProgramWorkload(OwnApiWorkload):
             raise WorkloadFailed(f"{type(self).__name__}.draw must return a Call, not {call!r}")
         if call.reads:
             self._recent_reads.append(call)
-        if not self._direct_call(process, call.method, call.reads):
+        if not self._direct_call(process, call.method, call.reads, str(call.key)):
             return
         if time.monotonic() < self._writes_resume_s.get((process.member, call.method), 0.0):
             process.switch_member()

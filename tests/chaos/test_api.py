@@ -127,6 +127,18 @@ def test_wrong_model(model: str, text: str) -> None:
         check_history(History(header))
 
 
+@pytest.mark.parametrize(
+    ("workload", "text"),
+    [(f"{EXAMPLE}:Customers", "is not a model"), ("chaos.api:ModelWorkload", "must define draw")],
+)
+async def test_a_missing_method_is_found_before_the_run(tmp_path, workload, text) -> None:
+    machine = f"{EXAMPLE}:Inventory"
+    options = CellOptions(MachineTarget(machine), (), 1, 1, workload=workload, model=machine)
+    with pytest.raises(WorkloadFailed, match=text):
+        await run_cell(options, tmp_path, print)
+    assert not list(tmp_path.iterdir())
+
+
 def test_own_workload() -> None:
     assert find_workload(f"{EXAMPLE}:Customers").name == "customers"
 

@@ -77,7 +77,11 @@ def test_failed_proxy_server_includes_the_log(tmp_path: Path) -> None:
         ProxyServer(tmp_path / "log", program=str(program)).start()
 
 
-@pytest.mark.parametrize("start", ["env -i setsid", "setsid --fork"], ids=["child", "orphan"])
+@pytest.mark.parametrize(
+    "start",
+    ["env -i setsid", "setsid --fork", "env -i setsid --fork"],
+    ids=["child", "orphan", "orphan without variables"],
+)
 def test_signals_reach_a_process_with_its_own_session(tmp_path: Path, start: str) -> None:
     def state() -> str:
         try:

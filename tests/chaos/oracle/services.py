@@ -3,6 +3,7 @@
 ``python -m tests.chaos.oracle.services CLASS ADDRESS MEMBERS DIRECTORY PORT`` runs one member.
 """
 
+import collections
 import contextlib
 import http.server
 import json
@@ -179,6 +180,36 @@ class LockNotReleased(Locked):
         self.lock.release()
 
 
+class Reserving(Quick):
+    """Calls with the same name exclude each other."""
+
+    def start(self):
+        self.locks = collections.defaultdict(threading.Lock)
+        self.has_failed = False
+
+    def add(self, name, amount):
+        if not self.locks[name].acquire(timeout=0.5):
+            raise TimeoutError("the name is reserved")
+        try:
+            super().add(name, amount)
+        except ConsensusError:
+            self.release_after_error(name)
+            raise
+        self.locks[name].release()
+
+    def release_after_error(self, name):
+        self.locks[name].release()
+
+
+class KeyStaysReserved(Reserving):
+    """Only the name of the first error stays reserved, so the method works for other names."""
+
+    def release_after_error(self, name):
+        if self.has_failed:
+            super().release_after_error(name)
+        self.has_failed = True
+
+
 class Writer(Quick):
     """One thread sends all commands."""
 
@@ -230,6 +261,7 @@ DEFECTS = {
     "retry-without-key": RetryWithoutKey,
     "breaker-stays-open": BreakerStaysOpen,
     "lock-not-released": LockNotReleased,
+    "key-stays-reserved": KeyStaysReserved,
     "writer-dies": WriterDies,
     "setup-only-once": SetupOnlyOnce,
 }

@@ -44,6 +44,7 @@ class Clients(ProgramWorkload):
         super().__init__(setting)
         self.delay_s = dict.fromkeys(MEMBERS, 0)
         self.error = {}
+        self.keys = [""]
         self.open_writes = Counter()
         self.open_writes_max = Counter()
 
@@ -52,12 +53,12 @@ class Clients(ProgramWorkload):
 
     def draw(self, process):
         method = process.rng.choice(["put", "add", "pop", "get"])
-        return Call(method, reads=method == "get")
+        return Call(method, key=process.rng.choice(self.keys), reads=method == "get")
 
     async def send(self, client, call):
         assert client.is_usable, "it has an open request, or has failed"
         member = client.member
-        error = self.error.get((member, call.method))
+        error = self.error.get((member, call.method)) or self.error.get((member, call.key))
         if error is ReadOnly:
             raise error
         client.is_usable = False
@@ -123,6 +124,25 @@ async def test_each_member_must_answer_each_method_again(tmp_path, members, erro
         await error_paths_of(workload).check_recovery(list(MEMBERS), "the fault")
     result = check_recovery(read_history(tmp_path / "history"))
     assert result.counts.get(Kind.NOT_RECOVERED, 0) == violations
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("afterwards", ["fails", "recovers", "is not drawn"])
+async def test_a_member_must_answer_a_failed_key_again(tmp_path, monkeypatch, afterwards):
+    monkeypatch.setattr("chaos.workloads.program.WRITE_PAUSE_S", 0)
+    async with running(tmp_path / "history", recover_within_s=6) as workload:
+        workload.keys = ["ann", "bob"]
+        workload.error = {("n1", "ann"): OSError}
+        await wait_until(lambda: workload.setting.recorder.outcomes[Outcome.UNKNOWN] > 10, 60)
+        if afterwards == "recovers":
+            workload.error = {}
+        elif afterwards == "is not drawn":
+            workload.keys = ["bob"]
+        await error_paths_of(workload).check_recovery(list(MEMBERS), "the fault")
+    findings = check_recovery(read_history(tmp_path / "history")).findings
+    texts = [finding.text for finding in findings if finding.kind is Kind.NOT_RECOVERED]
+    assert bool(texts) == (afterwards == "fails")
+    assert all("for the key 'ann'" in text for text in texts)
 
 
 async def test_a_mistake_in_an_open_request_ends_the_run(tmp_path):
