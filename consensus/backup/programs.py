@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator
 from operator import attrgetter
 
 from consensus.backup.history import StoredHistory, paced
-from consensus.group.switch.entries import LabelledCommand, read_entry
+from consensus.group.switch.entries import LabelledCommand, digest_of, read_entry
 from consensus.group.switch.rules import Kind, SwitchState, SwitchStep
 from consensus.storage.program_record import Digests, ProgramRecord, is_same_program
 
@@ -56,11 +56,30 @@ class ProgramCheck:
         indexes = self._run_by_others(program, after_index, last_index)
         if not indexes:
             return ""
+        index, first = self._first_period(after_index, last_index)
         return (
-            f"another program has run commands up to index {indexes[-1]}. Extract that index with "
-            "that program, and pass the result as --from-backup. To run them with this program, "
-            f"add --rerun-from {indexes[0]}"
+            f"another program has run some of these commands. First extract --index {index} with "
+            f"{self._describe(first)}. Pass the result to the next program as --from-backup. To "
+            f"run all commands with this program, add --rerun-from {indexes[0]}"
         )
+
+    def _first_period(self, after_index: int, last_index: int) -> tuple[int, Digests]:
+        """Return the last index before a second program has run, and the first program."""
+        programs = self._programs(range(after_index + 1, last_index + 1))
+        end_index, first = next(programs)
+        for index, program in programs:
+            if not is_same_program(first, program):
+                break
+            end_index = index
+        return end_index, first
+
+    def _describe(self, program: Digests) -> str:
+        if is_same_program(self._program, program):
+            return "this program"
+        for label, *_ in filter(None, self._record.switches.values()):
+            if label and digest_of(label).hex() == program["label"]:
+                return f"the program {label!r}"
+        return "the program that ran at that index"
 
     def warning(self, after_index: int, last_index: int) -> str:
         """Return why these commands may have other effects than they had in the group, or ""."""

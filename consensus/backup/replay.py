@@ -190,6 +190,11 @@ class Replay(Generic[M]):
             if outside := [each for each in skip if not history.entry(each)]:
                 raise ConfigError(f"index {outside[0]} cannot be skipped: it is not in the log")
             changed = [*skip, *(() if rerun_from is None else [max(1, rerun_from)])]
+            if base and changed and min(changed) <= base.position.index:
+                raise ConfigError(
+                    f"the backup has the commands up to index {base.position.index}, so it cannot "
+                    f"change at index {min(changed)}. Omit that option, or use an earlier backup"
+                )
             self._start(base, min([index, *(each - 1 for each in changed)]), skip_calls)
             if rerun_from is None and (refusal := self._programs.refusal(self.index, index)):
                 raise ConfigError(refusal)

@@ -185,7 +185,7 @@ def _save(
         if options["skip"]:
             return _save_repair(file, machine, machines, options)
         with Replay(machine, **options) as replay:
-            _report_code(replay, is_chosen=bool(options["rerun_from"]))
+            _report_code(replay, is_chosen=bool(options["rerun_from"] or options["backup"]))
             return replay.save(file)
 
 
@@ -196,7 +196,7 @@ def _report_code(replay: Replay[Any], *, is_chosen: bool) -> None:
         click.echo(f"the commands {first + 1} to {last} have run with this code", err=True)
     if first and not is_chosen:
         _warn(
-            f"the state at index {first} is from a snapshot or backup, so no command up to that "
+            f"the state at index {first} is from a snapshot, so no command up to that "
             "index has run again. To apply corrected code to such commands, add --rerun-from INDEX"
         )
 

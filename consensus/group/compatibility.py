@@ -122,6 +122,11 @@ class CompatibilityCheck:
 
     @cached_property
     def _may_be_rollback(self) -> bool:
+        # After a migration, or with a further default, a rollback equals no earlier program.
+        for name, adapter in self._adapters.items():
+            former = self._former(name)
+            if former and former.get("version", 1) < adapter.versions.declared:
+                return True
         present = digests_of(self._program, None)  # a rollback can have a new label
         earlier = self._stored.all_programs
         return not earlier or any(is_same_program(present, program) for program in earlier)
@@ -142,12 +147,23 @@ class CompatibilityCheck:
             if not adapter.has_json_state and name in self._last:
                 for _, change in changed_classes({name: self._last[name]}, self._program):
                     self.findings.add(change, "")
-        if lost := {field for _, values in self._inspectors for field in values.lost_fields}:
-            self.findings.notes.append(
+        self.findings.notes += self._notes_on_lost_fields()
+        return self.findings
+
+    def _notes_on_lost_fields(self) -> Iterator[str]:
+        lost: dict[str, bool] = {}
+        for _, values in self._inspectors:
+            lost |= values.lost_fields
+        if lost:
+            yield (
                 f"this program drops {', '.join(sorted(lost))}. Once it has taken commands, a "
                 "switch back may not return these values, so keep a backup"
             )
-        return self.findings
+        if required := sorted(field for field, was_required in lost.items() if was_required):
+            yield (
+                f"the former program has no default for {', '.join(required)}, so it cannot read "
+                "new records. Its clients and a rollback need a default there"
+            )
 
     def obstacles(self) -> list[Change]:
         """Return the obstacles to a rolling restart. Call it after ``run``."""

@@ -20,7 +20,6 @@ from consensus.codec import SCALARS
 from consensus.codec.corrections import as_release
 from consensus.errors import InvalidCommand, Refused, UncertainError
 from consensus.machines.calls import FORMS_MAX, Call, decode_call, split_call
-from consensus.machines.code import is_own_code
 from consensus.machines.errors import UncertainFailure
 from consensus.machines.exceptions import Origin, is_zone_error, origin_of
 from consensus.machines.large import LargeWork
@@ -33,7 +32,7 @@ from consensus.machines.results import (
 from consensus.machines.running import RUNNING, RunningCommand
 from consensus.machines.signatures import Method
 from consensus.machines.slow_calls import SLOW_CALL_S
-from consensus.machines.tracebacks import announce_failure
+from consensus.machines.tracebacks import announce_failure, last_own_line
 from consensus.machines.unknown_calls import refuse_logged_call
 from consensus.runtime.logs import get_logger
 from consensus.runtime.releases import RELEASE_0_5
@@ -252,14 +251,6 @@ def _call(function: Callable[..., Any], /, *args: Any, **options: Any) -> Any:
 
 def _log_failure(machine: type, method: str, error: BaseException) -> None:
     """Log the program's last line before an error, but no message: it may contain arguments."""
-    frames = list(traceback.walk_tb(error.__traceback__))
-    own = [
-        (frame, line)
-        for frame, line in frames
-        if is_own_code(frame.f_globals, machine)
-        and not frame.f_globals.get("__name__", "").startswith(("consensus.", "statemachines."))
-    ]
-    frame, line = (own or frames)[-1]
-    place = f"{frame.f_code.co_filename}:{line}"
+    place = last_own_line(error, machine)
     command, kind = f"{machine.__name__}.{method}", type(error).__name__
     log.warning("a command raised an exception", command=command, error=kind, at=place)

@@ -11,6 +11,8 @@ from collections.abc import Callable
 from itertools import dropwhile
 from typing import Final
 
+from consensus.machines.code import is_own_code
+
 FRAMES_MAX: Final = 20
 CAUSES_MAX: Final = 3
 CHARACTERS_MAX: Final = 8000
@@ -23,6 +25,19 @@ def announce_failure(error: BaseException) -> None:
     """Call the ``FAILURE_LISTENERS``."""
     for listener in FAILURE_LISTENERS:
         listener(error)
+
+
+def last_own_line(error: BaseException, machine: type) -> str:
+    """Return the program's last "file:line" before an error, or else the line that has raised."""
+    frames = list(traceback.walk_tb(error.__traceback__))
+    own = [
+        (frame, line)
+        for frame, line in frames
+        if is_own_code(frame.f_globals, machine)
+        and not frame.f_globals.get("__name__", "").startswith(("consensus.", "statemachines."))
+    ]
+    frame, line = (own or frames)[-1]
+    return f"{frame.f_code.co_filename}:{line}"
 
 
 def traceback_text(error: BaseException) -> str:

@@ -11,7 +11,6 @@ import contextlib
 import inspect
 import re
 import time
-import traceback
 from collections.abc import Callable, Iterator
 from typing import Any, Final, TypeVar, cast
 
@@ -20,7 +19,7 @@ from consensus.machines.adapter import adapter_of
 from consensus.machines.calls import Call
 from consensus.machines.exceptions import Origin, origin_of
 from consensus.machines.fingerprints import fingerprint, has_changed
-from consensus.machines.tracebacks import announce_failure
+from consensus.machines.tracebacks import announce_failure, last_own_line
 from consensus.problems import Code, Problem
 from consensus.runtime.logs import get_logger, without_message
 from consensus.types import Entry, MachineVersion
@@ -145,11 +144,10 @@ def _run_atomically(machine: Any, name: str) -> None:
         adapter.state.change_atomically(machine, run, {})
 
 
-def _describe(error: BaseException) -> str:
+def _describe(error: BaseException, machine: type) -> str:
     if isinstance(error, _Unstorable):
         return str(error)
-    frame = traceback.extract_tb(error.__traceback__)[-1]
-    return f"{type(error).__name__} at {frame.filename}:{frame.lineno}"
+    return f"{type(error).__name__} at {last_own_line(error, machine)}"
 
 
 class Versions:
@@ -239,7 +237,7 @@ class Versions:
                 self.has_migrated = True
         except BaseException as error:
             self.active = version - 1
-            self._failure = version, _describe(error)
+            self._failure = version, _describe(error, self._kind)
             log.error("a migration has failed", version=version, exc_info=without_message(error))
             ordinary = cast(Any, adapter_of(machine)).ordinary_errors
             if (
@@ -270,6 +268,6 @@ def missing_version(machine: str, version: int | str) -> str:
     """Return why a release of a machine cannot use the data of its group."""
     return (
         f"the group has activated version {version} of {machine}, which this release does not "
-        "have. An activation cannot be undone: start this member with the newer release. Its data "
-        "are intact"
+        "have. The data are intact: use the newer release. To return to this code, declare a "
+        f"version above {version}, and oldest_version={version}"
     )

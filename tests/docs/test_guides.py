@@ -115,6 +115,29 @@ def test_an_order_survives_releases_and_rollbacks(reader, host):
     assert host.query("available item=tea") == 111
 
 
+@pytest.mark.drill("PRODUCTION.md#roll-back")
+def test_a_rollback_follows_a_migration_with_a_dropped_field(reader, host):
+    def place():
+        reader.run("raftyard call place customer=ada lines='[]' --timeout 60")
+
+    def check(program):
+        (host.directory / "shop.py").write_text(program)
+        return reader.run("raftyard check shop:Shop --against $RAFTYARD_ENDPOINTS 2>&1 || true")
+
+    place()
+    changed = with_the_migration().replace("    placed: datetime\n", "")
+    changed = changed.replace(", placed=context.now()", "") + "    __dropped__ = ['Order.placed']\n"
+    assert "no default for Order.placed" in check(changed)
+    host.deploy(changed)
+    place()
+    assert "version above 2, and oldest_version=2" in check(SHOP)
+    former = SHOP.replace("atomic=True", "atomic=True, version=3, oldest_version=2")
+    assert "give it a default" in check(former)
+    host.deploy(former.replace("placed: datetime", "placed: datetime | None = None"))
+    orders = host.query("orders_of customer=ada")
+    assert sorted(order["placed"] is None for order in orders) == [False, True]
+
+
 @pytest.mark.drill("PRODUCTION.md#repair-wrong-data")
 @pytest.mark.parametrize(("option", "stock"), [("--skip", 3), ("--rerun-from", 103)])
 def test_a_repair_keeps_later_commands(reader, host, tmp_path, option, stock):

@@ -125,10 +125,16 @@ def test_a_wrong_command_precedes_a_switch(drill, tmp_path):
         return drill.invoke("backup", "extract", tmp_path / file, *source, *options)
 
     refusal = extract("whole", second, "--skip", wrong).output
-    index = re.search(r"up to index (\d+)\. Extract that index", refusal)
+    index = re.search(r"First extract --index (\d+) with the program 'v1'", refusal)
     assert index, refusal
+    refusal = extract("whole", first, "--skip", wrong).output
+    assert f"First extract --index {index[1]} with this program" in refusal
     assert extract("first", first, "--skip", wrong, "--index", index[1]).exit_code == 0
-    assert extract("second", second, "--from-backup", tmp_path / "first").exit_code == 0
+    second_step = "second", second, "--from-backup", tmp_path / "first"
+    assert f"at index {wrong}. Omit that option" in extract(*second_step, "--skip", wrong).output
+    result = extract(*second_step)
+    assert result.exit_code == 0
+    assert "warning" not in result.output
     drill.group.restore(tmp_path / "second")
     assert drill.shop().revenue() == 102
     drill.ends_well()

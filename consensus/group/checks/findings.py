@@ -86,6 +86,11 @@ class Findings:
         return [*self.warnings().values(), *map(str, self.obstacles)]
 
     def _text(self, change: Change) -> str:
-        places = [f"{count} in {place}" for place, count in self._places[change].items() if place]
+        # The reader of a large state decodes some values more than once.
+        places = [
+            f"up to {count} in {place}" if count > 1 else f"1 in {place}"
+            for place, count in self._places[change].items()
+            if place
+        ]
         stored = f" (stored: {', '.join(places)})" if places else ""
         return f"{change.text}{stored}. {change.remedy}"

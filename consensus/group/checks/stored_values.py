@@ -77,7 +77,8 @@ def reused_name(name: str) -> Change:
     """Return the change of a program that declares a field or attribute that it had dropped."""
     return Change(
         f"{name} was dropped, and now gets its old values back",
-        "Choose another name. To get the values back, deploy the unchanged program that had them",
+        "Choose another name, unless this is a rollback. A rollback with changed code must declare "
+        "a higher version",
     )
 
 
@@ -113,8 +114,8 @@ class Inspector(ValueCodec):
         Each has the result of ``_lost_field``."""
         self.changed_classes: set[str] = set()
         """The changed classes of which values were read."""
-        self.lost_fields: set[str] = set()
-        """The fields that values had, and that their classes have lost."""
+        self.lost_fields: dict[str, bool] = {}
+        """Each field that values had and their class has lost, and whether it was required."""
         self.failures = 0
 
     @functools.cached_property
@@ -210,8 +211,9 @@ class Inspector(ValueCodec):
         if replaced := self._replacement(name, content):
             self._found(replaced, Impact.HARMFUL)
         self._removed_field = self._lost_field(name, content) or self._removed_field
-        lost = {*fields_in(former)}.intersection(content).difference(fields_in(present))
-        self.lost_fields.update(f"{name}.{field}" for field in lost)
+        for field in {*fields_in(former)}.intersection(content):
+            if oldest_name(self._kinds.get(name), field) not in fields_in(present):
+                self.lost_fields[f"{name}.{field}"] = field in former["required"]
         before = former.get("types", {})
         after = present.get("types", {})
         retyped = [field for field in after if before.get(field, after[field]) != after[field]]

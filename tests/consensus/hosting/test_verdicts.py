@@ -93,6 +93,8 @@ def test_only_a_rollback_may_use_a_dropped_name_again(member, release, tmp_path,
         with pytest.raises(IncompatibleProgram, match=f"{name} was dropped"):
             check_release(release(notes, OTHER_EFFECT).Shop(), data)
         assert f"{name} was dropped" in str(check_release(release(notes, LABEL).Shop(), data))
+        versioned = release(notes, OTHER_EFFECT, ("(MethodMachine)", "(MethodMachine, version=2)"))
+        assert f"{name} was dropped" in str(check_release(versioned.Shop(), data))
 
 
 def test_the_check_says_which_fields_a_switch_back_does_not_return(member, release):
@@ -104,6 +106,28 @@ def test_the_check_says_which_fields_a_switch_back_does_not_return(member, relea
     result = CliRunner().invoke(main, arguments)
     assert result.exit_code == 0
     assert "note: this program drops Person.mail" in result.output
+
+
+def test_a_rename_back_drops_no_field(member, release):
+    first = release()
+    member(first).keep(first.Person("ann@"))
+    member.stop()
+    second = release(("    mail:", '    __renamed_fields__ = {"email": "mail"}\n    mail:'), LABEL)
+    arguments = ["check", f"{second.__name__}:Shop", f"--against={member.directory}"]
+    result = CliRunner().invoke(main, arguments)
+    assert result.exit_code == 0
+    assert "this program drops" not in result.output
+
+
+def test_a_failed_migration_is_reported_at_the_line_of_the_program(member, release, tmp_path):
+    member(release()).keep(1)
+    member.replica.backup(tmp_path / "backup")
+    member.stop()
+    migration = declare("@migration(2)\n    def convert(self): self.rows['missing']")
+    imported = ("context, query", "context, migration, query")
+    second = release(migration, imported, ("(MethodMachine)", "(MethodMachine, version=2)"))
+    warnings = check_release(second.Shop(), tmp_path / "backup")
+    assert f"KeyError at {second.__file__}:" in " ".join(warnings)
 
 
 def test_the_parts_of_a_tuple_are_compared(member, release):
