@@ -16,6 +16,7 @@ from chaos.sim.jobs import SimulatedJobs
 from consensus.engines.native.config import DriverConfig, Storage
 from consensus.engines.native.driver import Driver
 from consensus.engines.native.snapshots.incoming import SnapshotHeader
+from consensus.engines.native.startup.startup import REPLACING
 from consensus.errors import ConsensusError, ProposalDropped, SnapshotRefused, StorageError
 from consensus.raft.config import CoreConfig
 from consensus.raft.configuration import Configuration
@@ -141,7 +142,9 @@ class SimulatedMember:
             return
         env.note("start", self.name, self.incarnation)
         env.count("starts")
-        if self.driver.damage != rebuild_reason:
+        if rebuild_reason == REPLACING and not self.driver.damage:
+            env.count("restores repeated")  # from the snapshot that the member had received
+        elif self.driver.damage != rebuild_reason:
             if not self.bits_flipped:
                 raise Violation(
                     f"{self.name} reports damage on an undamaged disk: {self.driver.damage}"

@@ -89,6 +89,12 @@ def test_regression_seed_with_a_snapshot_sent_repeatedly() -> None:
     assert outcome.verdict is Verdict.OK and outcome.counts["snapshots sent"] < 100
 
 
+def test_regression_seed_with_a_crash_during_the_restore_of_a_requested_state() -> None:
+    outcome = run_seed(110409641658472)
+    assert outcome.verdict is Verdict.OK, outcome.error
+    assert outcome.counts["restores repeated"]
+
+
 def test_profile_option_is_refused_for_pysyncobj() -> None:
     arguments = ["sim", "--profile", "kill-all", "--seconds", "10", "--seeds", "1", "--jobs", "1"]
     result = CliRunner().invoke(main, arguments)
