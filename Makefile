@@ -76,7 +76,7 @@ docs: $(VENV)/.dev ## Build the manual into site/; fails on a warning or a broke
 docs-serve: docs ## Show the manual at http://127.0.0.1:8000; Ctrl-C stops it
 	$(BIN)/python -m http.server --bind 127.0.0.1 --directory site 8000
 
-pictures: $(VENV)/.dev ## Take the manual's pictures of the consoles again; needs Chromium
+pictures: $(VENV)/.dev ## Take the manual's pictures of the consoles and of a report again; needs Chromium
 	$(BIN)/python -m docs.images.screenshots
 
 # An index refuses the tag "linux". auditwheel gives the wheel with the C extension a "manylinux" tag.

@@ -1,4 +1,4 @@
-"""Takes the screenshots of both consoles: ``make pictures``.
+"""Takes the screenshots of both consoles and of a report of chaos: ``make pictures``.
 
 With a directory as its argument it saves every page there, in both themes and at phone width.
 The pictures of a group use the font Inter if it is installed (Debian: ``fonts-inter``).
@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import shutil
+import subprocess
 import sys
 import tempfile
 import time
@@ -134,11 +135,32 @@ def picture_group(page: Page, scratch: Path, everything_to: str) -> None:
         save_pictures(tab, (f"group-{name}" for name in names), 850, everything_to)
 
 
+def picture_report(page: Page, scratch: Path, everything_to: str) -> None:
+    """Save the report of a faulty machine, up to the end of its timeline."""
+    example = "examples.faults.inventory"
+    (scratch / "examples").symlink_to(Path(__file__).parents[2] / "examples")
+    command = [str(Path(sys.executable).with_name("chaos")), "run", "--out", "runs"]
+    command += ["--machine", f"{example}:ForgetfulInventory", "--workload", f"{example}:Customers"]
+    command += ["--faults", "kill", "--seconds", "4", "--seed", "3"]
+    if subprocess.run(command, cwd=scratch, check=False).returncode != 1:
+        sys.exit("chaos has not found the defect of the example")
+    tab = Tab(page, scratch)
+    page.prefer("light")
+    width = VARIANTS["light"][1]
+    tab.resize(width, PHONE_HEIGHT)
+    report = scratch / "runs/kill/report.html"
+    report.write_text(report.read_text().replace(f"cd {scratch} &amp;&amp; ", ""))
+    page.open(report)
+    tab.resize(width, page.evaluate("document.querySelector('#terms').offsetTop"))
+    tab.screenshot(Path(everything_to or Path(__file__).parent, "chaos-report-light.webp"))
+
+
 def main(everything_to: str = "") -> None:
     program = shutil.which("chromium") or sys.exit("chromium is not installed; run `make setup`")
     with tempfile.TemporaryDirectory() as scratch, chromium(program, Path(scratch)) as page:
         picture_kvstore(page, Path(scratch), everything_to)
         picture_group(page, Path(scratch), everything_to)
+        picture_report(page, Path(scratch), everything_to)
 
 
 if __name__ == "__main__":
