@@ -78,7 +78,8 @@ class Code(enum.StrEnum):
     SECRET_CHANGING = (
         "secret-changing",
         _WARNING,
-        "Once all members and clients use the new secret, restart each member with only that one.",
+        "Give each member the new secret as its own, and accept the former. Once all clients use "
+        "the new secret too, restart each member with only that one.",
     )
     CERTIFICATE_EXPIRING = "certificate-expiring", _WARNING, "Renew the file. No restart is needed."
     CERTIFICATE_EXPIRED = "certificate-expired", _ERROR, "Renew the file. No restart is needed."

@@ -94,7 +94,11 @@ def _headline(report: GroupReport) -> str:
     if report.leader is None:
         return f"There is no leader in term {report.term}."
     text = f"{report.leader} leads in term {report.term}."
-    if (count := report.tolerated_failures) is not None:
+    leader = report.details.get(report.leader)
+    codes = {problem.code for problem in leader.problems} if leader else set()
+    if codes & {Code.SWITCH_OPEN, Code.LABEL_DIFFERS}:
+        text += " Commands wait."
+    elif (count := report.tolerated_failures) is not None:
         text += f" The group tolerates {count or 'no'} further failure{'s' * (count > 1)}."
     if not report.from_leader:
         text += f" The leader sent no report, so this is only what {report.reporter} knows."

@@ -74,6 +74,7 @@ def switch(words: tuple[str, ...], machines: tuple[str, ...], abort: bool, **opt
         try:
             if abort:
                 click.echo(f"the group continues with {program(client.abort_switch())}")
+                click.echo("deploy that program: commands wait until a majority of voters has it")
             elif machines:
                 check = Check(
                     machines,

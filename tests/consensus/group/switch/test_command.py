@@ -108,5 +108,7 @@ def test_each_failure_says_how_to_continue(tmp_path):
         assert code == 1 and "has failed with ValueError" in output
         code, output = outcome(raftyard(cluster, "switch", "--abort"))
         assert code == 0 and "continues with the program without a label" in output
+        assert "deploy that program: commands wait" in output
+        assert "Commands wait." in outcome(raftyard(cluster, "status"))[1]
         assert switch(cluster, 2)[0] == 0
         assert state_of(cluster.members[0]) == ([("first", 0)], 0)
