@@ -220,6 +220,10 @@ class Code(enum.StrEnum):
     OTHER = "other", _ERROR, "Follow the text, which is from a machine or from another release."
 
 
+COMMANDS_WAIT_CODES = (Code.SWITCH_OPEN, Code.LABEL_DIFFERS)
+"""A member with one of these problems has its state, but applies no commands."""
+
+
 class Problem(str):
     """Something that needs attention. As a string it is its text, after "warning: " for a warning.
 

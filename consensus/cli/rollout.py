@@ -15,7 +15,7 @@ import click
 from consensus.cli.common import EXIT_FAILED, EXIT_UNKNOWN
 from consensus.errors import ReadFailed, SwitchRefused
 from consensus.group.switch.messages import program
-from consensus.problems import Code, Problem, Severity
+from consensus.problems import COMMANDS_WAIT_CODES, Code, Problem, Severity
 from consensus.remote.client import SyncClient
 from consensus.report import GroupReport, MemberDetails
 
@@ -108,7 +108,7 @@ class Voters:
         leader = self.with_label(label).get(report.leader or "")
         if leader is None or leader.paused_index:
             return False
-        is_blocked = _problem(leader, Code.SWITCH_OPEN, Code.LABEL_DIFFERS) is not None
+        is_blocked = _problem(leader, *COMMANDS_WAIT_CODES) is not None
         return self.have_majority(label) and not is_blocked
 
 

@@ -15,7 +15,7 @@ from consensus.cli.common import EXIT_FAILED, fail, timeout_s, with_client
 from consensus.cli.output import duration, print_table, print_wrapped
 from consensus.errors import ReadFailed
 from consensus.operations import LISTED_TIMERS_MAX
-from consensus.problems import Code, problems_in
+from consensus.problems import COMMANDS_WAIT_CODES, Code, problems_in
 from consensus.remote.client import SyncClient
 from consensus.report import GroupReport, MemberView, to_json
 
@@ -95,8 +95,7 @@ def _headline(report: GroupReport) -> str:
         return f"There is no leader in term {report.term}."
     text = f"{report.leader} leads in term {report.term}."
     leader = report.details.get(report.leader)
-    codes = {problem.code for problem in leader.problems} if leader else set()
-    if codes & {Code.SWITCH_OPEN, Code.LABEL_DIFFERS}:
+    if leader and any(problem.code in COMMANDS_WAIT_CODES for problem in leader.problems):
         text += " Commands wait."
     elif (count := report.tolerated_failures) is not None:
         text += f" The group tolerates {count or 'no'} further failure{'s' * (count > 1)}."

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO, Final, TypeVar
 from consensus import backup, errors
 from consensus.calls.retries import Retry
 from consensus.operations import Health, Operations, check_page
-from consensus.problems import Code, Problem, Severity, problems_in
+from consensus.problems import COMMANDS_WAIT_CODES, Code, Problem, Severity, problems_in
 from consensus.remote.groups import with_different_groups
 from consensus.remote.http import reason_of
 from consensus.remote.surveys import PATIENCE_S, Answer, survey
@@ -164,7 +164,7 @@ class RemoteOperations(Operations):
             lambda endpoint, left_s: backup.save_backup(path, download(endpoint, left_s)),
             timeout_s,
             ready=consistency is Consistency.LINEARIZABLE,
-            despite=(Code.SWITCH_OPEN, Code.LABEL_DIFFERS),
+            despite=COMMANDS_WAIT_CODES,
         )
 
     async def read_log(
