@@ -33,7 +33,7 @@ from chaos.cluster.process import ManagedProcess
 from chaos.cluster.proxies import Proxies
 from chaos.cluster.proxyserver import ProxyServer
 from chaos.cluster.rpc import CallFailed
-from chaos.cluster.sockets import accepts_connections
+from chaos.cluster.sockets import accepts_connections, connections
 from chaos.cluster.targets.base import Control, Feature, Layout, MemberAddresses, Target
 from chaos.toxid.registry import LinkState
 from consensus.hosting.fault_test import replaced_directories
@@ -130,6 +130,8 @@ class Cluster:
         )
         self._control: dict[str, Control] = {}
         self._cuts = Cuts()
+        self._former_connections: set[tuple[str, str]] = set()
+        """The connections that the ports of the links had before any member ran."""
         self._killed_by: defaultdict[str, set[object]] = defaultdict(set)
         self._paused_by: defaultdict[str, set[object]] = defaultdict(set)
 
@@ -145,6 +147,7 @@ class Cluster:
             self.hosts = Hosts(self.directory / "hosts")
             await self.hosts.start()
         self._layout = await asyncio.to_thread(self._create_links)
+        self._former_connections = connections(self.link_addresses.values())
         for member in self.members:
             await self._launch(member, self._layout)
             self.add_voter(member)
@@ -212,6 +215,11 @@ class Cluster:
         for member in self._names:
             self._create_client_link(client_link(member), addresses[member])
         return attrs.evolve(self._layout, members=addresses, dial=dial)
+
+    def uses_peer_links(self) -> bool:
+        """Return whether a link between members has an open or a recently closed connection."""
+        addresses = [self.link_addresses[peer_link(*pair)] for pair in peer_links(self.members)]
+        return bool(connections(addresses) - self._former_connections)
 
     def add_client_links(self, client: str) -> list[str]:
         """Give a client program its own link to each member, and return their addresses."""

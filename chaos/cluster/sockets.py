@@ -28,11 +28,15 @@ async def accepts_connections(address: str) -> bool:
     return True
 
 
-def has_connections(addresses: Iterable[str]) -> bool:
-    """Return whether one of these local ports has an open or a recently closed connection."""
+def connections(addresses: Iterable[str]) -> set[tuple[str, str]]:
+    """Return the two ends of each open or recently closed connection of these local ports.
+
+    A closed connection is listed for a minute, also if its port now belongs to another server.
+    """
     suffixes = tuple(f":{split_address(address)[1]:04X}" for address in addresses)
+    found = set()
     for line in Path("/proc/net/tcp").read_text().splitlines()[1:]:
         _, local, remote, state, *_ = line.split()
         if state != _LISTENING and (local.endswith(suffixes) or remote.endswith(suffixes)):
-            return True
-    return False
+            found.add((local, remote))
+    return found

@@ -10,7 +10,6 @@ from typing import Final, cast
 import attrs
 
 from chaos.cluster.links import client_link, peer_link, peer_links, states_of
-from chaos.cluster.sockets import has_connections
 from chaos.nemesis.injectors.base import Injector
 from chaos.nemesis.shapes import flows_of
 from chaos.toxid.registry import LinkState
@@ -46,9 +45,7 @@ class LinkInjector(Injector):
 
     def __attrs_post_init__(self) -> None:
         if not self.cluster.target.engine and self.fault.options.get("shape") != "clients":
-            links = [peer_link(*pair) for pair in peer_links(self.cluster.members)]
-            addresses = [self.cluster.link_addresses[link] for link in links]
-            self._links_are_used = has_connections(addresses)
+            self._links_are_used = self.cluster.uses_peer_links()
 
     @property
     def why_no_effect(self) -> str:

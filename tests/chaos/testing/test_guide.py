@@ -15,6 +15,7 @@ from chaos.pytest_plugin import chaos_cluster as chaos_cluster
 from chaos.report.guide import guarantee_of
 from chaos.shrink.runs import failed_run
 from consensus import proxy
+from consensus.launcher.ports import free_addresses
 from examples.faults import test_failover as failover
 from examples.faults import test_visits as visits
 from tests.chaos.testing import targets
@@ -118,6 +119,18 @@ def test_signals_reach_a_server_below_a_shell_and_unused_links_are_noticed(
         cluster.leader()
     with pytest.raises(ValueError, match="'n3' is not a member"):
         cluster.kill("n3")
+    monkeypatch.setattr("chaos.nemesis.injectors.base.Injector.evidence_timeout_s", 0.1)
+    with pytest.raises(ClusterFailed, match="do not use the links"):
+        cluster.isolate("n1")
+
+
+@pytest.mark.slow
+def test_a_connection_to_the_former_owner_of_a_port_is_no_use_of_a_link(chaos_cluster, monkeypatch):
+    class FormerlyUsedPorts(targets.Unconnected):
+        def link_address(self, *_):
+            return free_addresses(1)[0]  # It leaves a closed connection on the port.
+
+    cluster = chaos_cluster(FormerlyUsedPorts(), nodes=2)
     monkeypatch.setattr("chaos.nemesis.injectors.base.Injector.evidence_timeout_s", 0.1)
     with pytest.raises(ClusterFailed, match="do not use the links"):
         cluster.isolate("n1")
