@@ -81,9 +81,11 @@ class Endpoints(Route):
         dialer = self._dialers[place]
         try:
             return dialer.current() or await dialer.connect(timeout_s)
-        except NotLeader:
+        except NotLeader as error:
             self._leave(place)
-            raise
+            # A member that refuses the client must not be hidden by a member that is down.
+            others = [each.failure for each in self._dialers if each.failure and each is not dialer]
+            raise NotLeader(None, "; ".join([str(error), *others])) from None
 
     def failed(self, link: Link) -> None:
         if isinstance(link, ClientConnection) and not link.retire():

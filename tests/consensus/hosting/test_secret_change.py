@@ -14,6 +14,7 @@ import pytest
 
 from consensus import ConfigError, ConsensusError, Replica, SyncClient, create_credential, proxy
 from consensus.hosting.accepted_secret import AcceptedSecret
+from consensus.launcher.ports import free_addresses
 from consensus.runtime.credentials import context_of_client
 from consensus.runtime.rights import Right, right_of
 from consensus.settings import MemberSettings
@@ -62,9 +63,14 @@ def load(endpoints, secret, acknowledged):
         caller.result()
 
 
-def status(endpoint, directory):
+def secret_file(directory):
     file = directory / "operator.secret"
     file.write_text(NEW)
+    return file
+
+
+def status(endpoint, directory):
+    file = secret_file(directory)
     printed = raftyard("status", "--endpoints", endpoint, "--secret-file", file).stdout
     return " ".join(printed.split())
 
@@ -136,6 +142,24 @@ def test_serve_shows_the_use_of_the_accepted_secret(tmp_path):
         assert proxy(new, Notes, timeout_s=60).all() == ["kept"]
         assert not problems()
         assert_refused(group.endpoints, FORMER)
+
+
+@pytest.mark.slow
+def test_a_member_that_is_down_does_not_hide_a_refused_secret(tmp_path):
+    (down,) = free_addresses(1)
+    with Served(tmp_path, f"--secret-file={secret_file(tmp_path)}", size=1) as group:
+        endpoints = [*group.endpoints, down]
+        with SyncClient(endpoints, secret=NEW) as client:
+            proxy(client, Notes, timeout_s=60).add("kept")
+        with SyncClient(endpoints, secret=FORMER) as client:
+
+            def error_text():
+                with pytest.raises(ConsensusError) as raised:
+                    proxy(client, Notes, timeout_s=0.5).all()
+                return str(raised.value)
+
+            text = wait_for(error_text, lambda it: down in it and "another secret" in it)
+            assert f"{down} cannot be reached" in text
 
 
 @pytest.mark.slow
