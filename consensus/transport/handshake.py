@@ -181,8 +181,8 @@ def _group_refusal(config: TransportConfig, hello: wire.Hello) -> str:
         return (
             f"{hello.sender} is from a group founded by {hello.origin}, not by "
             f"{config.origin}. Keep one group. Stop the members of the other, and empty their "
-            "directories, which loses their writes. Add them to the kept group, and start them "
-            "with --initial-cluster-state existing (in Python: join=True)"
+            "directories, which loses their writes. Let them join the kept group, with --join "
+            "(in Python: join=; in kvstore: `member add`)"
         )
     if hello.group:
         return f"group {hello.group}; this member is of group 0"

@@ -241,8 +241,8 @@ async def test_refusal_of_a_member_with_its_own_group_names_the_remedy(
     await ann.change_membership([AddMember("bob", members["bob"], learner=True)], 5)
     cure = (
         "bob is from a group founded by ann, bob, not by ann. Keep one group. Stop the members "
-        "of the other, and empty their directories, which loses their writes. Add them to the kept "
-        "group, and start them with --initial-cluster-state existing (in Python: join=True)"
+        "of the other, and empty their directories, which loses their writes. Let them join the "
+        "kept group, with --join (in Python: join=; in kvstore: `member add`)"
     )
     try:
         for join in (False, True):
