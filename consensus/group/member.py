@@ -375,6 +375,10 @@ class GroupMember(Layer):
     def discard(self) -> None:
         self.attachment.discard()
 
+    def check_can_catch_up(self) -> None:
+        if not self.gate.is_settled:
+            self.gate.check_can_catch_up()
+
     async def admit_read(self, timeout_s: float) -> None:
         if self.timekeeper.is_starting:
             # The first reads see the group's time, and the identity of a restored group.

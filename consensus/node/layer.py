@@ -136,6 +136,9 @@ class Layer:
         """Return the errors of the refused commands by their places, and the time that is left."""
         return {}, timeout_s
 
+    def check_can_catch_up(self) -> None:
+        """Raise ``ReadFailed`` if the member applies no further command without an operator."""
+
     async def admit_read(self, timeout_s: float) -> None:
         """Wait until a confirmed read may see the state; raise ``ReadFailed`` if that is late."""
 

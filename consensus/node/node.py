@@ -253,6 +253,7 @@ class BaseNode(NodeLifecycle):
             consistency = Consistency(consistency)
         ends_s = monotonic() + timeout_s
         if consistency is Consistency.LINEARIZABLE:
+            self._layer.check_can_catch_up()
             await self.read_index(timeout_s if group_timeout_s is None else group_timeout_s)
         else:
             self.check_serializable()

@@ -63,6 +63,7 @@ class Polls:
     async def answer(self, node: Node, poll: Poll, timeout_s: float) -> PollResult:
         """Return what follows the cursor; ``timeout_s`` limits only the first poll."""
         if poll.linearizable and not poll.waits:
+            node.group.check_can_catch_up()
             await node.read_index(timeout_s)
         if poll.kind == "query":
             return await self._changed_result(node, poll, timeout_s)

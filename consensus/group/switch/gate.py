@@ -334,6 +334,13 @@ class ProgramGate(Service):
         if not self.can_read:
             raise ReadFailed(self.problem().text)
 
+    def check_can_catch_up(self) -> None:
+        """Raise ``ReadFailed`` if the member needs another program, so that the caller moves on."""
+        if self._is_blocked and self._parts.state.is_running:
+            problem = self.problem()
+            if problem.code is Code.LABEL_DIFFERS:
+                raise ReadFailed(problem.text)
+
     def check_savable(self) -> None:
         """Raise ``StateUnavailable`` unless the member may save or send its state."""
         if not self.is_current:

@@ -17,6 +17,7 @@ from consensus import (
     SwitchRefused,
     Unsupported,
     command,
+    proxy,
     query,
     with_options,
 )
@@ -117,6 +118,24 @@ def test_a_member_with_the_former_program_still_votes(replica_group, program):
         group.replicas["c"].skip_entry(group.replicas["c"].status().paused_index)
     redeploy(group, program("v2", 2), "b", "c")
     assert_prices(group, [2], Code.LABEL_DIFFERS, Code.VOTE_PENDING)
+
+
+@pytest.mark.slow
+def test_a_client_does_not_wait_at_a_member_with_another_program(replica_group):
+    group = replica_group(in_memory("v1", 1), ports=True)
+    redeploy(group, in_memory("v2", 2), "a")
+    shop_of(group, "b").sell()
+    wait_until_sync(lambda: group.replicas["a"].status().paused_index)
+
+    def new_client():
+        """It has an hour for each call, of which it would give half to its first endpoint."""
+        group.close_clients()
+        return proxy(group.client("a", "b"), in_memory("v1", 1), timeout_s=3600)
+
+    assert new_client().prices() == [1]
+    assert next(iter(new_client().prices.watch())) == [1]
+    redeploy(group, in_memory("v1", 1), "a")
+    assert_prices(group, [1], Code.LABEL_DIFFERS)
 
 
 @pytest.mark.slow
