@@ -144,11 +144,7 @@ class Code(enum.StrEnum):
         "Give all members the same libraries and settings.",
     )
     SWITCH_OPEN = ("switch-open", _WARNING, "Wait for the end of the switch, or follow the text.")
-    LABEL_DIFFERS = (
-        "label-differs",
-        _ERROR,
-        "Start the member with the group's program, or run `raftyard switch`.",
-    )
+    LABEL_DIFFERS = ("label-differs", _ERROR, "Follow the remedy in the text.")
     RELEASE_WAITS = "release-waits", _WARNING, "Start each member with this release, or remove it."
     VERSION_WAITS = "version-waits", _WARNING, "Start each member with this program, or remove it."
 

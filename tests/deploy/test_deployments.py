@@ -43,6 +43,7 @@ class Site(contextlib.ExitStack):
         assert (actual_code, text in output) == (code, True), output
         if price is not None:
             assert self.load.price() == price
+        return output
 
 
 @pytest.mark.drill("PRODUCTION.md#deploy-a-release")
@@ -51,7 +52,8 @@ def test_the_remedy_for_each_exit_code_works(tmp_path):
     with Site(tmp_path) as site:
         site.deploy(site.release(1), 1, "add --allow-down", "--timeout=0.1")
         first = site.install()
-        site.deploy(site.release(2, RAISES_ON_MEMBERS), 4, "deploy that program", price=1)
+        output = site.deploy(site.release(2, RAISES_ON_MEMBERS), 4, "deploy that program", price=1)
+        assert ("the trial has failed" in output, "--abort" in output) == (True, False), output
         site.deploy(first, 0, "needs no switch", price=1)
         second = site.release(2, PASSES)
         with site.units.down("host-c"):

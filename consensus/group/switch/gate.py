@@ -278,8 +278,15 @@ class ProgramGate(Service):
         voters = self.voters() if is_running else []
         problem = self.stall
         if problem is None and not self.is_founding:
-            open_s = self.open_s()
-            problem = messages.problem(name, self.members(), voters, leads=leads, open_s=open_s)
+            _, last_trial = self._tried
+            problem = messages.problem(
+                name,
+                self.members(),
+                voters,
+                leads=leads,
+                open_s=self.open_s(),
+                has_failed=last_trial is Trial.FAILED,
+            )
         return problem or Problem(Code.SWITCH_OPEN, "this member waits for the label of its group")
 
     @property

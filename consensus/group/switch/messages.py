@@ -37,9 +37,18 @@ def first_sentence(text: str) -> str:
 
 
 def problem(
-    name: str, members: Members, voters: Collection[str], *, leads: bool, open_s: float
+    name: str,
+    members: Members,
+    voters: Collection[str],
+    *,
+    leads: bool,
+    open_s: float,
+    has_failed: bool = False,
 ) -> Problem | None:
-    """Return why a member takes no commands, and how to continue."""
+    """Return why a member takes no commands, and how to continue.
+
+    ``has_failed`` says that the last trial of the member's program has failed.
+    """
     own = members[name]
     state = latest_state(members)
     if own.is_blocked and not any(other.has_reached(state) for other in members.values()):
@@ -50,7 +59,7 @@ def problem(
     if own.is_blocked and own.state == state and own.needed_label != state.label:
         state = SwitchState(own.needed_label)  # the member has stopped before that step
     if own.label not in (state.label, state.next_label):
-        return _label_differs(own.label, state)
+        return _label_differs(own.label, state, has_failed=has_failed)
     if state.next_label is not None:
         return _begun(state, members, voters, open_s)
     if state.is_migrating:
@@ -62,15 +71,19 @@ def problem(
     return None
 
 
-def _label_differs(own_label: str, state: SwitchState) -> Problem:
+def _label_differs(own_label: str, state: SwitchState, *, has_failed: bool) -> Problem:
     wanted = state.label if state.next_label is None else state.next_label
     reason = "which the group runs" if state.next_label is None else "to which a switch has begun"
-    return Problem(
-        Code.LABEL_DIFFERS,
+    text = (
         f"this member has {program(own_label)}, so it runs no commands. Its data are intact. "
-        f"Start it with {program(wanted)}, {reason}. Only if this member has the program that "
-        f"the group should run next, run `raftyard switch {shlex.quote(own_label)}`",
+        f"Start it with {program(wanted)}, {reason}"
     )
+    if not has_failed:
+        text += (
+            ". Only if this member has the program that the group should run next, run "
+            f"`raftyard switch {shlex.quote(own_label)}`"
+        )
+    return Problem(Code.LABEL_DIFFERS, text)
 
 
 def _no_state(state: SwitchState, members: Members) -> Problem:
@@ -105,14 +118,14 @@ def _begun(state: SwitchState, members: Members, voters: Collection[str], open_s
         f"{', '.join(waiting) or 'a majority of the voters'} with that program"
     )
     if open_s >= OVERDUE_S and not state.is_migrating:
-        text += f", or {_abort(state)}"
+        text += f", or {_abort(state.label)}"
     if voters and (learners := sorted(restarted.difference(voters))):
         text += f". Learners ({', '.join(learners)}) do not count, and are promoted only afterwards"
     return Problem(Code.SWITCH_OPEN, text, waiting)
 
 
-def _abort(state: SwitchState) -> str:
-    return f"run `raftyard switch --abort` and start them with {program(state.label)}"
+def _abort(former_label: str) -> str:
+    return f"run `raftyard switch --abort` and start them with {program(former_label)}"
 
 
 def stalled(leader: str, label: str, lagging: Collection[str], absent: Collection[str]) -> Problem:
@@ -130,12 +143,18 @@ def stalled(leader: str, label: str, lagging: Collection[str], absent: Collectio
 def trial_failed(cause: str, members: Members) -> Problem:
     """Return the problem of a member whose trial has failed."""
     state = latest_state(members)
-    if state.is_migrating:
-        advice = f"{_CORRECT}{_way_back(members)}"
-    else:
-        advice = f"Start the members with a corrected program, or {_abort(state)}"
+    advice = f"{_CORRECT}{_way_back(members)}" if state.is_migrating else _after_trial(state.label)
     text = f"the trial has failed, and has changed no data: {cause}. {advice}. {_OPTION}"
     return Problem(Code.MIGRATION_FAILED, text)
+
+
+def _after_trial(former_label: str) -> str:
+    return f"Start the members with a corrected program, or {_abort(former_label)}"
+
+
+def without_abort(text: str, former_label: str) -> str:
+    """Return the text of a failed trial for a deployment, which decides about the abort itself."""
+    return text.replace(f". {_after_trial(former_label)}", "")
 
 
 def trial_omitted(cause: str) -> Problem:

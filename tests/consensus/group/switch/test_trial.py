@@ -118,6 +118,7 @@ def test_the_remedies_of_a_failed_trial(replica_group, program, remedy):
     assert not replica.report().is_migrating
     if remedy == "abort":
         replica.abort_switch()
+        advice(group, "Start it with the program 'v1', which the group runs$", "a")
         redeploy(group, program("v1", 1))
         assert_recovered(group, [1, 1])
         return
