@@ -21,7 +21,7 @@ from consensus.group.service import LeaderRequest
 from consensus.group.switch.rules import latest_state
 from consensus.hosting.failing_timers import failing_timers
 from consensus.hosting.membership import refusal_of
-from consensus.problems import Problem
+from consensus.problems import Code, Problem
 from consensus.report import (
     CommandCounts,
     ConsumerReport,
@@ -194,8 +194,7 @@ class Reporter:
             if details:
                 lag = max(0, status.commit_index - details.applied_index)
             has_state = matches is None or monotonic() - self._started_s < silence_s
-        # A vote pauses a member for a moment, which loses no redundancy.
-        is_stopped = details is not None and bool(details.halted or details.paused_s > silence_s)
+        is_stopped = details is not None and _has_stopped(details, silence_s)
         available = bool(reachable) and has_state and not is_stopped
         release = __version__ if is_own else (engine.peer_releases() or {}).get(name, "")
         refusal = refusal_of(engine, name) if reachable is False else ""
@@ -303,6 +302,12 @@ class Reporter:
                 found.append(ConsumerReport(*place, lag, state.missed, owner, stalled_s))
         self._stalled = stalled
         return tuple(found)
+
+
+def _has_stopped(details: MemberDetails, silence_s: float) -> bool:
+    """Return whether a member applies no commands. A vote pauses a member only for a moment."""
+    has_other_label = any(problem.code is Code.LABEL_DIFFERS for problem in details.problems)
+    return bool(details.halted) or has_other_label or details.paused_s > silence_s
 
 
 def without_timer_keys(report: GroupReport) -> GroupReport:

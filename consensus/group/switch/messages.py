@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Collection
 from typing import Final
 
@@ -80,8 +79,8 @@ def _label_differs(own_label: str, state: SwitchState, *, has_failed: bool) -> P
     )
     if not has_failed:
         text += (
-            ". Only if this member has the program that the group should run next, run "
-            f"`raftyard switch {shlex.quote(own_label)}`"
+            ". Only if this member has the program that the group should run next, deploy it with "
+            "`raftyard switch --machine`"
         )
     return Problem(Code.LABEL_DIFFERS, text)
 

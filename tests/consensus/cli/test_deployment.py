@@ -10,10 +10,12 @@ import pytest
 from consensus import proxy
 from tests.deploy.hosts import SECRET, TIMEOUT_S, Hosts, start_unit
 from tests.deploy.releases import MACHINE, PASSES, RAISES, Releases, Shop
+from tests.waiting import wait_until_sync
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(400)]
 
 DEPLOY = ("--", "echo", "DEPLOYING")
+ADVICE = "deploy it with `raftyard switch --machine`"
 
 
 def raftyard(release, *arguments, **variables):
@@ -127,12 +129,13 @@ def test_an_interrupted_check_has_deployed_nothing(member):
     assert "interrupted. No switch has begun" in member.refusal(interrupting, "--force")
 
 
-@pytest.mark.drill("SWITCH.md#special-cases")
+@pytest.mark.drill("SWITCH.md#special-cases", "label-differs")
 def test_a_label_that_was_deployed_without_a_switch(member):
     second = member.release(2)
     member.start(second)
     code, output = member.switch(member.first, "--wait=1", *DEPLOY)
     assert (code, "DEPLOYING" in output) == (3, True), output
+    wait_until_sync(lambda: ADVICE in " ".join(member.client.report().problems), TIMEOUT_S)
     code, output = member.switch(second, *DEPLOY)
     assert code == 0, output
     member.verify(price=2)

@@ -30,6 +30,7 @@ from consensus.problems import Code
 from statemachines import Counter
 from tests.consensus.group.switch.groups import redeploy, shop_of
 from tests.consensus.group.switch.programs import in_memory, on_disk
+from tests.consensus.hosting.reports import wait_for
 from tests.waiting import wait_until_sync
 
 
@@ -121,6 +122,27 @@ def test_a_member_with_the_former_program_still_votes(replica_group, program):
 
 
 @pytest.mark.slow
+def test_a_member_with_another_program_is_not_available(replica_group):
+    group = replica_group(in_memory("v1", 1))
+    redeploy(group, in_memory("v2", 2), "a")
+    wait_for_problem(group, "a", "Start it with the program 'v1'")
+    report = wait_for(
+        group.replicas["b"].report,
+        lambda it: (
+            it.from_leader
+            and all(member.reachable for member in it.members)
+            and any(problem.code is Code.LABEL_DIFFERS for problem in it.problems)
+            and it.members[1].available
+            and it.members[2].available
+        ),
+    )
+    assert report.tolerated_failures == 0
+    redeploy(group, in_memory("v1", 1), "a")
+    wait_until_sync(lambda: group.replicas["b"].report().tolerated_failures == 1, 30)
+    assert_prices(group, [], Code.LABEL_DIFFERS)
+
+
+@pytest.mark.slow
 def test_a_client_does_not_wait_at_a_member_with_another_program(replica_group):
     group = replica_group(in_memory("v1", 1), ports=True)
     redeploy(group, in_memory("v2", 2), "a")
@@ -158,7 +180,7 @@ def test_a_label_that_is_deployed_without_a_switch_waits_for_one(replica_group, 
     redeploy(group, program("v2", 2), "b")
     assert shop_of(group, "c").sell() == 1
     redeploy(group, program("v2", 2), "c")
-    wait_for_problem(group, "c", "`raftyard switch v2`")
+    wait_for_problem(group, "c", "`raftyard switch --machine`")
     assert not group.replicas["c"].health().ready
     group.replicas["a"].begin_switch("v2")
     shop_of(group).sell()

@@ -124,7 +124,7 @@ def test_the_remedies_of_a_failed_trial(replica_group, program, remedy):
         return
     redeploy(group, program("v2" if remedy == "same label" else "v3", 2, convert="100"))
     if remedy == "another label":
-        advice(group, "run `raftyard switch v3`")
+        advice(group, "has the program 'v3'.*deploy it with `raftyard switch --machine`")
         group.replicas["a"].begin_switch("v3")
     assert_recovered(group, [100, 2])
 
@@ -387,7 +387,7 @@ def test_the_remedies_of_another_label(replica_group, remedy):
     shop_of(group).sell()
     redeploy(group, in_memory("v2", 2, convert="100"), crash="crash" in remedy)
     if remedy == "switch":
-        advice(group, "run `raftyard switch v2`")
+        advice(group, "deploy it with `raftyard switch --machine`")
         group.replicas["a"].begin_switch("v2")
         assert_recovered(group, [100, 2])
     else:
