@@ -39,7 +39,12 @@ class Code(enum.StrEnum):
         return code
 
     # -- the group and its members
-    NO_LEADER = "no-leader", _ERROR, "Start a majority of the voters, and check their network."
+    NO_LEADER = (
+        "no-leader",
+        _ERROR,
+        "Start a majority of the voters, and check their network. If their data are lost, see "
+        '"Recover from a lost majority" in the manual.',
+    )
     NOT_READY = "not-ready", _ERROR, "Wait, or resolve the other problems of the member."
     MEMBER_UNREACHABLE = "member-unreachable", _WARNING, "Start the member, or replace it."
     MEMBER_REFUSED = (

@@ -65,12 +65,11 @@ class Dialer:
         """The result of the last dial. Only ``connect`` makes it the link, so that no connection is
         replaced while a blocking call uses it."""
         self.dials: dict[asyncio.Task[None], Dial] = {}
-        self.failure = ""
-        """Why the last dial has failed, with the endpoint; empty if it has succeeded."""
         self._history = history
         self._connect = connect
         self._dialled_s = -math.inf
         self._redial_s = REDIAL_S
+        self._failure = ""
         self._replaced: list[ClientConnection] = []
 
     def current(self) -> RemoteLink | None:
@@ -94,9 +93,16 @@ class Dialer:
         if (answering := self._answering()) is not None:
             answering.generation = self._history.generation
         if (link := answering or self.current()) is None:
-            late = f"{self._history.endpoint} cannot be reached: no answer in time"
-            raise NotLeader(None, self.failure or late)
+            failure = self._failure or "cannot be reached: no answer in time"
+            raise NotLeader(None, f"{self._history.endpoint} {failure}")
         return link
+
+    def obstacle(self) -> str:
+        """Return why the endpoint did not serve when it was last used, or ""."""
+        link = self._answering()
+        if link is not None and not link.serves():
+            return f"{self._history.endpoint} answers, but has no leader or is busy"
+        return f"{self._history.endpoint} {self._failure}" if self._failure else ""
 
     def dial(self, timeout_s: float = 0) -> None:
         """Begin to open a successor, unless a recent dial is running."""
@@ -144,13 +150,13 @@ class Dialer:
     async def _run(self, dial: Dial) -> None:
         outcome = await self._connect(dial)
         if isinstance(outcome, str):
-            self.failure = f"{self._history.endpoint} {outcome}"
+            self._failure = outcome
             self._history.avoid(dial.address)
             return
         if isinstance(self.successor, ClientConnection):
             self.successor.transport.abort()
         self.successor = outcome
-        self.failure = ""
+        self._failure = ""
         for task in self.dials.keys() - {asyncio.current_task()}:
             task.cancel()
 

@@ -83,9 +83,9 @@ class Endpoints(Route):
             return dialer.current() or await dialer.connect(timeout_s)
         except NotLeader as error:
             self._leave(place)
-            # A member that refuses the client must not be hidden by a member that is down.
-            others = [each.failure for each in self._dialers if each.failure and each is not dialer]
-            raise NotLeader(None, "; ".join([str(error), *others])) from None
+            # The last attempt may have met a member that is down, which says least about the cause.
+            others = [each.obstacle() for each in self._dialers if each is not dialer]
+            raise NotLeader(None, "; ".join([str(error), *filter(None, others)])) from None
 
     def failed(self, link: Link) -> None:
         if isinstance(link, ClientConnection) and not link.retire():

@@ -1,10 +1,11 @@
 """Members are down, move, or are lost."""
 
+import asyncio
 from functools import partial
 
 import pytest
 
-from consensus import MemberSettings
+from consensus import Client, MemberSettings, NotLeader
 from consensus.engines.native.membership import replacement
 from tests.consensus.hosting.hosts import addresses
 from tests.drills.members import TIMEOUT_S, any_origin, group  # noqa: F401
@@ -109,11 +110,32 @@ def test_one_member_continues_after_the_loss_of_the_others(group, origin, surviv
     if survivor == "a":
         group.join("a", "b")  # the last step of the growth
     group.lose(*set("abc") - {survivor})
-    group.problem(survivor, "no-leader")
+    assert "Recover from a lost majority" in group.problem(survivor, "no-leader").remedy
     group.run(survivor, force_new_cluster=True)
     for name in "de":
         group.join(name, survivor)
     group.assert_whole(f"{survivor}de")
+
+
+def test_an_error_about_lost_members_also_names_the_member_that_answers(group):
+    group.create("founded")
+    group.lose("b", "c")
+    group.problem("a", "no-leader")
+
+    async def error_of_last_attempt():
+        async with Client([group.endpoints[name] for name in "abc"]) as client:
+            for _ in "abc":
+                try:
+                    client._route.failed(await client._route.choose(TIMEOUT_S))
+                except NotLeader as error:
+                    text = str(error)
+            return text
+
+    def names_all():
+        text = asyncio.run(error_of_last_attempt())
+        return text.count("cannot be reached") == 2 and "but has no leader" in text
+
+    wait_until_sync(names_all, TIMEOUT_S)
 
 
 @pytest.mark.parametrize("origin", ["grown", "restored"])
