@@ -44,7 +44,7 @@ run: $(VENV)/.product ## Start a three-node kvstore cluster on loopback; Ctrl-C 
 test: $(VENV)/.dev ## Run the essential tests (3 minutes on 2 cores)
 	$(BIN)/python -m pytest -n $$(($(JOBS) * 3 / 2)) --dist loadgroup -m "not slow" $(PYTEST_ARGS)
 
-test-all: setup ## Install etcd, Chromium and others, and run all tests (30 minutes)
+test-all: setup ## Install etcd, Chromium and others, and run all tests (about an hour)
 	$(BIN)/python -m pytest -n $(JOBS) --dist loadgroup $(PYTEST_ARGS)
 
 coverage: ## Run the essential tests and measure their branch coverage
