@@ -1,10 +1,11 @@
-"""What the other services need to know about a switch. ``switch/gate.py`` implements it."""
+"""What the other services need to know about the change of a program."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from typing import Protocol
 
+from consensus.errors import ConsensusError
 from consensus.problems import Problem
 from consensus.types import Entry
 
@@ -26,3 +27,12 @@ class Gate(Protocol):
     def passable(self, entries: Sequence[Entry]) -> int: ...
 
     def problem(self) -> Problem: ...
+
+
+class Setup(Protocol):
+    """The commands that must precede a machine's first call; see ``Admission``."""
+
+    @property
+    def needs_setup(self) -> bool: ...
+
+    async def wait_for_setup(self, timeout_s: float, error: type[ConsensusError]) -> float: ...

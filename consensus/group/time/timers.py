@@ -18,10 +18,9 @@ from typing import Final
 
 from consensus.errors import ConsensusError, ProposalDropped
 from consensus.group.checks.problems import Problems
-from consensus.group.gate import Gate
+from consensus.group.gate import Gate, Setup
 from consensus.group.service import AppliedState
 from consensus.group.time.schedule import Schedule
-from consensus.group.versions.admission import Admission
 from consensus.machines.adapter import Adapter
 from consensus.node.parts import NodeParts
 from consensus.problems import Code, Problem
@@ -51,7 +50,7 @@ class TimerRunner:
         parts: NodeParts,
         adapter: Adapter,
         schedule: Schedule,
-        admission: Admission,
+        admission: Setup,
         gate: Gate,
         *,
         applied: Callable[[], AppliedState],
