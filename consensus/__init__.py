@@ -68,7 +68,7 @@ if TYPE_CHECKING:
     from consensus.problems import Problem
     from consensus.replica import Replica
     from consensus.report import GroupReport
-    from consensus.runtime.credentials import create_credential
+    from consensus.runtime.security.credentials import create_credential
     from consensus.settings import MemberSettings
     from consensus.statemachine import BytesSnapshot, StateMachine, StateSnapshot
     from consensus.types import (
@@ -255,7 +255,7 @@ export_lazily(
         "consensus.problems": ("Problem",),
         "consensus.replica": ("Replica",),
         "consensus.report": ("GroupReport",),
-        "consensus.runtime.credentials": ("create_credential",),
+        "consensus.runtime.security.credentials": ("create_credential",),
         "consensus.settings": ("MemberSettings",),
         "consensus.statemachine": ("BytesSnapshot", "StateMachine", "StateSnapshot"),
         "consensus.types": (

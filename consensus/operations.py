@@ -20,8 +20,8 @@ import attrs
 from consensus import errors
 from consensus.calls.callers import blocking
 from consensus.problems import Problem
-from consensus.runtime.addresses import check_address
 from consensus.runtime.exports import declare_types
+from consensus.runtime.net.addresses import check_address
 from consensus.runtime.timeouts import CHANGE_TIMEOUT_S
 from consensus.types import (
     AddMember,

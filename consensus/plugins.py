@@ -22,10 +22,10 @@ if TYPE_CHECKING:
     from consensus.machines.running import timer_savepoint
     from consensus.machines.short_calls import NeedsThread, attempt_deadline_s
     from consensus.machines.versions import logged_migration
-    from consensus.runtime.exits import call_after_exit_handlers
-    from consensus.runtime.forksafety import call_in_children
+    from consensus.runtime.concurrency.exits import call_after_exit_handlers
+    from consensus.runtime.concurrency.threads import Flag, start_thread, unpatched
     from consensus.runtime.stats import Durations, EngineStats, PeerTraffic
-    from consensus.runtime.threads import Flag, start_thread, unpatched
+    from consensus.runtime.system.forksafety import call_in_children
     from consensus.statemachine import SNAPSHOT_CHUNK_BYTES_MAX, Hashes, Step, Steps, run_steps
     from consensus.storage.durable import sync_data, sync_directory, sync_file
 
@@ -84,10 +84,10 @@ export_lazily(
         "consensus.machines.running": ("timer_savepoint",),
         "consensus.machines.short_calls": ("NeedsThread", "attempt_deadline_s"),
         "consensus.machines.versions": ("logged_migration",),
-        "consensus.runtime.exits": ("call_after_exit_handlers",),
-        "consensus.runtime.forksafety": ("call_in_children",),
+        "consensus.runtime.concurrency.exits": ("call_after_exit_handlers",),
+        "consensus.runtime.system.forksafety": ("call_in_children",),
         "consensus.runtime.stats": ("Durations", "EngineStats", "PeerTraffic"),
-        "consensus.runtime.threads": ("Flag", "start_thread", "unpatched"),
+        "consensus.runtime.concurrency.threads": ("Flag", "start_thread", "unpatched"),
         "consensus.statemachine": (
             "SNAPSHOT_CHUNK_BYTES_MAX",
             "Hashes",

@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Any, Literal
 import attrs
 
 from consensus.errors import ConfigError
-from consensus.runtime.addresses import check_address as check_address
 from consensus.runtime.exports import declare_types
+from consensus.runtime.net.addresses import check_address as check_address
 
 if TYPE_CHECKING:
     from consensus.engine import Engine

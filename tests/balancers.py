@@ -9,8 +9,8 @@ from functools import partial
 from consensus.launcher.cluster import Cluster, healthy
 from consensus.launcher.ports import free_addresses, free_ports
 from consensus.launcher.processes import spawn, stop_all
-from consensus.runtime.addresses import split_address
-from consensus.runtime.loopthread import LoopThread
+from consensus.runtime.concurrency.loopthread import LoopThread
+from consensus.runtime.net.addresses import split_address
 from tests.interop import require_program, unavailable
 from tests.waiting import wait_until_sync
 

@@ -23,7 +23,7 @@ from benchmarks.common.slowsync import sync_delay_prefix
 from benchmarks.library.member import RAFTYARD, add_in_tasks, counter_class, summarize
 from consensus import Client, proxy
 from consensus.launcher.ports import free_addresses
-from consensus.runtime.starvation import RECOMMENDED_S
+from consensus.runtime.concurrency.starvation import RECOMMENDED_S
 
 HASHICORP: Final = "hashicorp/raft"
 DRAGONBOAT: Final = "dragonboat"

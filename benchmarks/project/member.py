@@ -26,7 +26,7 @@ from benchmarks.common.figures import LoadResult
 from consensus.engine import Engine
 from consensus.errors import ConsensusError
 from consensus.node.node import Node
-from consensus.runtime.addresses import split_members
+from consensus.runtime.net.addresses import split_members
 from consensus.statemachine import BytesSnapshot, StateMachine, StateSnapshot
 from consensus.types import Entry, Role
 

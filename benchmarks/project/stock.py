@@ -23,7 +23,7 @@ import click
 from pysyncobj import FAIL_REASON, SyncObj, SyncObjConf, SyncObjConsumer, replicated
 
 from benchmarks.common.figures import LoadResult
-from consensus.runtime.addresses import split_members
+from consensus.runtime.net.addresses import split_members
 
 STOCK: Final = {"stock": True, "stock-eager": False}
 """Whether each variant batches commands until the next heartbeat."""

@@ -23,7 +23,7 @@ import attrs
 from chaos.cluster.links import Flow
 from chaos.cluster.nameserver import NameServer
 from chaos.cluster.namespaces import NetworkNamespace
-from consensus.runtime.addresses import split_address
+from consensus.runtime.net.addresses import split_address
 
 ROUTER: Final = ipaddress.IPv4Address("198.18.0.1")
 """From the range for network tests (RFC 2544). The hosts have the addresses after it."""

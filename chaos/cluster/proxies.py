@@ -22,7 +22,7 @@ from toxiproxy import Proxy, Toxiproxy
 from toxiproxy.api import APIConsumer
 
 from chaos.toxid.registry import LinkState
-from consensus.runtime.addresses import split_address
+from consensus.runtime.net.addresses import split_address
 
 CALL_TIMEOUT_S: Final = 5.0
 ATTEMPTS: Final = 3

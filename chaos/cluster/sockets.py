@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
-from consensus.runtime.addresses import split_address
+from consensus.runtime.net.addresses import split_address
 
 CONNECT_TIMEOUT_S: Final = 1.0
 STAYS_OPEN_S: Final = 0.05

@@ -23,7 +23,7 @@ from consensus.raft.configuration import Configuration
 from consensus.raft.core import Core
 from consensus.raft.messages import AnyMessage, InstallSnapshot
 from consensus.raft.ready import HardState
-from consensus.runtime.steps import is_waiting
+from consensus.runtime.concurrency.steps import is_waiting
 from consensus.statemachine import Step, Steps
 from consensus.storage.jobs import Job
 from consensus.storage.records import crc32c

@@ -11,7 +11,7 @@ import click
 
 from chaos.toxid.api import application
 from chaos.toxid.registry import Registry
-from consensus.runtime.http1 import Http1Server
+from consensus.runtime.net.http1 import Http1Server
 
 STOP_TIMEOUT_S: Final = 1.0
 

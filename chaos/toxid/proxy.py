@@ -20,7 +20,7 @@ import structlog
 
 from chaos.toxid.link import CUT, Link, Stage, Traffic
 from chaos.toxid.toxics import Toxic
-from consensus.runtime.addresses import split_address
+from consensus.runtime.net.addresses import split_address
 
 CONNECTIONS_MAX: Final = 4096
 """Further connections to one proxy are refused."""

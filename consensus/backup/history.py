@@ -27,8 +27,8 @@ from consensus.group.failures.notes import Notes
 from consensus.group.failures.votes import PREFIX, Ballot, Verdict, Vote
 from consensus.group.switch.entries import without_program_headers
 from consensus.raft.configuration import Configuration
+from consensus.runtime.concurrency.threads import in_thread
 from consensus.runtime.system.files import open_descriptor, pread, try_lock
-from consensus.runtime.threads import in_thread
 from consensus.storage.directory import IDENTITY
 from consensus.storage.files import File, FileSystem
 from consensus.storage.recovery import LogDamaged, RecoveredLog, read_log

@@ -22,7 +22,7 @@ from consensus.machines.machine_record import FILE_NAME
 from consensus.machines.machine_set import MachineSet
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.router import Router
-from consensus.runtime.threads import Flag, start_thread
+from consensus.runtime.concurrency.threads import Flag, start_thread
 from consensus.statemachine import StateMachine, read_chunks, run_steps
 from consensus.types import Entry, Position
 

@@ -18,7 +18,7 @@ from consensus.backup.file import (
     storage_errors,
 )
 from consensus.errors import ConsensusError, DataDamaged, StorageError
-from consensus.runtime.threads import CLEAN_UP_S, in_thread, open_in_thread
+from consensus.runtime.concurrency.threads import CLEAN_UP_S, in_thread, open_in_thread
 
 T = TypeVar("T")
 

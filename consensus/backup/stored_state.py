@@ -20,7 +20,7 @@ from consensus.group.durable import Checkpoint, read_checkpoint
 from consensus.group.node import Node
 from consensus.machines.frames import FramedSnapshot, read_sections, used_machines
 from consensus.machines.router import PROGRAM
-from consensus.runtime.threads import in_thread
+from consensus.runtime.concurrency.threads import in_thread
 from consensus.statemachine import BytesSnapshot, StateSnapshot, Steps, freeze
 from consensus.types import Position
 

@@ -24,8 +24,8 @@ from consensus.calls import member
 from consensus.calls.dispatcher import Dispatcher
 from consensus.calls.links import CallerLink, Route
 from consensus.errors import ConsensusError
-from consensus.runtime.loopthread import LoopThread
-from consensus.runtime.portal import Portal
+from consensus.runtime.concurrency.loopthread import LoopThread
+from consensus.runtime.concurrency.portal import Portal
 from consensus.runtime.timeouts import PROPOSE_TIMEOUT_S, READ_TIMEOUT_S
 from consensus.types import Applied, Caller, Consistency
 

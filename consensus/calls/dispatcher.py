@@ -27,7 +27,7 @@ from consensus.errors import (
 )
 from consensus.group.calls import headers
 from consensus.machines.prefixes import prefix_of
-from consensus.runtime.portal import Job, Portal
+from consensus.runtime.concurrency.portal import Job, Portal
 from consensus.runtime.timeouts import PROPOSE_TIMEOUT_S, READ_TIMEOUT_S
 from consensus.types import Applied, Consistency
 

@@ -14,7 +14,7 @@ from consensus.types import Applied, Caller, Consistency
 
 if TYPE_CHECKING:
     from consensus.calls.member.queries import MemberQueries, Read
-    from consensus.runtime.portal import Portal
+    from consensus.runtime.concurrency.portal import Portal
 
 Outcome = Applied | Exception
 

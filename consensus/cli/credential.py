@@ -8,7 +8,7 @@ import click
 
 from consensus.cli.flags import read_secret
 from consensus.errors import ConfigError
-from consensus.runtime.credentials import RIGHTS, create_credential
+from consensus.runtime.security.credentials import RIGHTS, create_credential
 
 
 @click.command()

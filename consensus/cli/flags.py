@@ -10,9 +10,9 @@ from typing import Any, Final
 from urllib.parse import urlsplit
 
 from consensus.errors import ConfigError
-from consensus.runtime.addresses import split_members
-from consensus.runtime.certificates import Certificates
-from consensus.runtime.tls import TlsFiles, check_peer_urls
+from consensus.runtime.net.addresses import split_members
+from consensus.runtime.security.certificates import Certificates
+from consensus.runtime.security.tls import TlsFiles, check_peer_urls
 from consensus.settings import MemberSettings
 from consensus.transport.peerdial import PEER_DIAL_VARIABLE, read_peer_dial
 

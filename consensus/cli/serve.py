@@ -26,10 +26,10 @@ from consensus.hosting.port import ClientPort, MetricsPort
 from consensus.hosting.process import run_process
 from consensus.hosting.provider import create_provider
 from consensus.hosting.runner import Runner
-from consensus.runtime import descriptors
-from consensus.runtime.credentials import context_of_client_port
 from consensus.runtime.logoutput import open_standard_streams
 from consensus.runtime.logs import LEVELS, log_to_stdout
+from consensus.runtime.net import descriptors
+from consensus.runtime.security.credentials import context_of_client_port
 from consensus.runtime.system.loops import run_server
 from consensus.runtime.timeouts import TRIAL_TIMEOUT_S
 from consensus.settings import EngineName, data_directory

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator
 from itertools import accumulate, islice
 from typing import Any, Final
 
-from consensus.runtime.forksafety import call_in_children
+from consensus.runtime.system.forksafety import call_in_children
 
 LARGE_OBJECTS: Final = 20_000
 """Copying or encoding so many objects takes up to 50 ms."""

@@ -29,7 +29,7 @@ from consensus.launcher.ports import HOST, is_in_use
 from consensus.launcher.processes import STOP_TIMEOUT_S, log_tail, stop_all
 from consensus.problems import Code, Problem
 from consensus.remote.client import Client
-from consensus.runtime.threads import in_thread
+from consensus.runtime.concurrency.threads import in_thread
 
 POLL_S: Final = 0.1
 WATCH_S: Final = 0.3

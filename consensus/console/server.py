@@ -20,8 +20,8 @@ from consensus.console.files import API_HEADERS, respond, send_file
 from consensus.errors import ConfigError
 from consensus.hosting.routing import HttpRouter, Receive, Route, Send
 from consensus.launcher.ports import HOST
-from consensus.runtime.http1 import Http1Server
-from consensus.runtime.sockets import listen
+from consensus.runtime.net.http1 import Http1Server
+from consensus.runtime.net.sockets import listen
 
 ASSETS: Final = Path(__file__).with_name("assets")
 LOOPBACK_HOST: Final = re.compile(rb"(127\.0\.0\.1|localhost|\[::1\])(:\d+)?")

@@ -13,7 +13,7 @@ from typing import Final
 
 from consensus.engine import COMMAND_BYTES_MAX, Capabilities, Engine, EngineHost, Fault
 from consensus.errors import NotLeader, ReadFailed, SnapshotFailed, Stopped
-from consensus.runtime.steps import call_when_done, is_waiting, wait_step
+from consensus.runtime.concurrency.steps import call_when_done, is_waiting, wait_step
 from consensus.statemachine import Step
 from consensus.types import Committed, EngineStatus, Member, NodeId, Position, Proposal, Role
 

@@ -28,9 +28,9 @@ from consensus.machines.durable import durable_adapters
 from consensus.machines.errors import UncertainFailure
 from consensus.machines.frames import used_machines
 from consensus.machines.results import load_result
+from consensus.runtime.concurrency.threadpool import ThreadPool
 from consensus.runtime.logs import get_logger
 from consensus.runtime.system.files import replace_file
-from consensus.runtime.threadpool import ThreadPool
 from consensus.statemachine import (
     StateSnapshot,
     Step,

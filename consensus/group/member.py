@@ -45,10 +45,10 @@ from consensus.machines.memory_queries import MemoryAnswer, MemoryQueries, can_l
 from consensus.machines.router import Router, SingleRouter
 from consensus.node.layer import Layer
 from consensus.node.parts import NodeParts
+from consensus.runtime.concurrency.supervisor import TaskSupervisor
+from consensus.runtime.concurrency.threadpool import ThreadPool
 from consensus.runtime.logs import get_logger
 from consensus.runtime.releases import RELEASE_0_3
-from consensus.runtime.supervisor import TaskSupervisor
-from consensus.runtime.threadpool import ThreadPool
 from consensus.statemachine import GroupTime, NodeContext, StateMachine
 from consensus.types import MachineVersion
 

@@ -19,8 +19,8 @@ from consensus.node.lifecycle import AnswerHandler
 from consensus.node.node import BaseNode
 from consensus.node.parts import NodeParts
 from consensus.runtime.clock import Clock
+from consensus.runtime.concurrency.steps import wait_steps
 from consensus.runtime.exports import declare_types
-from consensus.runtime.steps import wait_steps
 from consensus.runtime.timeouts import CHANGE_TIMEOUT_S, PROPOSE_TIMEOUT_S
 from consensus.statemachine import StateMachine, Steps
 

@@ -20,14 +20,14 @@ import attrs
 from consensus.errors import ConfigError
 from consensus.hosting.engines import peer_tls
 from consensus.problems import Code, Problem
-from consensus.runtime.credentials import context_of_client_port, credential_contexts
-from consensus.runtime.secret import (
+from consensus.runtime.net.sockets import client_host
+from consensus.runtime.security.credentials import context_of_client_port, credential_contexts
+from consensus.runtime.security.secret import (
     contexts_of_all_forms,
     plain_form,
     secret_bytes,
     secret_contexts,
 )
-from consensus.runtime.sockets import client_host
 from consensus.settings import MemberSettings
 
 CHECK_INTERVAL_S: Final = 1.0

@@ -14,8 +14,8 @@ from consensus import errors
 from consensus.engines.native import NativeEngine
 from consensus.group.node import Node
 from consensus.problems import Code, Problem
-from consensus.runtime.addresses import split_address
-from consensus.runtime.sockets import UNSPECIFIED
+from consensus.runtime.net.addresses import split_address
+from consensus.runtime.net.sockets import UNSPECIFIED
 from consensus.settings import MemberSettings
 from consensus.storage.host_record import HostRecord
 from consensus.types import UpdateMember

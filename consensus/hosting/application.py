@@ -35,7 +35,7 @@ from consensus.remote.wire import (
     encode_result,
 )
 from consensus.report import to_json
-from consensus.runtime.rights import Right, needed_by, needs
+from consensus.runtime.security.rights import Right, needed_by, needs
 from consensus.statemachine import releasing
 from consensus.types import Consistency, NodeStatus
 

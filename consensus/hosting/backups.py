@@ -21,8 +21,8 @@ from consensus.group.node import Node
 from consensus.problems import Code, Problem
 from consensus.report import BackupReport
 from consensus.runtime.clock import Clock, SystemClock
+from consensus.runtime.concurrency.threads import in_thread
 from consensus.runtime.logs import get_logger, without_message
-from consensus.runtime.threads import in_thread
 from consensus.runtime.timeouts import READ_TIMEOUT_S
 from consensus.statemachine import releasing
 

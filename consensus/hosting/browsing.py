@@ -14,7 +14,7 @@ from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.pages import page_of
 from consensus.machines.state import attributes_in_class, attributes_of
 from consensus.remote.wire import ANSWERED, BadRequest
-from consensus.runtime.threads import in_thread
+from consensus.runtime.concurrency.threads import in_thread
 
 LOOP_WORK_S: Final = 0.03
 THREAD_WORK_S: Final = 2.0

@@ -16,7 +16,7 @@ from consensus.machines.large import is_large, outside_loop
 from consensus.machines.results import ErrorResult, raise_error
 from consensus.remote import wire
 from consensus.remote.permissions import check_command, check_query
-from consensus.runtime.rights import Right, needs
+from consensus.runtime.security.rights import Right, needs
 
 LEADER_TIMEOUT_S: Final = 1.0
 """Seconds that a command waits for a leader. Then the client tries another member."""

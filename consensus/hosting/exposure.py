@@ -8,8 +8,8 @@ import ssl
 from consensus.engine import Engine
 from consensus.engines.native import NativeEngine
 from consensus.errors import ConfigError
-from consensus.runtime.addresses import split_address
 from consensus.runtime.logs import get_logger
+from consensus.runtime.net.addresses import split_address
 
 log = get_logger(__name__)
 

@@ -23,7 +23,7 @@ from consensus.group.node import Node
 from consensus.hosting import wildcards
 from consensus.hosting.engines import peer_tls
 from consensus.problems import Code, Problem
-from consensus.runtime.sockets import is_wildcard
+from consensus.runtime.net.sockets import is_wildcard
 from consensus.runtime.timeouts import CHANGE_TIMEOUT_S, READ_TIMEOUT_S
 from consensus.settings import MemberSettings
 from consensus.storage.directory import stored_identity

@@ -32,7 +32,7 @@ from consensus.hosting.runner import Runner
 from consensus.operations import TIMEOUT_S, Health, check_page
 from consensus.problems import Code, Problem
 from consensus.report import GroupReport, PendingTimer
-from consensus.runtime.threads import in_thread
+from consensus.runtime.concurrency.threads import in_thread
 from consensus.types import Consistency, Member, MemberChange, NodeStatus, RemoveMember
 
 HEALTH_TIMEOUT_S: Final = 0.8

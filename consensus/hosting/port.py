@@ -14,11 +14,11 @@ from consensus.hosting.exposure import warn_if_unprotected
 from consensus.hosting.runner import Runner
 from consensus.remote.server import CallServer
 from consensus.remote.unread import AnswerBuffer
-from consensus.runtime import forksafety
-from consensus.runtime.addresses import split_address
-from consensus.runtime.http1 import STOP_TIMEOUT_S, App, Http1Server
-from consensus.runtime.sockets import listen
-from consensus.runtime.trust import without_added_trust
+from consensus.runtime.net.addresses import split_address
+from consensus.runtime.net.http1 import STOP_TIMEOUT_S, App, Http1Server
+from consensus.runtime.net.sockets import listen
+from consensus.runtime.security.trust import without_added_trust
+from consensus.runtime.system import forksafety
 
 
 class _HttpPort(Http1Server):

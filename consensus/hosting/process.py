@@ -11,12 +11,12 @@ from types import MappingProxyType
 from consensus.errors import Stopped
 from consensus.group.node import Node
 from consensus.hosting.runner import Runner
+from consensus.runtime.concurrency.supervisor import TaskSupervisor, Work
 from consensus.runtime.extras import needs_extra
 from consensus.runtime.logoutput import retry_outputs_forever
 from consensus.runtime.logs import get_logger, log_loop_error
-from consensus.runtime.supervisor import TaskSupervisor, Work
 from consensus.runtime.system.processes import on_stop
-from consensus.runtime.systemd import ServiceNotifier
+from consensus.runtime.system.systemd import ServiceNotifier
 
 with needs_extra("server"):
     from consensus.hosting.port import ClientPort

@@ -27,8 +27,8 @@ from consensus.hosting.engines import create_engine, native_engine
 from consensus.hosting.exposure import check_peer_port
 from consensus.hosting.runner import EngineProvider
 from consensus.problems import Problem
+from consensus.runtime.concurrency.supervisor import TaskSupervisor
 from consensus.runtime.logs import get_logger
-from consensus.runtime.supervisor import TaskSupervisor
 from consensus.settings import MemberSettings
 from consensus.storage.directory import IDENTITY, StoredGroup, other_engine_reason, stored_group
 from consensus.storage.durable import make_directory

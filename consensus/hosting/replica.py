@@ -19,9 +19,9 @@ from consensus.errors import ConfigError, Stopped
 from consensus.hosting.threaded import RunnerThread, ThreadedMember
 from consensus.machines.prefixes import prefix_of
 from consensus.operations import TIMEOUT_S as TIMEOUT_S
+from consensus.runtime.concurrency.starvation import check_switch_interval
 from consensus.runtime.exports import declare_types
 from consensus.runtime.extras import needs_extra
-from consensus.runtime.starvation import check_switch_interval
 from consensus.runtime.timeouts import TRIAL_TIMEOUT_S
 from consensus.settings import (
     EngineFactory,
@@ -133,7 +133,7 @@ class Replica(ThreadedMember):
         from consensus.hosting.provider import create_provider
         from consensus.hosting.runner import Runner
         from consensus.machines.machine_set import MachineSet
-        from consensus.runtime.credentials import context_of_client_port
+        from consensus.runtime.security.credentials import context_of_client_port
 
         self.name, members = named_members(name, members)
         self.directory = data_directory(self.name, directory)

@@ -24,8 +24,8 @@ from consensus.remote.wire import (
     raise_if_interrupted,
 )
 from consensus.runtime.logs import get_logger, without_message
-from consensus.runtime.request_limits import TOO_MANY_BYTES, UnfinishedRequest, request_memory
-from consensus.runtime.rights import Right, needed_by, require
+from consensus.runtime.net.request_limits import TOO_MANY_BYTES, UnfinishedRequest, request_memory
+from consensus.runtime.security.rights import Right, needed_by, require
 from consensus.statemachine import T
 
 log = get_logger(__name__)

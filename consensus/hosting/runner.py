@@ -34,11 +34,11 @@ from consensus.hosting.trial import Trials, check_trial_timeout
 from consensus.machines.adapter import adapter_of
 from consensus.machines.machine_set import MachineSet
 from consensus.problems import Code, Problem
-from consensus.runtime.certificates import Certificates
 from consensus.runtime.clock import Clock
+from consensus.runtime.concurrency.steps import wait_step
+from consensus.runtime.concurrency.supervisor import TaskSupervisor, Work
 from consensus.runtime.logs import get_logger
-from consensus.runtime.steps import wait_step
-from consensus.runtime.supervisor import TaskSupervisor, Work
+from consensus.runtime.security.certificates import Certificates
 from consensus.runtime.timeouts import TRIAL_TIMEOUT_S
 from consensus.statemachine import StateMachine
 from consensus.storage.directory import stored_identity

@@ -17,7 +17,7 @@ from consensus.hosting.exposure import check_peer_port
 from consensus.hosting.runner import EngineProvider, Runner
 from consensus.hosting.threaded import RunnerThread, ThreadedMember
 from consensus.node.node import READ_TIMEOUT_S
-from consensus.runtime.starvation import check_switch_interval
+from consensus.runtime.concurrency.starvation import check_switch_interval
 from consensus.statemachine import StateMachine
 
 

@@ -15,12 +15,12 @@ from consensus.errors import ConfigError, ConsensusError, StorageError
 from consensus.hosting.member_operations import MemberOperations, metrics_text
 from consensus.operations import TIMEOUT_S, BlockingOperations, Health
 from consensus.problems import Code, Problem
+from consensus.runtime.concurrency.loopthread import LoopThread
+from consensus.runtime.concurrency.starvation import watch_starvation
+from consensus.runtime.concurrency.threads import in_thread, open_in_thread
 from consensus.runtime.exports import declare_types
 from consensus.runtime.extras import needs_extra
-from consensus.runtime.forksafety import call_in_children
-from consensus.runtime.loopthread import LoopThread
-from consensus.runtime.starvation import watch_starvation
-from consensus.runtime.threads import in_thread, open_in_thread
+from consensus.runtime.system.forksafety import call_in_children
 
 if TYPE_CHECKING:
     from prometheus_client import Metric

@@ -9,8 +9,8 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from consensus.errors import ChangeRefused, ConfigError
 from consensus.hosting.exposure import is_loopback
-from consensus.runtime.addresses import AddressError
-from consensus.runtime.sockets import is_wildcard
+from consensus.runtime.net.addresses import AddressError
+from consensus.runtime.net.sockets import is_wildcard
 from consensus.settings import MemberSettings
 from consensus.types import AddMember, Member, MemberChange, UpdateMember
 

@@ -14,7 +14,7 @@ import secrets
 import socket
 from typing import Final
 
-from consensus.runtime.addresses import join_address, split_address
+from consensus.runtime.net.addresses import join_address, split_address
 from consensus.runtime.system.sockets import can_bind_twice
 
 HOST: Final = "127.0.0.1"

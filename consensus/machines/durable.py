@@ -23,7 +23,7 @@ from consensus.machines.query_threads import QueryThreads
 from consensus.machines.results import dump_result, encoded_result, load_result
 from consensus.machines.short_calls import BYTES_MAX, NeedsThread, ShortCalls
 from consensus.machines.versions import is_activation
-from consensus.runtime.threadpool import ThreadPool
+from consensus.runtime.concurrency.threadpool import ThreadPool
 from consensus.statemachine import NodeContext, PendingAnswer, Step, Steps, note_failed_entry
 from consensus.types import Entry, Position
 

@@ -27,8 +27,8 @@ from consensus.machines.results import copy_result, encoded_result
 from consensus.machines.signatures import Method
 from consensus.machines.slow_calls import SLOW_CALL_S
 from consensus.problems import Code, Problem
+from consensus.runtime.concurrency.state_guard import PATIENCE_S, StateGuard
 from consensus.runtime.logs import get_logger
-from consensus.runtime.state_guard import PATIENCE_S, StateGuard
 from consensus.statemachine import PendingAnswer
 
 log = get_logger("consensus.methods")

@@ -15,7 +15,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from consensus.errors import ReadFailed
-from consensus.runtime.threadpool import ThreadPool
+from consensus.runtime.concurrency.threadpool import ThreadPool
 from consensus.statemachine import PendingAnswer
 
 CHECK_S: Final = 0.005

@@ -20,7 +20,7 @@ from consensus.errors import (
     Stopped,
     SwitchUnderWay,
 )
-from consensus.runtime.deadlines import Deadlines
+from consensus.runtime.concurrency.deadlines import Deadlines
 from consensus.types import EngineStatus, NodeId
 
 SAME_LEADER_RETRY_S: Final = 0.05

@@ -18,12 +18,13 @@ from consensus.node.proposals import ProposalQueue
 from consensus.node.reads import LinearizableReads
 from consensus.node.run_state import RunState
 from consensus.node.snapshots import Snapshots
-from consensus.runtime import failpoints, forksafety
+from consensus.runtime import failpoints
 from consensus.runtime.clock import Clock, SteadyClock, SystemClock
-from consensus.runtime.deadlines import Deadlines
+from consensus.runtime.concurrency.deadlines import Deadlines
+from consensus.runtime.concurrency.steps import wait_step
+from consensus.runtime.concurrency.tasks import run_to_end
 from consensus.runtime.logs import get_logger
-from consensus.runtime.steps import wait_step
-from consensus.runtime.tasks import run_to_end
+from consensus.runtime.system import forksafety
 from consensus.runtime.timeouts import READ_TIMEOUT_S
 from consensus.statemachine import StateMachine, StateSnapshot, Step
 from consensus.types import Committed, Position, ProposalId

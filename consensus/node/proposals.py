@@ -22,7 +22,7 @@ from consensus.errors import (
 )
 from consensus.node.layer import VOTE_PREFIX
 from consensus.runtime.clock import SteadyClock
-from consensus.runtime.deadlines import Deadline, Deadlines
+from consensus.runtime.concurrency.deadlines import Deadline, Deadlines
 from consensus.types import Applied, Committed, Proposal, ProposalId
 
 VOTE_TIMEOUT_S: Final = 2.0

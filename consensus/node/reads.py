@@ -9,7 +9,7 @@ from typing import Final
 from consensus.engine import Engine
 from consensus.errors import ConsensusError, ReadFailed, Stopped
 from consensus.node.applier import Applier
-from consensus.runtime.deadlines import Deadline, Deadlines
+from consensus.runtime.concurrency.deadlines import Deadline, Deadlines
 
 DEADLINE_STEP_S: Final = 0.01
 """Timeouts are rounded up to such steps, so that reads share their deadlines."""

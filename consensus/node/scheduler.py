@@ -29,8 +29,8 @@ from functools import partial
 from typing import Any, Final
 
 from consensus.node.layer import Pause
-from consensus.runtime.state_guard import StateGuard
-from consensus.runtime.steps import call_when_done, is_waiting
+from consensus.runtime.concurrency.state_guard import StateGuard
+from consensus.runtime.concurrency.steps import call_when_done, is_waiting
 from consensus.statemachine import SLICE_S, Step, Steps
 from consensus.types import Committed
 

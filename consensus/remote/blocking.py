@@ -31,9 +31,9 @@ from consensus.remote.connection import CHECK_S, ClientConnection, PendingReques
 from consensus.remote.endpoints import ClientConfig, Endpoints
 from consensus.remote.frames import MalformedFrame
 from consensus.remote.socket_transport import SocketTransport
-from consensus.runtime.blocking import block, run_blocking
-from consensus.runtime.portal import CoroutineJob, Portal
-from consensus.runtime.threads import Flag
+from consensus.runtime.concurrency.blocking import block, run_blocking
+from consensus.runtime.concurrency.portal import CoroutineJob, Portal
+from consensus.runtime.concurrency.threads import Flag
 from consensus.types import Consistency
 
 if TYPE_CHECKING:

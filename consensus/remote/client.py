@@ -17,9 +17,9 @@ from consensus.operations import TIMEOUT_S, BlockingOperations
 from consensus.remote.blocking import PoolDispatcher
 from consensus.remote.endpoints import ClientConfig, Endpoints, endpoint_url
 from consensus.remote.operations import RemoteOperations
-from consensus.runtime.loopthread import LoopThread, ProcessLoopThread
+from consensus.runtime.concurrency.loopthread import LoopThread, ProcessLoopThread
+from consensus.runtime.security.tls import TlsFiles, client_context
 from consensus.runtime.timeouts import PROPOSE_TIMEOUT_S, READ_TIMEOUT_S
-from consensus.runtime.tls import TlsFiles, client_context
 from consensus.types import Applied, Consistency
 
 if TYPE_CHECKING:
@@ -156,13 +156,13 @@ def _close_dropped(dispatchers: LoopDispatcher) -> None:
 
 def _configure(endpoints: list[str], files: TlsFiles, secret: str | bytes | None) -> ClientConfig:
     if secret is not None:
-        from consensus.runtime.credentials import context_of_client
+        from consensus.runtime.security.credentials import context_of_client
 
         if not files.empty:
             raise ConfigError("pass either secret or cacert, cert and key")
         return ClientConfig(endpoints, context_of_client(secret), "another secret")
     if any(endpoint.startswith("https:") for endpoint in endpoints):
-        from consensus.runtime.renewal import RenewingContext
+        from consensus.runtime.security.renewal import RenewingContext
 
         tls: ssl.SSLContext = RenewingContext.of(files, client_context)
     else:

@@ -23,8 +23,8 @@ from consensus.remote.dialer import CONNECT_TIMEOUT_S, Dial, Dialer, RemoteLink
 from consensus.remote.frames import DEAD_HOST_S
 from consensus.remote.history import EndpointHistory
 from consensus.remote.http import HttpLink, new_pool, reason_of
-from consensus.runtime.connections import open_socket
-from consensus.runtime.resolver import resolve
+from consensus.runtime.net.connections import open_socket
+from consensus.runtime.net.resolver import resolve
 
 if TYPE_CHECKING:
     import httpx

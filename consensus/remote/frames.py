@@ -30,8 +30,8 @@ import struct
 import zlib
 from typing import Any, Final, cast
 
-from consensus.runtime import forksafety
-from consensus.runtime.connections import set_tcp_timeout
+from consensus.runtime.net.connections import set_tcp_timeout
+from consensus.runtime.system import forksafety
 
 _UPGRADE: Final = b"Upgrade: raftyard-calls/1\r\nConnection: Upgrade\r\n"
 UPGRADE_REQUEST: Final = b"GET /calls HTTP/1.1\r\n" + _UPGRADE

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 
-from consensus.runtime.resolver import AddressOrder
+from consensus.runtime.net.resolver import AddressOrder
 
 
 class EndpointHistory(AddressOrder):

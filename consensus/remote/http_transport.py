@@ -15,7 +15,7 @@ from typing import Final
 
 import httpx
 
-from consensus.runtime.resolver import AddressOrder, resolve
+from consensus.runtime.net.resolver import AddressOrder, resolve
 
 NEXT_ADDRESS_S: Final = 1.0
 """Seconds without an answer after which a GET is also sent to the next address."""

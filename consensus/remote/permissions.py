@@ -10,7 +10,7 @@ from consensus.group.events.consumers import PREFIX as CONSUMERS_PREFIX
 from consensus.group.node import Node
 from consensus.machines import versions
 from consensus.machines.calls import decode_call
-from consensus.runtime.rights import Right, require
+from consensus.runtime.security.rights import Right, require
 
 _TO_A_SERVICE: Final = re.compile(rb"\$\w+ ")
 """The beginning of an entry that the group applies itself, such as one of its clock."""

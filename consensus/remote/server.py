@@ -25,13 +25,13 @@ from consensus.remote.frames import (
 from consensus.remote.permissions import check_command, check_query
 from consensus.remote.unread import PIECE_BYTES, admit_answer
 from consensus.runtime.logs import get_logger, without_message
-from consensus.runtime.request_limits import (
+from consensus.runtime.net.request_limits import (
     TOO_MANY_BYTES,
     UNFINISHED_BYTES_MAX,
     UnfinishedRequest,
     request_memory,
 )
-from consensus.runtime.rights import Right, needed_by, needs, require, right_of
+from consensus.runtime.security.rights import Right, needed_by, needs, require, right_of
 from consensus.types import Consistency
 
 log = get_logger(__name__)

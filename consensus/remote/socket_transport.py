@@ -11,8 +11,8 @@ from collections.abc import Callable
 from importlib import import_module
 from typing import Any, Final
 
+from consensus.runtime.concurrency.threads import switching_hub, unpatched
 from consensus.runtime.system.sockets import socket_waiter
-from consensus.runtime.threads import switching_hub, unpatched
 
 RECEIVE_BYTES: Final = 64 << 10
 

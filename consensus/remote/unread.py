@@ -8,9 +8,9 @@ from typing import Any, Final, cast
 
 from consensus.errors import QueueFull
 from consensus.remote.frames import DEAD_HOST_S
-from consensus.runtime import request_limits
-from consensus.runtime.connections import reset, set_tcp_timeout
-from consensus.runtime.request_limits import request_memory
+from consensus.runtime.net import request_limits
+from consensus.runtime.net.connections import reset, set_tcp_timeout
+from consensus.runtime.net.request_limits import request_memory
 from consensus.runtime.system.sockets import unacknowledged_bytes
 
 UNREAD_BYTES_MAX: Final = 64 << 20

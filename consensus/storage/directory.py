@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from consensus.errors import StorageError
-from consensus.runtime import forksafety
+from consensus.runtime.system import forksafety
 from consensus.storage.durable import (
     lock_file,
     make_directory,

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import BinaryIO, Final
 
 from consensus.errors import StorageError
-from consensus.runtime import forksafety
+from consensus.runtime.system import forksafety
 from consensus.runtime.system.files import open_descriptor, pread, pwrite, replace_file, try_lock
 from consensus.runtime.system.files import sync_data as sync_data
 from consensus.runtime.system.files import sync_directory as sync_directory

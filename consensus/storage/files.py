@@ -16,8 +16,9 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from consensus.runtime import forksafety
+from consensus.runtime.concurrency.threads import start_thread
 from consensus.runtime.stats import Durations
+from consensus.runtime.system import forksafety
 from consensus.runtime.system.files import (
     drop_cache,
     file_names,
@@ -28,7 +29,6 @@ from consensus.runtime.system.files import (
     remove_file,
     replace_file,
 )
-from consensus.runtime.threads import start_thread
 from consensus.storage.durable import (
     make_directory,
     sync_data,

@@ -9,8 +9,8 @@ from collections.abc import Callable
 from concurrent.futures import Future
 from typing import Final
 
-from consensus.runtime import forksafety
-from consensus.runtime.threads import jobs_of, start_thread, unpatched
+from consensus.runtime.concurrency.threads import jobs_of, start_thread, unpatched
+from consensus.runtime.system import forksafety
 
 Job = Callable[[], object]
 

@@ -8,7 +8,7 @@ import socket
 from time import monotonic as monotonicTime
 from typing import Final
 
-from consensus.runtime.resolver import look_up
+from consensus.runtime.net.resolver import look_up
 
 _FAMILIES: Final = {"ipv4": socket.AF_INET, "ipv6": socket.AF_INET6}
 

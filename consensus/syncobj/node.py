@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from consensus.runtime.addresses import split_address
+from consensus.runtime.net.addresses import split_address
 from consensus.syncobj.dns_resolver import globalDnsResolver
 
 

@@ -9,7 +9,7 @@ import sys
 from collections.abc import Sequence
 from typing import Any
 
-from consensus.runtime.trust import StandardContext
+from consensus.runtime.security.trust import StandardContext
 from consensus.syncobj.errors import SyncObjException
 from consensus.syncobj.node import TCPNode
 from consensus.syncobj.utility import TcpUtility, UtilityException

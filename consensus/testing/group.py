@@ -26,8 +26,8 @@ from consensus.launcher.ports import ReservedPorts
 from consensus.machines.adapter import adapter_of
 from consensus.machines.labels import label_of
 from consensus.problems import Code, Problem
-from consensus.runtime.loopthread import LoopThread
-from consensus.runtime.secret import secret_contexts
+from consensus.runtime.concurrency.loopthread import LoopThread
+from consensus.runtime.security.secret import secret_contexts
 from consensus.statemachine import StateMachine
 from consensus.testing import disks
 from consensus.testing.clock import ManualClock

@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection
 from typing import Final
 
 from consensus.launcher.ports import HOST
-from consensus.runtime.addresses import join_address
+from consensus.runtime.net.addresses import join_address
 
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 Accepted = Callable[[asyncio.StreamReader, asyncio.StreamWriter], None]

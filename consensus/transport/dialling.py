@@ -10,11 +10,11 @@ import time
 from functools import partial
 from typing import Final
 
-from consensus.runtime.addresses import split_address
-from consensus.runtime.connections import ATTEMPT_DELAY_S, first_success, open_socket
-from consensus.runtime.resolver import resolve
+from consensus.runtime.net.addresses import split_address
+from consensus.runtime.net.connections import ATTEMPT_DELAY_S, first_success, open_socket
+from consensus.runtime.net.resolver import resolve
+from consensus.runtime.security.trust import without_added_trust
 from consensus.runtime.system.sockets import error_text
-from consensus.runtime.trust import without_added_trust
 from consensus.transport.codec import BadFrame
 
 DIAL_TIMEOUT_S: Final = 1.0

@@ -10,10 +10,10 @@ from collections.abc import Sequence
 from typing import Final
 
 from consensus.errors import ConfigError
-from consensus.runtime.addresses import split_address
 from consensus.runtime.logs import get_logger
-from consensus.runtime.resolver import is_ip_address, resolve
-from consensus.runtime.sockets import NO_IPV6, UNSPECIFIED, listen
+from consensus.runtime.net.addresses import split_address
+from consensus.runtime.net.resolver import is_ip_address, resolve
+from consensus.runtime.net.sockets import NO_IPV6, UNSPECIFIED, listen
 from consensus.runtime.system.sockets import error_text
 
 log = get_logger(__name__)

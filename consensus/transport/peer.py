@@ -12,11 +12,11 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from consensus import __version__
-from consensus.runtime import forksafety
-from consensus.runtime.connections import ATTEMPT_DELAY_S, first_success, reset, set_tcp_timeout
 from consensus.runtime.logs import get_logger
-from consensus.runtime.sockets import is_wildcard
+from consensus.runtime.net.connections import ATTEMPT_DELAY_S, first_success, reset, set_tcp_timeout
+from consensus.runtime.net.sockets import is_wildcard
 from consensus.runtime.stats import PeerTraffic
+from consensus.runtime.system import forksafety
 from consensus.transport import liveness
 from consensus.transport import wire_pb2 as wire
 from consensus.transport.codec import WIRE_VERSION, BadFrame, pack

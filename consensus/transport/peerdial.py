@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import Final
 
 from consensus.errors import ConfigError
-from consensus.runtime.addresses import split_members
+from consensus.runtime.net.addresses import split_members
 
 PEER_DIAL_VARIABLE: Final = "RAFTYARD_PEER_DIAL"
 """Environment variable: "host:port=host:port,...", a peer's address and that of its proxy."""

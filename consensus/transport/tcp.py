@@ -20,15 +20,15 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Protocol
 
-from consensus.runtime import forksafety
-from consensus.runtime.connections import set_tcp_timeout
-from consensus.runtime.descriptors import Acceptor
 from consensus.runtime.logs import get_logger
+from consensus.runtime.net.connections import set_tcp_timeout
+from consensus.runtime.net.descriptors import Acceptor
+from consensus.runtime.net.sockets import client_host
 from consensus.runtime.releases import OLDEST_RELEASE
-from consensus.runtime.sockets import client_host
+from consensus.runtime.security.trust import without_added_trust
+from consensus.runtime.security.verification import VerifyingContext
 from consensus.runtime.stats import PeerTraffic
-from consensus.runtime.trust import without_added_trust
-from consensus.runtime.verification import VerifyingContext
+from consensus.runtime.system import forksafety
 from consensus.transport import wire_pb2 as wire
 from consensus.transport.codec import BadFrame, pack
 from consensus.transport.dialling import LogThrottle

@@ -7,7 +7,7 @@ import ssl
 from collections.abc import Mapping
 from typing import Final
 
-from consensus.runtime.verification import VerifyingContext
+from consensus.runtime.security.verification import VerifyingContext
 
 _ALERTS: Final[Mapping[str, str]] = {
     "UNKNOWN_CA": "it does not trust the authority that signed this member's certificate",

@@ -70,7 +70,7 @@ TOPICS = {
     "context": Topic("The context of a command", "consensus.context"),
     "calls": Topic(
         "Proxies, clients and events",
-        "consensus.calls consensus.remote consensus.handle consensus.runtime.credentials",
+        "consensus.calls consensus.remote consensus.handle consensus.runtime.security.credentials",
         "proxy with_options SyncClient Client events Event observe Stream",
     ),
     "operations": Topic(

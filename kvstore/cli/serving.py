@@ -8,11 +8,11 @@ import signal
 from functools import partial
 
 from consensus.errors import ConfigError, ConsensusError, Removed, StorageError
-from consensus.runtime import descriptors
+from consensus.runtime.concurrency.supervisor import TaskSupervisor
 from consensus.runtime.logs import get_logger, log_loop_error
-from consensus.runtime.supervisor import TaskSupervisor
+from consensus.runtime.net import descriptors
 from consensus.runtime.system.loops import server_loop_class
-from consensus.runtime.systemd import ServiceNotifier
+from consensus.runtime.system.systemd import ServiceNotifier
 from kvstore.cli.server_exit import EXIT_FAILED, print_failure
 from kvstore.flags.sources import Settings
 from kvstore.mvcc.speedups import EXTENSION

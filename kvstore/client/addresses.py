@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 import attrs
 import grpc
 
-from consensus.runtime.addresses import split_address
+from consensus.runtime.net.addresses import split_address
 
 DEFAULT_ENDPOINT: Final = "127.0.0.1:2379"
 

@@ -25,7 +25,7 @@ from typing import Any, Final
 
 import grpc
 
-from consensus.runtime.forksafety import notice_fork
+from consensus.runtime.system.forksafety import notice_fork
 from kvstore.client.endpoints import ATTEMPTS, DEFAULT_ENDPOINT, Dialer, Endpoint, Tls, plain_reason
 from kvstore.client.errors import OutcomeUnknown
 from kvstore.client.failover import Failures, HedgedCall, Unreachable, is_etcd_message

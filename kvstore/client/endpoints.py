@@ -19,8 +19,8 @@ from typing import Final
 import attrs
 import grpc
 
-from consensus.runtime.addresses import split_address
-from consensus.runtime.resolver import AddressOrder, resolve
+from consensus.runtime.net.addresses import split_address
+from consensus.runtime.net.resolver import AddressOrder, resolve
 from kvstore.client.addresses import DEFAULT_ENDPOINT, Endpoint, Tls
 from kvstore.client.credentials import RenewedCredentials
 from kvstore.client.errors import TlsProblem

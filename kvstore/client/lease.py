@@ -17,8 +17,8 @@ import os
 import secrets
 from typing import Final, Self
 
+from consensus.runtime.concurrency.tasks import cancel_and_wait, run_to_end
 from consensus.runtime.system.host import uptime_s
-from consensus.runtime.tasks import cancel_and_wait, run_to_end
 from kvstore.client import rpcs
 from kvstore.client.connection import Connection
 from kvstore.client.errors import LeaseLost

@@ -16,8 +16,8 @@ from contextlib import AbstractAsyncContextManager
 from types import TracebackType
 from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar
 
-from consensus.runtime.loopthread import ProcessLoopThread
-from consensus.runtime.tasks import cancel_and_wait
+from consensus.runtime.concurrency.loopthread import ProcessLoopThread
+from consensus.runtime.concurrency.tasks import cancel_and_wait
 from kvstore.client.aio import AsyncClient
 from kvstore.client.endpoints import DEFAULT_ENDPOINT, Tls
 from kvstore.client.errors import OutcomeUnknown

@@ -24,8 +24,8 @@ from typing import Any, Final, TypeVar
 import grpc
 from grpc._cython import cygrpc
 
-from consensus.runtime.forksafety import call_in_children
-from consensus.runtime.threads import start_thread, under_gevent
+from consensus.runtime.concurrency.threads import start_thread, under_gevent
+from consensus.runtime.system.forksafety import call_in_children
 
 # With gRPC's default, epoll, a child that is forked during a call can abort in gRPC. gRPC reads
 # this variable when the process opens its first channel.

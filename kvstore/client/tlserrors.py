@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from consensus.errors import ConfigError
-from consensus.runtime.tls import TlsFiles, client_context
+from consensus.runtime.security.tls import TlsFiles, client_context
 from kvstore.client.addresses import Endpoint, Tls
 from kvstore.client.errors import TlsProblem
 from kvstore.client.failover import Unreachable

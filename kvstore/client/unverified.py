@@ -10,7 +10,7 @@ import asyncio
 import ssl
 from typing import Any
 
-from consensus.runtime.trust import StandardContext
+from consensus.runtime.security.trust import StandardContext
 
 
 async def fetch_certificate(

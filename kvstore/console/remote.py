@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Any, Final
 from google.protobuf import json_format
 
 from consensus.errors import ConfigError
-from consensus.runtime.renewal import RenewingContext
-from consensus.runtime.tls import TlsFiles, client_context
+from consensus.runtime.security.renewal import RenewingContext
+from consensus.runtime.security.tls import TlsFiles, client_context
 from kvstore.console.calls import UserCalls
 from kvstore.errors import Code, EtcdError, Status
 from kvstore.rpc.gateway import ROUTES

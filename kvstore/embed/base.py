@@ -11,8 +11,8 @@ from contextlib import ExitStack
 from typing import Any, Final, Self
 
 from consensus.errors import ConsensusError, Stopped
+from consensus.runtime.concurrency.threads import in_thread, open_in_thread
 from consensus.runtime.system import require_unix
-from consensus.runtime.threads import in_thread, open_in_thread
 from kvstore import client as clients  # Its names load gRPC only when they are used.
 
 START_TIMEOUT_S: Final = 60.0

@@ -8,8 +8,8 @@ import socket
 from typing import Any
 
 from consensus.errors import Halted, Stopped
+from consensus.runtime.concurrency.loopthread import LoopThread
 from consensus.runtime.logs import get_logger, log_loop_error
-from consensus.runtime.loopthread import LoopThread
 from consensus.runtime.system.loops import server_loop_class
 from consensus.types import Role
 from kvstore.server.config import ServerConfig

@@ -6,7 +6,7 @@ import socket
 from collections.abc import Sequence
 
 from consensus.errors import ConfigError
-from consensus.runtime.addresses import split_members
+from consensus.runtime.net.addresses import split_members
 from kvstore.flags.urls import Url, is_ip_address, normal_host, parse_urls
 
 Members = dict[str, tuple[Url, ...]]

@@ -9,7 +9,7 @@ from urllib.parse import urlsplit
 import attrs
 
 from consensus.errors import ConfigError
-from consensus.runtime.addresses import join_address
+from consensus.runtime.net.addresses import join_address
 
 SCHEMES: Final = ("http", "https", "unix", "unixs")
 EVERY_ADDRESS: Final = "::"

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from consensus.runtime.logs import get_logger, without_message
-from consensus.runtime.sockets import client_host
+from consensus.runtime.net.sockets import client_host
 from kvstore.http2.fields import TIMEOUT
 from kvstore.http2.frames import ErrorCode
 from kvstore.http2.headers import Request

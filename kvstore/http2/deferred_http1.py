@@ -9,19 +9,19 @@ from consensus.runtime.logs import get_logger
 from kvstore.imports import import_in_thread
 
 if TYPE_CHECKING:
-    from consensus.runtime import http1
+    from consensus.runtime.net import http1
 
 log = get_logger(__name__)
 
 HTTP1_MODULES: Final = (
-    "consensus.runtime.http1",
+    "consensus.runtime.net.http1",
     "uvicorn.lifespan.off",
-    "consensus.runtime.websocket",
+    "consensus.runtime.net.websocket",
 )
 
 
 class DeferredHttp1:
-    """Like ``consensus.runtime.http1.Http1``. The first connections wait until that is imported."""
+    """Like ``consensus.runtime.net.http1.Http1``. The first connections wait until that is imported."""
 
     def __init__(self, app: http1.App, *, websockets: bool = False) -> None:
         self._app = app
@@ -41,7 +41,7 @@ class DeferredHttp1:
     async def _load(self) -> None:
         try:
             await import_in_thread(*HTTP1_MODULES)
-            from consensus.runtime import http1
+            from consensus.runtime.net import http1
 
             self._loaded = http1.Http1(self._app, websockets=self._websockets)
             while self._waiting:

@@ -1,6 +1,6 @@
 """Accepts HTTP/2 and HTTP/1.1 on the same port; the first bytes of a connection decide, as in etcd.
 
-HTTP/1.1 is served by ``consensus.runtime.http1``. Both protocols run the same ASGI application.
+HTTP/1.1 is served by ``consensus.runtime.net.http1``. Both protocols run the same ASGI application.
 """
 
 from __future__ import annotations
@@ -9,8 +9,8 @@ import asyncio
 from functools import partial
 from typing import Any, Final, cast
 
-from consensus.runtime import forksafety
 from consensus.runtime.logs import get_logger
+from consensus.runtime.system import forksafety
 from kvstore.http2.connection import STREAMS_NO_LIMIT, Http2Connection
 from kvstore.http2.deferred_http1 import DeferredHttp1
 from kvstore.http2.frames import PREFACE

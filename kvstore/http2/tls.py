@@ -17,8 +17,8 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any, Final, cast
 
-from consensus.runtime import forksafety
 from consensus.runtime.logs import get_logger
+from consensus.runtime.system import forksafety
 from consensus.transport.tls import CLOSED_WITHOUT_ALERT, tls_error_reason
 from kvstore.http2.listener import TLS_HANDSHAKE, RefusalLog, bad_request
 

@@ -12,7 +12,7 @@ from google.protobuf.message import DecodeError, Message
 
 from consensus.errors import ConsensusError
 from consensus.group.node import Node
-from consensus.runtime.certificates import Certificates
+from consensus.runtime.security.certificates import Certificates
 from consensus.types import Consistency, EngineStatus
 from kvstore.apply.machine import KVStateMachine
 from kvstore.auth.authenticator import Authenticator

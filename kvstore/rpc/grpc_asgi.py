@@ -16,7 +16,7 @@ from typing import Any, Final
 
 from google.protobuf.message import Message
 
-from consensus.runtime.deadlines import Deadline, Deadlines
+from consensus.runtime.concurrency.deadlines import Deadline, Deadlines
 from kvstore.errors import SERVER_STOPPED, Code, Status
 from kvstore.http2.unary import UnaryHandler
 from kvstore.rpc.framing import (

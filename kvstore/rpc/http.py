@@ -11,7 +11,7 @@ from typing import Any, Final
 from urllib.parse import parse_qs
 
 from consensus.errors import ConsensusError
-from consensus.runtime.supervisor import TaskSupervisor
+from consensus.runtime.concurrency.supervisor import TaskSupervisor
 from consensus.runtime.system.host import descriptor_limit
 from consensus.types import Consistency
 from kvstore.errors import EtcdError

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import IO, Final
 
 from consensus.errors import NotLeader, ProposalDropped, StorageError
-from consensus.runtime.threads import open_in_thread
+from consensus.runtime.concurrency.threads import open_in_thread
 from consensus.types import Consistency
 from kvstore.apply.quota import DEFAULT_QUOTA_BYTES
 from kvstore.cluster.identity import to_member_id, to_node_id

@@ -16,8 +16,8 @@ from typing import Any, Final, TypeVar
 
 import attrs
 
-from consensus.runtime.connections import ATTEMPT_DELAY_S, first_success
 from consensus.runtime.logs import get_logger
+from consensus.runtime.net.connections import ATTEMPT_DELAY_S, first_success
 from consensus.transport.handshake import OtherCluster, ask_members
 from consensus.types import Member
 from kvstore.cluster.identity import member_id

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from consensus.runtime.certificates import Certificates
 from consensus.runtime.logs import get_logger
-from consensus.runtime.sockets import UNSPECIFIED
+from consensus.runtime.net.sockets import UNSPECIFIED
+from consensus.runtime.security.certificates import Certificates
 from consensus.transport.dialling import socket_host
 from kvstore.flags.urls import Url, parse_url
 from kvstore.http2.listener import ALPN_PROTOCOLS

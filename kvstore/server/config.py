@@ -14,7 +14,7 @@ import attrs
 
 from consensus.engine import COMMAND_BYTES_LIMIT, COMMAND_BYTES_MAX
 from consensus.errors import ConfigError
-from consensus.runtime.tls import TlsFiles
+from consensus.runtime.security.tls import TlsFiles
 from consensus.settings import EngineFactory
 from kvstore.apply.quota import DEFAULT_QUOTA_BYTES
 from kvstore.auth.passwords import COST_MAX, COST_MIN

@@ -15,7 +15,7 @@ import attrs
 
 from consensus.engine import COMMAND_BYTES_MAX, Capabilities, Engine
 from consensus.errors import ConfigError, ConsensusError
-from consensus.runtime.certificates import Certificates
+from consensus.runtime.security.certificates import Certificates
 from consensus.settings import MemberSettings
 from consensus.transport.network import PeerNetwork
 from consensus.transport.peerdial import PEER_DIAL_VARIABLE, read_peer_dial

@@ -18,9 +18,9 @@ from pathlib import Path
 from typing import Final
 
 from consensus.errors import ConfigError
-from consensus.runtime import forksafety
-from consensus.runtime.descriptors import Acceptor, may_keep
-from consensus.runtime.sockets import listen
+from consensus.runtime.net.descriptors import Acceptor, may_keep
+from consensus.runtime.net.sockets import listen
+from consensus.runtime.system import forksafety
 from kvstore.flags.urls import Url
 from kvstore.http2.connection import STREAMS_NO_LIMIT
 from kvstore.http2.listener import ProtocolListener

@@ -11,10 +11,10 @@ from consensus.engine import Engine
 from consensus.errors import ConsensusError, DataDamaged, Halted, Removed
 from consensus.group.node import Node
 from consensus.node.voters import current_voters
-from consensus.runtime.certificates import Certificates
+from consensus.runtime.concurrency.supervisor import TaskSupervisor
 from consensus.runtime.logoutput import retry_outputs_forever
 from consensus.runtime.logs import get_logger
-from consensus.runtime.supervisor import TaskSupervisor
+from consensus.runtime.security.certificates import Certificates
 from consensus.types import EngineStatus, Role
 from kvstore.apply.machine import KVStateMachine
 from kvstore.auth.authenticator import Authenticator

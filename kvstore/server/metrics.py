@@ -22,10 +22,10 @@ from prometheus_client.core import (
 from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
 from prometheus_client.registry import Collector
 
-from consensus.runtime.certificates import CERTIFICATE_CODES
+from consensus.runtime.concurrency.supervisor import TaskSupervisor
 from consensus.runtime.logoutput import lost_log_lines
+from consensus.runtime.security.certificates import CERTIFICATE_CODES
 from consensus.runtime.stats import Durations
-from consensus.runtime.supervisor import TaskSupervisor
 from kvstore.apply.quota import DEFAULT_QUOTA_BYTES
 from kvstore.errors import Code
 from kvstore.rpc.context import ServerContext

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 
-from consensus.runtime.supervisor import TaskSupervisor
+from consensus.runtime.concurrency.supervisor import TaskSupervisor
 from consensus.types import EngineStatus, NodeId
 from kvstore.imports import import_in_thread
 from kvstore.rpc.context import ServerContext

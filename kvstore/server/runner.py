@@ -14,8 +14,8 @@ from contextlib import AsyncExitStack
 from functools import partial
 from typing import Any, Final
 
+from consensus.runtime.concurrency.tasks import run_to_end
 from consensus.runtime.logs import get_logger
-from consensus.runtime.tasks import run_to_end
 from kvstore.auth.signed import SignedTokens
 from kvstore.auth.tokens import SimpleTokens
 from kvstore.flags.urls import Url

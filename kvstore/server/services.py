@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 
 from consensus.errors import DataDamaged
-from consensus.runtime.supervisor import TaskSupervisor
+from consensus.runtime.concurrency.supervisor import TaskSupervisor
 from kvstore.auth.passwords import Passwords
 from kvstore.console.app import Console
 from kvstore.console.cluster import ClusterOperations

@@ -13,8 +13,8 @@ from typing import Any, Final, Literal, Self
 
 from consensus.calls.streams import Stream
 from consensus.errors import ConsensusError, InvalidCommand, Refused
+from consensus.runtime.concurrency.threads import Flag
 from consensus.runtime.logs import get_logger
-from consensus.runtime.threads import Flag
 from statemachines.checks import DELAY_MS_MAX, TTL_MS_MAX
 from statemachines.queue import Queue
 from statemachines.recipes.fallback import call_newest, is_checked

@@ -13,9 +13,9 @@ from typing import Any, Final, TypeVar
 
 from consensus.calls.proxies import Machine, channel_of, with_options
 from consensus.errors import ConsensusError, OutcomeUnknown, ProposalDropped, ReadFailed, Refused
-from consensus.runtime.portal import Portal
+from consensus.runtime.concurrency.portal import Portal
+from consensus.runtime.concurrency.threads import Flag
 from consensus.runtime.system.host import uptime_s as _now_s
-from consensus.runtime.threads import Flag
 from statemachines.checks import TTL_MS_MAX
 
 T = TypeVar("T")

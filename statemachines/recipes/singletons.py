@@ -11,8 +11,8 @@ from collections.abc import Callable, Iterator
 from typing import Any, Final, Self
 
 from consensus.errors import ConsensusError, PermissionDenied, Refused
+from consensus.runtime.concurrency.threads import Flag
 from consensus.runtime.logs import get_logger
-from consensus.runtime.threads import Flag
 from statemachines.checks import DELAY_MS_MAX, check_text
 from statemachines.lock import Locks
 from statemachines.recipes.leases import (

@@ -24,8 +24,8 @@ from consensus.group.events.kinds import kind_names
 from consensus.group.events.requests import NEEDS_UPGRADE, explaining_release
 from consensus.machines.method_machine import MethodMachine
 from consensus.machines.results import raise_error
+from consensus.runtime.concurrency.threads import Flag
 from consensus.runtime.logs import get_logger
-from consensus.runtime.threads import Flag
 from statemachines.recipes.leases import (
     TTL_S,
     UNAVAILABLE,

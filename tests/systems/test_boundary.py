@@ -22,7 +22,7 @@ LACKING_ON_WINDOWS = re.compile(
         for module, names in NAMES.items()
     )
 )
-FOR_LINUX = ("chaos/", "consensus/testing/disks.py", "consensus/runtime/systemd.py")
+FOR_LINUX = ("chaos/", "consensus/testing/disks.py", "consensus/runtime/system/systemd.py")
 FOR_UNIX = (
     *("consensus/syncobj/", "consensus/engines/pysyncobj/"),
     *("kvstore/server/", "kvstore/cli/serving.py", "kvstore/launcher.py"),

@@ -5,7 +5,7 @@ import contextlib
 from consensus import Entry
 from consensus.group.failures.states import FailedStates
 from consensus.machines.adapter import adapter_of
-from consensus.runtime.threadpool import ThreadPool
+from consensus.runtime.concurrency.threadpool import ThreadPool
 from consensus.statemachine import run_steps
 from tests.consensus.group.failures.machines import Shelf
 from tests.upgrade.make_samples import STORED

@@ -29,7 +29,7 @@ import pysyncobj.journal
 
 import consensus.syncobj
 from consensus.runtime import failpoints
-from consensus.runtime.addresses import split_address
+from consensus.runtime.net.addresses import split_address
 
 IS_NATIVE: Final = os.environ.get("SYNCOBJ_LIBRARY") == "native"
 library: Any = consensus.syncobj if IS_NATIVE else pysyncobj

@@ -16,7 +16,7 @@ import consensus
 from chaos.calibrate.scenario import Refused
 from chaos.cluster.rpc import CallFailed, MemberStatus
 from chaos.cluster.targets.base import Api, Control, Launch, Layout, Target
-from consensus.runtime.addresses import split_address
+from consensus.runtime.net.addresses import split_address
 
 MODULE: Final = "chaos.calibrate.pysyncobj.member"
 LINE_BYTES_MAX: Final = 16 * 1024 * 1024

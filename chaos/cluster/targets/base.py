@@ -18,7 +18,7 @@ from chaos.engines import sample_engine
 from consensus import __version__
 from consensus.engines.native import NativeEngine
 from consensus.errors import ConfigError
-from consensus.runtime.addresses import split_address
+from consensus.runtime.net.addresses import split_address
 from consensus.transport.peerdial import PEER_DIAL_VARIABLE
 
 

@@ -16,7 +16,7 @@ from typing import Final
 
 from chaos.cluster.hosts import host_name
 from chaos.cluster.targets.base import Api, Launch, Layout, Target, TargetUnavailable
-from consensus.runtime.addresses import split_address
+from consensus.runtime.net.addresses import split_address
 from consensus.storage.durable import make_directory
 
 PROGRAM: Final = "etcd"

@@ -13,7 +13,7 @@ from chaos.cluster.targets.machine import MachineControl, engine_options
 from consensus.client import Client
 from consensus.hosting.application import SERVE_STATE_VARIABLE
 from consensus.hosting.fault_test import FaultTest
-from consensus.runtime.addresses import split_address
+from consensus.runtime.net.addresses import split_address
 
 PLACEHOLDERS: Final = ("name", "address", "members", "named_members", "directory", "port")
 

@@ -13,7 +13,7 @@ from chaos.cluster.links import client_link, peer_link, peer_links, states_of
 from chaos.nemesis.injectors.base import Injector
 from chaos.nemesis.shapes import flows_of
 from chaos.toxid.registry import LinkState
-from consensus.runtime.addresses import split_address
+from consensus.runtime.net.addresses import split_address
 
 CONNECT_TIMEOUT_S: Final = 1.0
 CUT: Final = frozenset({"cut"})

@@ -14,7 +14,7 @@ from consensus.group.events.requests import prepare_command
 from consensus.group.node import Node
 from consensus.machines.large import LARGE_BYTES
 from consensus.machines.machine_set import MachineSet
-from consensus.runtime.portal import Portal
+from consensus.runtime.concurrency.portal import Portal
 from consensus.runtime.stats import CallStats
 from consensus.types import Consistency
 

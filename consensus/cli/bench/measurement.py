@@ -20,7 +20,7 @@ from consensus.cli.bench.workload import Workload
 from consensus.codec import ValueCodec
 from consensus.errors import ConfigError
 from consensus.remote.client import SyncClient
-from consensus.runtime.descriptors import raise_fd_limit
+from consensus.runtime.net.descriptors import raise_fd_limit
 
 SUBMIT_S: Final = 0.05
 """The clients receive their schedules within this time."""

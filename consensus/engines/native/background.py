@@ -16,8 +16,8 @@ from consensus.engine import EngineHost
 from consensus.engines.native.config import Services
 from consensus.engines.native.driver import Driver
 from consensus.errors import SnapshotFailed, StateUnavailable, StorageError
+from consensus.runtime.concurrency.steps import wait_step
 from consensus.runtime.logs import get_logger
-from consensus.runtime.steps import wait_step
 
 log = get_logger(__name__)
 

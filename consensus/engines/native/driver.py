@@ -51,7 +51,7 @@ from consensus.raft.messages import (
 )
 from consensus.raft.ready import Ready
 from consensus.runtime import failpoints
-from consensus.runtime.steps import is_waiting
+from consensus.runtime.concurrency.steps import is_waiting
 from consensus.statemachine import StateSnapshot, Step, Steps
 from consensus.storage.jobs import Job
 from consensus.storage.snapshots import SnapshotStore, StoredMeta

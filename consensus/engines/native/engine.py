@@ -22,9 +22,9 @@ from consensus.engines.native.startup.bootstrap import state_from_backup, write_
 from consensus.engines.native.startup.repair import repair_instructions
 from consensus.errors import ProposalDropped, SnapshotFailed, Stopped, Unsupported
 from consensus.raft.changes import available_members, expect_rebuild
-from consensus.runtime import forksafety
 from consensus.runtime.releases import OLDEST_RELEASE, is_at_least
 from consensus.runtime.stats import EngineStats
+from consensus.runtime.system import forksafety
 from consensus.storage.directory import DataDirectory
 from consensus.transport import wire_pb2 as wire
 from consensus.transport.streams import SnapshotSink

@@ -45,11 +45,11 @@ from consensus.raft.messages import (
     InstallSnapshot,
     Propose,
 )
-from consensus.runtime import forksafety
+from consensus.runtime.concurrency.steps import call_when_done, wait_step
 from consensus.runtime.logs import get_logger
 from consensus.runtime.releases import is_at_least
 from consensus.runtime.stats import Durations, EngineStats
-from consensus.runtime.steps import call_when_done, wait_step
+from consensus.runtime.system import forksafety
 from consensus.storage.directory import DataDirectory
 from consensus.storage.files import RealFileSystem
 from consensus.storage.jobs import DiskThread, Job

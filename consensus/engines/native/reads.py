@@ -15,7 +15,7 @@ from consensus.engines.native.config import EngineConfig, Services
 from consensus.engines.native.driver import Driver, ReadDone
 from consensus.errors import CommandTooLarge, ConsensusError, NotLeader, ReadFailed, Stopped
 from consensus.raft.core import Core
-from consensus.runtime.deadlines import Deadlines
+from consensus.runtime.concurrency.deadlines import Deadlines
 from consensus.runtime.logs import get_logger, without_message
 from consensus.transport import wire_pb2 as wire
 from consensus.transport.tcp import TcpTransport

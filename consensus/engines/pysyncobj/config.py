@@ -12,8 +12,8 @@ from pysyncobj.encryptor import HAS_CRYPTO
 from pysyncobj.node import TCPNode
 
 from consensus.errors import ConfigError
-from consensus.runtime.addresses import split_address
-from consensus.runtime.resolver import known_addresses
+from consensus.runtime.net.addresses import split_address
+from consensus.runtime.net.resolver import known_addresses
 from consensus.types import NodeId
 
 GROUP_ID: Final = 0

@@ -16,7 +16,7 @@ from typing import Final
 from consensus.engine import EngineHost
 from consensus.engines.pysyncobj.frames import Frame
 from consensus.engines.pysyncobj.snapshot_file import SnapshotReader
-from consensus.runtime.steps import is_waiting
+from consensus.runtime.concurrency.steps import is_waiting
 from consensus.statemachine import StateSnapshot, Step
 from consensus.types import Committed, Position
 

@@ -36,8 +36,8 @@ from consensus.engines.pysyncobj.serializer import Serializer
 from consensus.engines.pysyncobj.snapshot_file import SNAPSHOT_NAME
 from consensus.engines.pysyncobj.transport import PeerTransport
 from consensus.errors import NotLeader, OutcomeUnknown, SnapshotFailed, StorageError
+from consensus.runtime.concurrency.steps import is_waiting
 from consensus.runtime.logs import get_logger
-from consensus.runtime.steps import is_waiting
 from consensus.types import Proposal
 
 log = get_logger(__name__)

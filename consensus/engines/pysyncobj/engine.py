@@ -33,8 +33,8 @@ from consensus.errors import (
     SnapshotFailed,
     Stopped,
 )
-from consensus.runtime import forksafety
 from consensus.runtime.releases import OLDEST_RELEASE
+from consensus.runtime.system import forksafety
 from consensus.storage.directory import DataDirectory
 from consensus.types import EngineStatus, Member, NodeId, Proposal, Role
 

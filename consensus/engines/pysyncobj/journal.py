@@ -20,9 +20,9 @@ import attrs
 from pysyncobj.journal import Journal
 
 from consensus.errors import StorageError
-from consensus.runtime import forksafety
 from consensus.runtime.checksums import crc32c
 from consensus.runtime.logs import get_logger
+from consensus.runtime.system import forksafety
 from consensus.storage.durable import write_private
 
 log = get_logger(__name__)

@@ -12,9 +12,9 @@ from collections.abc import Callable
 
 from pysyncobj.poller import POLL_EVENT_TYPE
 
-from consensus.runtime import forksafety
+from consensus.runtime.concurrency.threads import unpatched
+from consensus.runtime.system import forksafety
 from consensus.runtime.system.loops import Readiness, new_epoll
-from consensus.runtime.threads import unpatched
 
 Callback = Callable[[int, int], None]
 

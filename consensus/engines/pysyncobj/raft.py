@@ -29,8 +29,8 @@ from consensus.engines.pysyncobj.journal import SegmentJournal
 from consensus.engines.pysyncobj.poller import EpollPoller
 from consensus.engines.pysyncobj.serializer import Serializer
 from consensus.errors import ConsensusError, NotLeader, OutcomeUnknown, ProposalDropped
-from consensus.runtime.addresses import split_address
-from consensus.runtime.sockets import UNSPECIFIED
+from consensus.runtime.net.addresses import split_address
+from consensus.runtime.net.sockets import UNSPECIFIED
 from consensus.types import Role
 
 NEVER: Final = 1 << 60

@@ -31,8 +31,8 @@ from consensus.engines.pysyncobj.snapshot_file import (
     replace_snapshot,
 )
 from consensus.errors import OutcomeUnknown, SnapshotFailed, StorageError
+from consensus.runtime.concurrency.steps import wait_steps
 from consensus.runtime.logs import get_logger
-from consensus.runtime.steps import wait_steps
 from consensus.runtime.system.files import sync_data
 from consensus.statemachine import StateSnapshot
 from consensus.storage.durable import create_private

@@ -14,7 +14,7 @@ from consensus.engines.pysyncobj.frames import decode_entry
 from consensus.engines.pysyncobj.journal import REMEDY, SegmentJournal
 from consensus.engines.pysyncobj.snapshot_file import open_snapshot
 from consensus.errors import StorageError
-from consensus.runtime.steps import wait_step
+from consensus.runtime.concurrency.steps import wait_step
 from consensus.types import Position
 
 

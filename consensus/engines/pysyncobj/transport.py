@@ -34,10 +34,10 @@ from consensus.engines.pysyncobj.handshake import HELLO, Handshakes, Unreachable
 from consensus.engines.pysyncobj.journal import SegmentJournal
 from consensus.engines.pysyncobj.poller import EpollPoller
 from consensus.engines.pysyncobj.raft import Raft
-from consensus.runtime import descriptors
-from consensus.runtime.addresses import split_address
 from consensus.runtime.logs import get_logger
-from consensus.runtime.resolver import look_up
+from consensus.runtime.net import descriptors
+from consensus.runtime.net.addresses import split_address
+from consensus.runtime.net.resolver import look_up
 from consensus.transport.dialling import DIAL_TIMEOUT_S
 from consensus.transport.handshake import HELLO_TIMEOUT_S
 from consensus.transport.listening import listen_error, warn_of_loopback

@@ -18,8 +18,8 @@ from typing import TYPE_CHECKING, Final
 from consensus.codec.hashing import DeferredHashes
 from consensus.errors import DataDamaged
 from consensus.group.checks.reports import StateHashes
+from consensus.runtime.concurrency.steps import wait_step
 from consensus.runtime.logs import get_logger
-from consensus.runtime.steps import wait_step
 from consensus.statemachine import Hashes, StateSnapshot, Steps, T, digest_steps
 
 if TYPE_CHECKING:

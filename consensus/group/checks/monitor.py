@@ -46,9 +46,9 @@ from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.router import Router
 from consensus.node.parts import NodeParts
 from consensus.problems import Code, Problem
+from consensus.runtime.concurrency.supervisor import TaskSupervisor
+from consensus.runtime.concurrency.threadpool import ThreadPool
 from consensus.runtime.logs import get_logger
-from consensus.runtime.supervisor import TaskSupervisor
-from consensus.runtime.threadpool import ThreadPool
 from consensus.statemachine import Hashes, Steps
 from consensus.types import Entry
 

@@ -9,8 +9,8 @@ from typing import Final
 from consensus.errors import StorageError
 from consensus.group.failures.notes import FILE, Note, Notes
 from consensus.group.failures.votes import Ballot, Outcome, Verdict, Vote
+from consensus.runtime.concurrency.threadpool import ThreadPool
 from consensus.runtime.logs import get_logger
-from consensus.runtime.threadpool import ThreadPool
 from consensus.statemachine import Steps
 from consensus.types import EngineStatus, Entry
 

@@ -20,7 +20,7 @@ from consensus.group.service import Service
 from consensus.machines.errors import UncertainFailure
 from consensus.node.layer import Pause
 from consensus.node.parts import NodeParts
-from consensus.runtime.steps import wait_steps
+from consensus.runtime.concurrency.steps import wait_steps
 from consensus.statemachine import GroupTime, Steps, failed_entry
 from consensus.types import EngineStatus, Entry
 

@@ -13,8 +13,8 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from consensus.machines.adapter import Adapter
+from consensus.runtime.concurrency.threadpool import ThreadPool
 from consensus.runtime.logs import get_logger
-from consensus.runtime.threadpool import ThreadPool
 from consensus.statemachine import Steps, freeze, releasing
 from consensus.storage.durable import create_private, sync_directory, sync_file
 from consensus.types import Entry, Position

@@ -28,9 +28,9 @@ from consensus.group.failures.pauses import PausedAt, Pauses, is_learner
 from consensus.group.failures.votes import NO_EFFECT, QUESTION, Outcome, Vote
 from consensus.group.service import LeaderRequest
 from consensus.node.parts import NodeParts
+from consensus.runtime.concurrency.steps import wait_steps
+from consensus.runtime.concurrency.supervisor import TaskSupervisor
 from consensus.runtime.releases import RELEASE_0_5
-from consensus.runtime.steps import wait_steps
-from consensus.runtime.supervisor import TaskSupervisor
 from consensus.statemachine import GroupTime
 from consensus.types import NodeId
 

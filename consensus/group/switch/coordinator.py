@@ -31,8 +31,8 @@ from consensus.group.switch.rules import Action, SwitchState, SwitchStep, Trial
 from consensus.group.versions.admission import Admission
 from consensus.node.parts import NodeParts
 from consensus.problems import Code, Problem
+from consensus.runtime.concurrency.supervisor import TaskSupervisor
 from consensus.runtime.logs import get_logger
-from consensus.runtime.supervisor import TaskSupervisor
 from consensus.runtime.timeouts import PROPOSE_TIMEOUT_S
 
 log = get_logger(__name__)

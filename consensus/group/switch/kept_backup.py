@@ -13,8 +13,8 @@ from typing import Final, NamedTuple
 
 from consensus.group.service import Service
 from consensus.group.switch.gate import ProgramGate
+from consensus.runtime.concurrency.threadpool import ThreadPool
 from consensus.runtime.logs import get_logger
-from consensus.runtime.threadpool import ThreadPool
 from consensus.storage.json_file import JsonFile
 
 log = get_logger(__name__)

@@ -11,7 +11,7 @@ from consensus.group.time.schedule import TIME, Schedule
 from consensus.machines.calls import decode_call
 from consensus.machines.router import Router
 from consensus.machines.unknown_calls import UnknownCall
-from consensus.runtime.supervisor import TaskSupervisor
+from consensus.runtime.concurrency.supervisor import TaskSupervisor
 from consensus.statemachine import GroupTime
 from consensus.types import Entry
 

@@ -60,10 +60,10 @@ from consensus.group.time.timers import TimerRunner
 from consensus.node.parts import NodeParts
 from consensus.problems import Code, Problem
 from consensus.runtime.clock import UNSET_BEFORE_MS
+from consensus.runtime.concurrency.supervisor import TaskSupervisor
+from consensus.runtime.concurrency.threadpool import ThreadPool
 from consensus.runtime.logs import get_logger
-from consensus.runtime.supervisor import TaskSupervisor
 from consensus.runtime.system.host import boot_id
-from consensus.runtime.threadpool import ThreadPool
 from consensus.statemachine import GroupTime
 from consensus.types import EngineStatus, NodeId
 

@@ -17,7 +17,7 @@ from consensus.machines.versions import Versions
 from consensus.node.parts import NodeParts
 from consensus.node.proposals import too_large
 from consensus.problems import Problem
-from consensus.runtime.supervisor import TaskSupervisor
+from consensus.runtime.concurrency.supervisor import TaskSupervisor
 from consensus.runtime.timeouts import PROPOSE_TIMEOUT_S, READ_TIMEOUT_S
 from consensus.statemachine import StateSnapshot, Steps
 

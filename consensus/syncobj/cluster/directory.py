@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from consensus.engines.native.startup.bootstrap import LOG_FILES, directory_identity
-from consensus.runtime import forksafety
+from consensus.runtime.system import forksafety
 from consensus.runtime.system.files import try_lock
 from consensus.storage.directory import DataDirectory
 from consensus.storage.durable import replace_text, sync_directory, unlock_file

@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable, Coroutine, Iterator
 from typing import Any, Final, TypeVar
 
-from consensus.runtime import forksafety
+from consensus.runtime.system import forksafety
 
 BUSY_S: Final = 0.02
 """A tick that has more work ends this many seconds after its waiting time."""

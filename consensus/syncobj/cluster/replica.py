@@ -17,8 +17,8 @@ from typing import Any, Final
 
 from consensus.engine import COMMAND_BYTES_LIMIT
 from consensus.errors import ConsensusError
-from consensus.runtime import forksafety
 from consensus.runtime.logs import get_logger
+from consensus.runtime.system import forksafety
 from consensus.syncobj.cluster.backend import Backend, Request, View
 from consensus.syncobj.cluster.loop import TickLoop
 from consensus.syncobj.cluster.member import SyncObjMember

@@ -7,7 +7,7 @@ import ssl
 
 import attrs
 
-from consensus.runtime.trust import without_added_trust
+from consensus.runtime.security.trust import without_added_trust
 from consensus.syncobj.errors import InvalidSetting
 from consensus.syncobj.net.password import password_contexts
 from consensus.syncobj.node import TCPNode

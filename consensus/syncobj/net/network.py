@@ -17,11 +17,11 @@ from typing import Any, Final
 
 import attrs
 
-from consensus.runtime import forksafety
-from consensus.runtime.connections import open_socket
-from consensus.runtime.descriptors import Acceptor
-from consensus.runtime.resolver import resolve
-from consensus.runtime.sockets import listen
+from consensus.runtime.net.connections import open_socket
+from consensus.runtime.net.descriptors import Acceptor
+from consensus.runtime.net.resolver import resolve
+from consensus.runtime.net.sockets import listen
+from consensus.runtime.system import forksafety
 from consensus.runtime.system.sockets import set_option
 from consensus.syncobj.config import SyncObjConf, election_timeout_s
 from consensus.syncobj.dns_resolver import globalDnsResolver

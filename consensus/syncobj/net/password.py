@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from consensus.runtime.secret import HAS_CRYPTO as HAS_CRYPTO
-from consensus.runtime.secret import SecretContexts, derive_contexts
+from consensus.runtime.security.secret import HAS_CRYPTO as HAS_CRYPTO
+from consensus.runtime.security.secret import SecretContexts, derive_contexts
 
 
 def password_contexts(password: bytes) -> SecretContexts:

@@ -20,7 +20,7 @@ from consensus.errors import (
     ReadFailed,
 )
 from consensus.handle import Handle
-from consensus.runtime.credentials import create_credential
+from consensus.runtime.security.credentials import create_credential
 from consensus.testing.group import ReplicaGroup
 from consensus.testing.lifecycle.arguments import Arguments
 from consensus.testing.lifecycle.history import Violation

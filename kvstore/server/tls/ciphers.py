@@ -7,8 +7,8 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from consensus.errors import ConfigError
-from consensus.runtime.tls import TlsLimits
-from consensus.runtime.trust import StandardContext
+from consensus.runtime.security.tls import TlsLimits
+from consensus.runtime.security.trust import StandardContext
 
 VERSIONS: Final[Mapping[str, ssl.TLSVersion]] = {
     "TLS1.2": ssl.TLSVersion.TLSv1_2,

@@ -9,8 +9,8 @@ from functools import partial
 
 from cryptography import x509
 
-from consensus.runtime.connections import first_success
-from consensus.runtime.resolver import resolve
+from consensus.runtime.net.connections import first_success
+from consensus.runtime.net.resolver import resolve
 
 
 def alternative_names(certificate: x509.Certificate) -> list[str]:

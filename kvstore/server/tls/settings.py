@@ -9,7 +9,7 @@ from typing import Final
 import attrs
 
 from consensus.errors import ConfigError
-from consensus.runtime.tls import TlsFiles, TlsLimits
+from consensus.runtime.security.tls import TlsFiles, TlsLimits
 from kvstore.flags.sources import Settings
 from kvstore.flags.urls import Url
 from kvstore.server.tls.ciphers import tls_limits

@@ -15,11 +15,11 @@ from contextlib import suppress
 from typing import Any, Final, NoReturn
 
 from consensus.errors import ConfigError
-from consensus.runtime.certificates import Certificates
 from consensus.runtime.imports import hidden_module
 from consensus.runtime.logs import get_logger, log_loop_error
+from consensus.runtime.security.certificates import Certificates
+from consensus.runtime.security.tls import TlsFiles
 from consensus.runtime.system.loops import run_server
-from consensus.runtime.tls import TlsFiles
 from kvstore.http2.deferred_http1 import HTTP1_MODULES
 from kvstore.http2.listener import ALPN_PROTOCOLS
 from kvstore.imports import preload

@@ -16,7 +16,7 @@ import struct
 from collections.abc import Callable
 from typing import Any, Final, NamedTuple, cast
 
-from consensus.runtime.tls import TlsFiles
+from consensus.runtime.security.tls import TlsFiles
 
 BATCH_MESSAGES_MAX: Final = 128
 """Messages of one batch. The receiver handles about as many in one event loop iteration."""

@@ -13,8 +13,13 @@ from contextlib import AsyncExitStack, suppress
 from functools import partial
 from typing import Final, NamedTuple
 
+from consensus.runtime.concurrency.supervisor import (
+    RECOVERED_S,
+    RESTART_MAX_S,
+    RESTART_MIN_S,
+    TaskSupervisor,
+)
 from consensus.runtime.logs import get_logger
-from consensus.runtime.supervisor import RECOVERED_S, RESTART_MAX_S, RESTART_MIN_S, TaskSupervisor
 from kvstore.rpc.app import RequestRouter
 from kvstore.server.listeners import STOP_TIMEOUT_S, Clients
 from kvstore.server.workers.channel import PING_INTERVAL_S, WorkerConfig

@@ -29,7 +29,7 @@ from consensus.engines.native import NativeEngine
 from consensus.engines.pysyncobj import PySyncObjEngine
 from consensus.launcher.cluster import Cluster, Program
 from consensus.launcher.ports import free_addresses
-from consensus.runtime.loopthread import LoopThread
+from consensus.runtime.concurrency.loopthread import LoopThread
 from consensus.sync import SyncNode
 from statemachines import Locks, Queue, consume, hold
 from tests.consensus.calls.ledger import AuditError, Booking, Ledger, Overdrawn, machines

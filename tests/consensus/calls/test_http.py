@@ -15,7 +15,7 @@ from consensus.hosting import routing
 from consensus.launcher.ports import free_addresses
 from consensus.remote import wire
 from consensus.remote.frames import UPGRADE_REQUEST
-from consensus.runtime.addresses import split_address
+from consensus.runtime.net.addresses import split_address
 from consensus.testing.machines import RecordingMachine
 from tests.consensus.calls.ledger import Ledger
 

@@ -191,7 +191,7 @@ print(own.book("a"))
     without_hook = """
 import os, unittest.mock
 with unittest.mock.patch("os.register_at_fork") as register:
-    import consensus.runtime.forksafety
+    import consensus.runtime.system.forksafety
 assert register.called
 """
     assert run(without_hook + START + program) == ["2", "3", "4", "5"]

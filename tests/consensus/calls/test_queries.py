@@ -16,7 +16,7 @@ from consensus.calls.member import queries
 from consensus.errors import ReadFailed, Stopped
 from consensus.launcher.ports import free_addresses
 from consensus.machines.query_threads import TOGETHER_MIN, QueryThreads
-from consensus.runtime import turns
+from consensus.runtime.concurrency import turns
 from statemachines import Database
 from tests.waiting import wait_until_sync
 

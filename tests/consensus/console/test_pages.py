@@ -17,7 +17,7 @@ import pytest
 from consensus import MethodMachine, Refused, Replica, Table, command, context, query
 from consensus.launcher.ports import free_addresses
 from consensus.report import GroupReport, Histogram, MemberDetails, MemberView
-from consensus.runtime.credentials import create_credential
+from consensus.runtime.security.credentials import create_credential
 from statemachines import subscribe
 from tests.chaos.report.browser import chromium
 from tests.consensus.console.programs import TIMEOUT_S, GroupTab, raftyard

@@ -9,7 +9,7 @@ from consensus import Node, Replica, proxy
 from consensus.backup.file import BackupWriter
 from consensus.backup.saving import save_backup
 from consensus.engines.native import NativeEngine
-from consensus.runtime.threads import open_in_thread
+from consensus.runtime.concurrency.threads import open_in_thread
 from statemachines import Counter
 from tests.consensus.hosting.hosts import addresses
 from tests.waiting import wait_until

@@ -11,7 +11,7 @@ from consensus.client import SyncClient
 from consensus.engines.native import NativeEngine
 from consensus.hosting.exposure import warn_if_unprotected
 from consensus.launcher.ports import free_addresses
-from consensus.runtime.secret import secret_contexts
+from consensus.runtime.security.secret import secret_contexts
 from consensus.sync import SyncNode
 from tests.consensus.hosting.hosts import SECRET, addresses
 from tests.consensus.hosting.reports import wait_for

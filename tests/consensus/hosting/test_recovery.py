@@ -18,8 +18,8 @@ from consensus import (
 )
 from consensus.client import SyncClient
 from consensus.hosting import joining
-from consensus.runtime.addresses import split_address
-from consensus.runtime.secret import secret_contexts
+from consensus.runtime.net.addresses import split_address
+from consensus.runtime.security.secret import secret_contexts
 from consensus.storage.host_record import HostRecord
 from consensus.transport import wire_pb2 as wire
 from consensus.transport.codec import WIRE_VERSION, pack

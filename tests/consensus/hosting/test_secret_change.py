@@ -15,8 +15,8 @@ import pytest
 from consensus import ConfigError, ConsensusError, Replica, SyncClient, create_credential, proxy
 from consensus.hosting.accepted_secret import AcceptedSecret
 from consensus.launcher.ports import free_addresses
-from consensus.runtime.credentials import context_of_client
-from consensus.runtime.rights import Right, right_of
+from consensus.runtime.security.credentials import context_of_client
+from consensus.runtime.security.rights import Right, right_of
 from consensus.settings import MemberSettings
 from consensus.transport.handshake import describe_group
 from tests.certificates import handshake

@@ -17,9 +17,9 @@ from consensus.hosting.port import ClientPort, MetricsPort
 from consensus.hosting.provider import create_provider
 from consensus.hosting.runner import Runner
 from consensus.launcher.ports import free_addresses
-from consensus.runtime.addresses import split_address
-from consensus.runtime.http1 import Http1Server
-from consensus.runtime.sockets import listen
+from consensus.runtime.net.addresses import split_address
+from consensus.runtime.net.http1 import Http1Server
+from consensus.runtime.net.sockets import listen
 from consensus.settings import MemberSettings
 from kvstore.server.config import load_config
 from kvstore.server.runner import ServerRunner

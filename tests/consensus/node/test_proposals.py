@@ -7,7 +7,7 @@ import pytest
 from consensus import ProposalDropped
 from consensus.node import proposals
 from consensus.runtime.clock import SteadyClock, SystemClock
-from consensus.runtime.deadlines import Deadlines
+from consensus.runtime.concurrency.deadlines import Deadlines
 from consensus.types import Committed
 
 

@@ -3,7 +3,7 @@
 import asyncio
 import contextlib
 
-from consensus.runtime.addresses import split_address
+from consensus.runtime.net.addresses import split_address
 
 
 @contextlib.asynccontextmanager

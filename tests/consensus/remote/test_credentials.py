@@ -37,10 +37,10 @@ from consensus.machines.calls import encode_call
 from consensus.operations import Operations
 from consensus.remote import wire
 from consensus.remote.server import CallServer
-from consensus.runtime import credentials
-from consensus.runtime import secret as shared
-from consensus.runtime.addresses import split_address
-from consensus.runtime.credentials import context_of_client
+from consensus.runtime.net.addresses import split_address
+from consensus.runtime.security import credentials
+from consensus.runtime.security import secret as shared
+from consensus.runtime.security.credentials import context_of_client
 from statemachines import Database, Locks, singleton, subscribe
 from statemachines.sqlite import dbapi
 from tests.consensus import served

@@ -13,9 +13,9 @@ import pytest
 from consensus import ConfigError, SyncClient, proxy
 from consensus.launcher.ports import free_addresses
 from consensus.remote.frames import UPGRADE_REQUEST, UPGRADE_RESPONSE, encode_frame
-from consensus.runtime import request_limits
-from consensus.runtime.addresses import split_address
-from consensus.runtime.secret import derive_contexts
+from consensus.runtime.net import request_limits
+from consensus.runtime.net.addresses import split_address
+from consensus.runtime.security.secret import derive_contexts
 from tests.consensus.calls.ledger import Ledger
 from tests.consensus.served import Notes, Served
 from tests.waiting import wait_until_sync
@@ -144,7 +144,7 @@ def test_silent_connections_do_not_keep_clients_from_a_handshake(
 ):
     secret = "the secret of this test group"
     (member,) = start_members(secret=secret)
-    monkeypatch.setattr("consensus.runtime.descriptors.HANDSHAKES_MAX", 70)
+    monkeypatch.setattr("consensus.runtime.net.descriptors.HANDSHAKES_MAX", 70)
     silent = [connect(member.address) for _ in range(71)]
     silent[0].settimeout(25)  # shorter than the timeout of a handshake
     assert silent[0].recv(1) == b""

@@ -17,7 +17,7 @@ from consensus import (
 )
 from consensus.remote.frames import UPGRADE_REQUEST, UPGRADE_RESPONSE, encode_frame
 from consensus.remote.wire import UnsupportedResult
-from consensus.runtime.addresses import split_address
+from consensus.runtime.net.addresses import split_address
 from tests.consensus.calls.ledger import Booking, Ledger
 from tests.waiting import wait_until_sync
 

@@ -15,9 +15,9 @@ from consensus import MethodMachine, Replica, SyncClient, command, proxy, query
 from consensus.launcher.ports import free_addresses
 from consensus.remote import unread
 from consensus.remote.frames import UPGRADE_REQUEST, UPGRADE_RESPONSE, encode_frame
-from consensus.runtime import request_limits
-from consensus.runtime.addresses import split_address
-from consensus.runtime.secret import secret_contexts
+from consensus.runtime.net import request_limits
+from consensus.runtime.net.addresses import split_address
+from consensus.runtime.security.secret import secret_contexts
 from tests.waiting import wait_until_sync
 
 SIZE = 8_000_000

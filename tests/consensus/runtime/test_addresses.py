@@ -1,7 +1,7 @@
 import pytest
 
 from consensus.errors import ConfigError
-from consensus.runtime.addresses import join_address, split_address, split_members
+from consensus.runtime.net.addresses import join_address, split_address, split_members
 
 
 @pytest.mark.parametrize(("text", "parts"), [("a.b:1", ("a.b", 1)), ("[::1]:80", ("::1", 80))])

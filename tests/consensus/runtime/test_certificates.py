@@ -12,10 +12,10 @@ import pytest
 from structlog.testing import capture_logs
 
 from consensus.errors import ConfigError
-from consensus.runtime import tls
-from consensus.runtime.certificates import Certificates
-from consensus.runtime.renewal import RenewingContext
-from consensus.runtime.tls import TlsFiles, client_context, server_context
+from consensus.runtime.security import tls
+from consensus.runtime.security.certificates import Certificates
+from consensus.runtime.security.renewal import RenewingContext
+from consensus.runtime.security.tls import TlsFiles, client_context, server_context
 from kvstore.client import AsyncClient, EndpointsUnavailable, Tls
 from tests.certificates import DAY, Authority, handshake
 from tests.interop import free_ports

@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from consensus.runtime.deadlines import CANCELLED_KEPT_MAX, Deadlines
+from consensus.runtime.concurrency.deadlines import CANCELLED_KEPT_MAX, Deadlines
 from tests.waiting import wait_until
 
 

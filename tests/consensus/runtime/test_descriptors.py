@@ -6,7 +6,7 @@ import socket
 import pytest
 import uvloop
 
-from consensus.runtime.descriptors import Acceptor
+from consensus.runtime.net.descriptors import Acceptor
 from tests.waiting import wait_until
 
 

@@ -6,8 +6,8 @@ import socket
 
 import pytest
 
-from consensus.runtime.http1 import Http1, Http1Server
-from consensus.runtime.sockets import listen
+from consensus.runtime.net.http1 import Http1, Http1Server
+from consensus.runtime.net.sockets import listen
 
 
 async def show_target(scope, _, send):

@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
-from consensus.runtime.connections import reset
-from consensus.runtime.http1 import HEADER_BYTES_MAX, HEADER_LINES_MAX, Http1Server
+from consensus.runtime.net.connections import reset
+from consensus.runtime.net.http1 import HEADER_BYTES_MAX, HEADER_LINES_MAX, Http1Server
 from tests.waiting import wait_until
 
 CHUNKS = 20_000

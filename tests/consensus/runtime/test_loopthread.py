@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from consensus.runtime.loopthread import LoopThread
+from consensus.runtime.concurrency.loopthread import LoopThread
 
 
 @pytest.mark.parametrize("iterations", range(12))

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from consensus.runtime.sockets import client_host, listen
+from consensus.runtime.net.sockets import client_host, listen
 from tests.consensus.runtime.loopback import BOTH, dual_stack, served
 
 

@@ -8,8 +8,8 @@ import pytest
 from structlog.testing import capture_logs
 
 from consensus.errors import DataDamaged, Stopped
-from consensus.runtime import supervisor
-from consensus.runtime.supervisor import TaskFailed, TaskSupervisor
+from consensus.runtime.concurrency import supervisor
+from consensus.runtime.concurrency.supervisor import TaskFailed, TaskSupervisor
 from tests.waiting import wait_until
 
 
@@ -139,7 +139,7 @@ async def test_run_once_passes_an_error_on_unchanged(error, stops):
 
 
 async def test_a_stop_ends_a_task_that_has_missed_its_cancellation(monkeypatch):
-    monkeypatch.setattr("consensus.runtime.supervisor.CANCEL_AGAIN_S", 0.01)
+    monkeypatch.setattr("consensus.runtime.concurrency.supervisor.CANCEL_AGAIN_S", 0.01)
     tasks, started, cancellations = TaskSupervisor(pytest.fail), asyncio.Event(), []
 
     async def work():

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from consensus.runtime import systemd
-from consensus.runtime.systemd import ServiceNotifier
+from consensus.runtime.system import systemd
+from consensus.runtime.system.systemd import ServiceNotifier
 
 
 @pytest.mark.parametrize("abstract", [False, True])

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from consensus.runtime.tasks import run_to_end
+from consensus.runtime.concurrency.tasks import run_to_end
 from tests.cancellation import turns
 
 

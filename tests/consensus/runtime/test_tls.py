@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from consensus.errors import ConfigError
-from consensus.runtime.tls import TlsFiles, client_context, server_context
+from consensus.runtime.security.tls import TlsFiles, client_context, server_context
 from tests.certificates import Authority, handshake
 
 

@@ -8,15 +8,15 @@ from types import SimpleNamespace
 import pytest
 import truststore
 
-from consensus.runtime.credentials import (
+from consensus.runtime.security.credentials import (
     context_of_client,
     context_of_client_port,
     create_credential,
 )
-from consensus.runtime.rights import Right, right_of
-from consensus.runtime.secret import secret_contexts
-from consensus.runtime.tls import TlsFiles, client_context, server_context
-from consensus.runtime.trust import without_added_trust
+from consensus.runtime.security.rights import Right, right_of
+from consensus.runtime.security.secret import secret_contexts
+from consensus.runtime.security.tls import TlsFiles, client_context, server_context
+from consensus.runtime.security.trust import without_added_trust
 from consensus.syncobj.net.credentials import Credentials
 from consensus.syncobj.net.password import password_contexts
 from tests.certificates import Authority, handshake

@@ -7,8 +7,8 @@ from queue import SimpleQueue
 import pytest
 import uvloop
 
-from consensus.runtime.loopthread import LoopThread
-from consensus.runtime.portal import GATHERED_THREADS_MIN, Job
+from consensus.runtime.concurrency.loopthread import LoopThread
+from consensus.runtime.concurrency.portal import GATHERED_THREADS_MIN, Job
 
 
 @pytest.fixture

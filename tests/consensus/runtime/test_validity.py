@@ -4,8 +4,8 @@ import time
 from datetime import datetime
 from types import SimpleNamespace
 
-from consensus.runtime.certificates import Certificates
-from consensus.runtime.tls import TlsFiles
+from consensus.runtime.security.certificates import Certificates
+from consensus.runtime.security.tls import TlsFiles
 from tests.certificates import DAY, Authority, handshake
 
 
@@ -26,7 +26,7 @@ def test_a_renewed_certificate_is_used_only_when_it_is_valid(tmp_path, monkeypat
     assert "is not valid before" in problem.text
 
     later = SimpleNamespace(time=lambda: time.time() + 2 * DAY.total_seconds())
-    monkeypatch.setattr("consensus.runtime.renewal.time", later)
+    monkeypatch.setattr("consensus.runtime.security.renewal.time", later)
     ours.reload()
     assert not ours.problems()
     assert ours.peers_in.content(cert) == cert.read_bytes()

@@ -10,7 +10,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from consensus.errors import ConfigError
-from consensus.runtime import connections, resolver
+from consensus.runtime.net import connections, resolver
 from consensus.transport import frames, liveness
 from consensus.transport import wire_pb2 as wire
 from consensus.transport.codec import pack

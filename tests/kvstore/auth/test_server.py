@@ -14,7 +14,7 @@ import jwt
 import pytest
 from google.protobuf import message_factory
 
-from consensus.runtime.tls import TlsFiles, client_context
+from consensus.runtime.security.tls import TlsFiles, client_context
 from kvstore.auth.tokens import SimpleTokens
 from kvstore.client import AsyncClient, EtcdError, PermissionType, Put, Tls, WatchCanceled
 from kvstore.errors import (

@@ -16,7 +16,7 @@ from pathlib import Path
 import attrs
 
 from consensus.launcher.processes import spawn, stop_all
-from consensus.runtime.addresses import split_address
+from consensus.runtime.net.addresses import split_address
 from tests.clusters import Cluster, Program, healthy
 from tests.interop import require_program
 from tests.waiting import wait_until_sync

@@ -37,7 +37,7 @@ def test_a_waiting_greenlet_lets_the_others_call(server, start):
 
 
 AT_THE_END = """
-from consensus.runtime.exits import call_last
+from consensus.runtime.concurrency.exits import call_last
 
 def show_threads():
     print([it.f_code.co_name for it in sys._current_frames().values() if "gevent" in str(it)])

@@ -11,7 +11,7 @@ from pathlib import Path
 import attrs
 import pytest
 
-from consensus.runtime.tls import TlsFiles, client_context, server_context
+from consensus.runtime.security.tls import TlsFiles, client_context, server_context
 from kvstore.client import AsyncClient, Client, EndpointsUnavailable, Tls
 from kvstore.client.errors import TlsProblem
 from tests.certificates import Authority

@@ -14,7 +14,7 @@ import attrs
 import pytest
 from structlog.testing import capture_logs
 
-from consensus.runtime.tls import TlsFiles, client_context, server_context
+from consensus.runtime.security.tls import TlsFiles, client_context, server_context
 from kvstore.http2.listener import ALPN_PROTOCOLS, USE_HTTP, RefusalLog
 from kvstore.http2.tls import USE_HTTPS, TlsListener
 from kvstore.server.listeners import Listeners

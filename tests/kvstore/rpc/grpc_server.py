@@ -10,7 +10,7 @@ from typing import Any
 
 import attrs
 
-from consensus.runtime.tls import TlsFiles
+from consensus.runtime.security.tls import TlsFiles
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.rpc.grpc_asgi import GrpcApp
 from kvstore.rpc.registry import Kind, Method, Registry

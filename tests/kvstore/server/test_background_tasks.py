@@ -8,7 +8,7 @@ import httpx
 import pytest
 from structlog.testing import capture_logs
 
-from consensus.runtime import supervisor
+from consensus.runtime.concurrency import supervisor
 from kvstore.apply.machine import KVStateMachine
 from kvstore.lease.expiry import LeaseExpiry
 from tests.kvstore.rpc.member import running_member

@@ -9,7 +9,7 @@ import attrs
 import pytest
 
 from consensus.errors import ConfigError
-from consensus.runtime.tls import TlsFiles, TlsLimits, client_context, server_context
+from consensus.runtime.security.tls import TlsFiles, TlsLimits, client_context, server_context
 from kvstore.server.tls.ciphers import OLD_NAMES, SUITES, SUITES_OF_1_3, tls_limits
 from tests.certificates import Authority, handshake
 

@@ -11,7 +11,7 @@ import httpx
 import pytest
 from cryptography import x509
 
-from consensus.runtime.tls import TlsFiles, client_context
+from consensus.runtime.security.tls import TlsFiles, client_context
 from kvstore.client import AsyncClient, Tls
 from kvstore.server.tls.names import is_valid_for
 from kvstore.server.tls.own import certificate_problem, ensure_self_signed

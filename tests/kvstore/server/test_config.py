@@ -8,7 +8,7 @@ import attrs
 import pytest
 
 from consensus.errors import ConfigError
-from consensus.runtime.tls import TlsFiles
+from consensus.runtime.security.tls import TlsFiles
 from kvstore.flags.definitions import FLAGS, Support
 from kvstore.flags.golang import UsageError, parse_duration_s
 from kvstore.server.config import ServerConfig, load_config

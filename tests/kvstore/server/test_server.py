@@ -18,7 +18,7 @@ import attrs
 import grpc
 import pytest
 
-from consensus.runtime import descriptors
+from consensus.runtime.net import descriptors
 from kvstore import ETCD_VERSION
 from kvstore.client import AsyncClient
 from kvstore.pb import etcdserverpb_pb2 as pb

@@ -28,8 +28,8 @@ from consensus.errors import (
 from consensus.raft.configuration import Configuration, InvalidConfiguration
 from consensus.raft.core import Core
 from consensus.raft.messages import SnapshotMeta
+from consensus.runtime.concurrency.steps import wait_step, wait_steps
 from consensus.runtime.logs import get_logger
-from consensus.runtime.steps import wait_step, wait_steps
 from consensus.storage.snapshots import StoredMeta
 from consensus.transport import wire_pb2 as wire
 from consensus.transport.codec import BadFrame

@@ -30,7 +30,7 @@ from consensus.raft.messages import (
     InstallSnapshot,
     SnapshotMeta,
 )
-from consensus.runtime.tls import TlsFiles, client_context, server_context
+from consensus.runtime.security.tls import TlsFiles, client_context, server_context
 from consensus.statemachine import BytesSnapshot, StateSnapshot
 from consensus.storage.records import crc32c
 from consensus.storage.snapshots import StoredMeta

@@ -16,7 +16,7 @@ from consensus.group.time.timekeeper import Timekeeper
 from consensus.node.layer import NO_HANDLER
 from consensus.problems import Code
 from consensus.runtime.clock import SteadyClock
-from consensus.runtime.supervisor import TaskSupervisor
+from consensus.runtime.concurrency.supervisor import TaskSupervisor
 from consensus.statemachine import GroupTime
 from consensus.types import Position
 from tests.waiting import wait_until

@@ -11,7 +11,7 @@ import ssl
 from collections.abc import Callable, Sequence
 from typing import Any, Final, cast
 
-from consensus.runtime.trust import StandardContext
+from consensus.runtime.security.trust import StandardContext
 
 ChainCheck = Callable[[Sequence[bytes]], str]
 """Gets verified certificates (DER), that of the other side first. Returns a refusal, or ""."""

@@ -11,7 +11,7 @@ import attrs
 from consensus.errors import ConsensusError, Stopped, StorageError
 from consensus.runtime.logs import get_logger
 
-log = get_logger(__name__)
+log = get_logger("consensus.runtime.supervisor")
 
 RESTART_MIN_S: Final = 1.0
 RESTART_MAX_S: Final = 60.0

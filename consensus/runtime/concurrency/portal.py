@@ -30,10 +30,10 @@ from functools import partial
 from typing import Any, Final, TypeVar, cast
 
 from consensus.errors import ConsensusError, Halted, OutcomeUnknown, Stopped
-from consensus.runtime import forksafety
-from consensus.runtime.threads import Waiter, new_waiter, unpatched
-from consensus.runtime.turns import Turns
-from consensus.runtime.wakeup import Wakeup
+from consensus.runtime.concurrency.threads import Waiter, new_waiter, unpatched
+from consensus.runtime.concurrency.turns import Turns
+from consensus.runtime.concurrency.wakeup import Wakeup
+from consensus.runtime.system import forksafety
 
 T = TypeVar("T")
 Loop = asyncio.AbstractEventLoop

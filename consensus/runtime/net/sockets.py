@@ -13,7 +13,7 @@ from typing import Final
 from consensus.runtime.logs import get_logger
 from consensus.runtime.system.sockets import set_option
 
-log = get_logger(__name__)
+log = get_logger("consensus.runtime.sockets")
 
 UNSPECIFIED: Final = frozenset({"", "0.0.0.0", "::"})
 BACKLOG: Final = 1024

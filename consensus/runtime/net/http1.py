@@ -20,12 +20,12 @@ from uvicorn.config import Config
 from uvicorn.protocols.http.h11_impl import H11Protocol
 from uvicorn.server import ServerState
 
-from consensus.runtime import forksafety
-from consensus.runtime.descriptors import Acceptor
-from consensus.runtime.request_limits import UnfinishedRequest
-from consensus.runtime.rights import right_of
-from consensus.runtime.sockets import client_host
-from consensus.runtime.tasks import cancel_and_wait
+from consensus.runtime.concurrency.tasks import cancel_and_wait
+from consensus.runtime.net.descriptors import Acceptor
+from consensus.runtime.net.request_limits import UnfinishedRequest
+from consensus.runtime.net.sockets import client_host
+from consensus.runtime.security.rights import right_of
+from consensus.runtime.system import forksafety
 
 App = Callable[[Any, Any, Any], Awaitable[None]]
 """An ASGI application."""
@@ -93,7 +93,7 @@ class _ResponseWriter:
 
 def _websocket_protocol(**arguments: Any) -> asyncio.Protocol:
     """Return the WebSocket protocol, which most processes never need to import."""
-    from consensus.runtime.websocket import WebSocketConnection
+    from consensus.runtime.net.websocket import WebSocketConnection
 
     protocol = WebSocketConnection(**arguments)
     protocol.app = _cancellable(protocol.app)

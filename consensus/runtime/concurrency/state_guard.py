@@ -17,9 +17,9 @@ from concurrent.futures import Future
 from functools import partial
 from typing import Any, Final
 
-from consensus.runtime.starvation import own_jobs
-from consensus.runtime.steps import call_when_done, is_waiting
-from consensus.runtime.threads import jobs_of, start_thread, unpatched
+from consensus.runtime.concurrency.starvation import own_jobs
+from consensus.runtime.concurrency.steps import call_when_done, is_waiting
+from consensus.runtime.concurrency.threads import jobs_of, start_thread, unpatched
 
 PATIENCE_S: Final = 0.02
 

@@ -14,11 +14,17 @@ from collections.abc import Callable, Coroutine
 from concurrent.futures import Executor
 from typing import Any, Final, TypeVar
 
-from consensus.runtime import forksafety
-from consensus.runtime.exits import call_last
-from consensus.runtime.portal import Portal
-from consensus.runtime.threads import Flag, in_thread, run_hub, start_thread, under_gevent
-from consensus.runtime.turns import LoopClass, Turns, new_lending_loop
+from consensus.runtime.concurrency.exits import call_last
+from consensus.runtime.concurrency.portal import Portal
+from consensus.runtime.concurrency.threads import (
+    Flag,
+    in_thread,
+    run_hub,
+    start_thread,
+    under_gevent,
+)
+from consensus.runtime.concurrency.turns import LoopClass, Turns, new_lending_loop
+from consensus.runtime.system import forksafety
 
 T = TypeVar("T")
 

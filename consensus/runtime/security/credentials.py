@@ -18,9 +18,9 @@ from collections.abc import Sequence
 from typing import Final, Literal
 
 from consensus.errors import ConfigError
-from consensus.runtime import secret as shared
-from consensus.runtime.rights import RestrictedContext, Right
-from consensus.runtime.verification import VerifyingContext
+from consensus.runtime.security import secret as shared
+from consensus.runtime.security.rights import RestrictedContext, Right
+from consensus.runtime.security.verification import VerifyingContext
 
 RIGHTS: Final = {"calls": Right.CALL, "queries": Right.QUERY}
 """By their names in credentials."""

@@ -21,8 +21,8 @@ from typing import Final
 
 import attrs
 
-from consensus.runtime.forksafety import call_in_children
-from consensus.runtime.threads import unpatched
+from consensus.runtime.concurrency.threads import unpatched
+from consensus.runtime.system.forksafety import call_in_children
 
 LOOKUP_TIMEOUT_S: Final = 20.0
 """Time for a name without known addresses; the system waits 5 s for each silent name server."""

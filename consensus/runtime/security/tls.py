@@ -16,8 +16,8 @@ from urllib.parse import urlsplit
 import attrs
 
 from consensus.errors import ConfigError
-from consensus.runtime.trust import StandardContext
-from consensus.runtime.verification import ChainCheck, VerifyingContext
+from consensus.runtime.security.trust import StandardContext
+from consensus.runtime.security.verification import ChainCheck, VerifyingContext
 
 
 class Settings(Protocol):

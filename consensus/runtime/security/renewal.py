@@ -16,11 +16,11 @@ from typing import Any, NamedTuple, Self
 
 from consensus.errors import ConfigError
 from consensus.runtime.logs import get_logger
-from consensus.runtime.tls import TlsFiles
-from consensus.runtime.validity import utc_text, validities_in
-from consensus.runtime.verification import VerifyingContext
+from consensus.runtime.security.tls import TlsFiles
+from consensus.runtime.security.validity import utc_text, validities_in
+from consensus.runtime.security.verification import VerifyingContext
 
-log = get_logger(__name__)
+log = get_logger("consensus.runtime.renewal")
 
 Version = tuple[bytes | None, ...]
 """The content of each file; None for a file that cannot be read."""

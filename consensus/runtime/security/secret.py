@@ -24,8 +24,8 @@ from collections.abc import Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
 from consensus.errors import ConfigError
+from consensus.runtime.security.verification import VerifyingContext
 from consensus.runtime.system.files import memory_file
-from consensus.runtime.verification import VerifyingContext
 
 HAS_CRYPTO: Final = importlib.util.find_spec("cryptography") is not None
 """Whether the package that secrets need is installed."""

@@ -17,7 +17,7 @@ from _queue import Empty, SimpleQueue  # gevent replaces the class in ``queue``
 from collections.abc import Callable, Iterator
 from typing import Any, Final, Protocol, TypeVar
 
-from consensus.runtime.forksafety import call_in_children
+from consensus.runtime.system.forksafety import call_in_children
 
 T = TypeVar("T")
 

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from consensus.runtime.logs import get_logger
 
-log = get_logger(__name__)
+log = get_logger("consensus.runtime.validity")
 
 
 class Validity(NamedTuple):

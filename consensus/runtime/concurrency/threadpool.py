@@ -8,7 +8,7 @@ from concurrent.futures import Future
 from functools import partial
 from typing import Any, TypeVar
 
-from consensus.runtime.threads import jobs_of, start_thread
+from consensus.runtime.concurrency.threads import jobs_of, start_thread
 
 T = TypeVar("T")
 _Job = tuple[Future[Any], Callable[[], Any]]

@@ -11,11 +11,11 @@ from typing import Final, NamedTuple
 
 from consensus.problems import Code, Problem
 from consensus.runtime.logs import get_logger
-from consensus.runtime.renewal import RenewingContext
-from consensus.runtime.tls import TlsFiles, client_context, server_context
-from consensus.runtime.validity import Validity, utc_text, validities_in
+from consensus.runtime.security.renewal import RenewingContext
+from consensus.runtime.security.tls import TlsFiles, client_context, server_context
+from consensus.runtime.security.validity import Validity, utc_text, validities_in
 
-log = get_logger(__name__)
+log = get_logger("consensus.runtime.certificates")
 
 CHECK_INTERVAL_S: Final = 5.0
 CERTIFICATE_CODES: Final = (

@@ -16,8 +16,8 @@ from collections.abc import Callable
 from time import perf_counter, thread_time
 from typing import Any, Final, TypeVar
 
+from consensus.runtime.concurrency.threads import thread_id, under_gevent, unpatched
 from consensus.runtime.system.loops import is_standard_loop
-from consensus.runtime.threads import thread_id, under_gevent, unpatched
 
 T = TypeVar("T")
 LoopClass = Callable[[selectors.BaseSelector], asyncio.AbstractEventLoop]

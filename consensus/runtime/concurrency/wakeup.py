@@ -11,7 +11,7 @@ import contextvars
 from collections.abc import Callable
 from typing import Any, Final
 
-from consensus.runtime.threads import thread_id
+from consensus.runtime.concurrency.threads import thread_id
 
 STACK_FRAMES: Final = 6
 """More than a wake-up needs, including its calls in C."""

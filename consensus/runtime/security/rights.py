@@ -14,7 +14,7 @@ from collections.abc import Callable
 from typing import Any, Final, TypeVar, cast
 
 from consensus.errors import PermissionDenied
-from consensus.runtime.verification import VerifyingContext
+from consensus.runtime.security.verification import VerifyingContext
 
 Handler = TypeVar("Handler", bound=Callable[..., Any])
 

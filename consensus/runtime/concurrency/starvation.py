@@ -14,10 +14,10 @@ from collections.abc import Iterator
 from typing import Final
 
 from consensus.errors import ConfigError
+from consensus.runtime.concurrency.threads import unpatched
 from consensus.runtime.logs import get_logger
-from consensus.runtime.threads import unpatched
 
-log = get_logger(__name__)
+log = get_logger("consensus.runtime.starvation")
 
 RECOMMENDED_S: Final = 0.00005
 PROBE_INTERVAL_S: Final = 0.5

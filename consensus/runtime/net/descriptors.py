@@ -14,15 +14,15 @@ import time
 from collections.abc import Callable
 from typing import Final
 
-from consensus.runtime import forksafety
 from consensus.runtime.logs import get_logger
+from consensus.runtime.security.verification import report_connection
+from consensus.runtime.system import forksafety
 from consensus.runtime.system.host import descriptor_limit
 from consensus.runtime.system.host import raise_fd_limit as raise_fd_limit
 from consensus.runtime.system.loops import Readiness
 from consensus.runtime.system.sockets import descriptors_in_use
-from consensus.runtime.verification import report_connection
 
-log = get_logger(__name__)
+log = get_logger("consensus.runtime.descriptors")
 
 RESERVED: Final = 150
 """Descriptors for the log, snapshots and other members (etcd's number); at most a third of the

@@ -1,0 +1,1 @@
+"""Threads, tasks and event loops, and the ways in which work passes between them."""

@@ -1,0 +1,1 @@
+"""Addresses, sockets, connections and HTTP/1.1, with their limits."""
