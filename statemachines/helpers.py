@@ -14,7 +14,7 @@ from collections.abc import Callable, Collection, Mapping
 from itertools import chain, islice
 from typing import Any, Final, NamedTuple
 
-from consensus.codec.children import BASE_CONTAINERS
+from consensus.codec.state.children import BASE_CONTAINERS
 from consensus.group.checks.outside import look_into
 from consensus.machines.code import names_in, own_functions
 from consensus.runtime.logs import get_logger

@@ -15,9 +15,9 @@ from typing import Any, Final, Self, cast
 from consensus import Entry, Position, StateSnapshot
 from consensus.codec import ValueCodec
 from consensus.codec.corrections import as_release
-from consensus.codec.reader import read_steps
-from consensus.codec.records import UNSET
-from consensus.codec.sampling import check_sample
+from consensus.codec.kinds.records import UNSET
+from consensus.codec.state.reader import read_steps
+from consensus.codec.state.sampling import check_sample
 from consensus.machines.adapter import adapter_of
 from consensus.machines.attribute_state import AttributeState
 from consensus.machines.commands import CommandRunner

@@ -13,12 +13,13 @@ from collections.abc import Collection, Iterable, Iterator
 from types import NoneType
 from typing import Any
 
-from consensus.codec import ValueCodec, models
-from consensus.codec.decoding import CLASS_FAMILIES, class_of_tag
-from consensus.codec.reader import read_steps
-from consensus.codec.records import UNSET, fields_of
+from consensus.codec import ValueCodec
+from consensus.codec.kinds import models
+from consensus.codec.kinds.records import UNSET, fields_of
+from consensus.codec.reading.decoding import CLASS_FAMILIES, class_of_tag
 from consensus.codec.references import ReadObjects
-from consensus.codec.snapshot import JsonSnapshot
+from consensus.codec.state.reader import read_steps
+from consensus.codec.state.snapshot import JsonSnapshot
 from consensus.group.checks.shapes import oldest_name
 from consensus.machines.code import usage_of
 from consensus.machines.method_adapter import MethodAdapter

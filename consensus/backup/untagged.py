@@ -9,9 +9,9 @@ from functools import partial
 from typing import Any
 
 from consensus.codec.columns import contents_of
-from consensus.codec.decoding import CLASS_FAMILIES, class_of_tag
-from consensus.codec.levels import TRAILERS
-from consensus.codec.records import layout_of, with_present_names
+from consensus.codec.kinds.levels import TRAILERS
+from consensus.codec.kinds.records import layout_of, with_present_names
+from consensus.codec.reading.decoding import CLASS_FAMILIES, class_of_tag
 from consensus.codec.values import ValueCodec
 
 

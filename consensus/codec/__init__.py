@@ -4,11 +4,11 @@ Only members need ``snapshot``, ``reader``, ``hashing`` and ``sampling``, so thi
 of them.
 """
 
-from consensus.codec.classes import ClassTable
 from consensus.codec.errors import InvalidValue, NeedsUpgrade
-from consensus.codec.levels import Level, level_of
+from consensus.codec.kinds.classes import ClassTable
+from consensus.codec.kinds.levels import Level, level_of
+from consensus.codec.kinds.registry import register_type
 from consensus.codec.plain import SCALARS, dumps_json, dumps_scalar
-from consensus.codec.registry import register_type
 from consensus.codec.table.mapping import Table
 from consensus.codec.values import ValueCodec
 

@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from itertools import chain
 from typing import TYPE_CHECKING, Any, Final
 
-from consensus.codec import models, records
+from consensus.codec.kinds import models, records
 from consensus.codec.plain import SCALARS, dumps_json
 from consensus.codec.references import tag_start
 from consensus.codec.table.mapping import Table

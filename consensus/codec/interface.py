@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any, Protocol
 
-from consensus.codec.classes import ClassTable
-from consensus.codec.forms import Form
-from consensus.codec.levels import Level
+from consensus.codec.kinds.classes import ClassTable
+from consensus.codec.kinds.forms import Form
+from consensus.codec.kinds.levels import Level
 from consensus.codec.table.mapping import Table
 from consensus.codec.table.rows import Rows
 

@@ -9,13 +9,6 @@ import enum
 from collections import defaultdict
 from typing import Any
 
-from consensus.codec import models, records, registry
-from consensus.codec.conversions import (
-    CONVERSIONS,
-    FACTORIES,
-    FIRST_FACTORIES,
-    own_name,
-)
 from consensus.codec.corrections import are_corrected, release_of_values
 from consensus.codec.current import is_in_query
 from consensus.codec.errors import (
@@ -23,7 +16,14 @@ from consensus.codec.errors import (
     NeedsUpgrade,
 )
 from consensus.codec.interface import Codec
-from consensus.codec.levels import Level
+from consensus.codec.kinds import models, records, registry
+from consensus.codec.kinds.conversions import (
+    CONVERSIONS,
+    FACTORIES,
+    FIRST_FACTORIES,
+    own_name,
+)
+from consensus.codec.kinds.levels import Level
 from consensus.codec.table.mapping import Table
 from consensus.runtime.releases import RELEASE_0_4, RELEASE_0_5, RELEASE_0_6
 

@@ -21,11 +21,7 @@ from collections import defaultdict, deque
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
-from consensus.codec import cycles, decoding, protocol, records, registry
-from consensus.codec.classes import ClassTable
-from consensus.codec.conversions import (
-    CONVERSIONS,
-)
+from consensus.codec import cycles
 from consensus.codec.corrections import are_corrected
 from consensus.codec.current import is_in_query
 from consensus.codec.errors import (
@@ -35,11 +31,17 @@ from consensus.codec.errors import (
     NeedsUpgrade,
     add_path,
 )
-from consensus.codec.forms import BY_TAG, Form, standard_form
-from consensus.codec.levels import TAG, TRAILERS, Level
+from consensus.codec.kinds import protocol, records, registry
+from consensus.codec.kinds.classes import ClassTable
+from consensus.codec.kinds.conversions import (
+    CONVERSIONS,
+)
+from consensus.codec.kinds.forms import BY_TAG, Form, standard_form
+from consensus.codec.kinds.levels import TAG, TRAILERS, Level
 from consensus.codec.pieces import no_garbage_collection
 from consensus.codec.plain import LARGE_CHARACTERS, SCALARS, dumps_scalar, plain_text
-from consensus.codec.readers import Reader
+from consensus.codec.reading import decoding
+from consensus.codec.reading.readers import Reader
 from consensus.codec.references import ReadObjects, References
 from consensus.codec.table.mapping import Table, encoded_rows
 from consensus.codec.table.rows import Rows

@@ -25,9 +25,9 @@ from typing import Any
 import attrs
 
 from consensus.codec.corrections import reading_snapshot
-from consensus.codec.levels import TAG
+from consensus.codec.kinds.levels import TAG
 from consensus.codec.pieces import no_garbage_collection
-from consensus.codec.reader import read_steps
+from consensus.codec.state.reader import read_steps
 from consensus.errors import IncompatibleProgram, InvalidCommand, StorageError
 from consensus.group.calls import headers
 from consensus.group.calls.records import CallRecords

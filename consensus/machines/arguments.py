@@ -28,7 +28,7 @@ from zoneinfo import ZoneInfo
 
 import attrs
 
-from consensus.codec import models, records
+from consensus.codec.kinds import models, records
 from consensus.errors import InvalidCommand
 from consensus.machines import iso_times
 from consensus.machines.signatures import Method

@@ -12,11 +12,12 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextvars import Context
 from typing import TYPE_CHECKING, Any
 
-from consensus.codec import ValueCodec, completion
-from consensus.codec.hashing import hash_steps
-from consensus.codec.reader import read_steps
-from consensus.codec.sampling import check_sample
-from consensus.codec.snapshot import JsonSnapshot
+from consensus.codec import ValueCodec
+from consensus.codec.state import completion
+from consensus.codec.state.hashing import hash_steps
+from consensus.codec.state.reader import read_steps
+from consensus.codec.state.sampling import check_sample
+from consensus.codec.state.snapshot import JsonSnapshot
 from consensus.machines.frames import read_sections
 from consensus.machines.running import RUNNING, RunningCall
 from consensus.machines.state import (

@@ -14,8 +14,8 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from types import CodeType, FunctionType, ModuleType
 from typing import Any, Final, NamedTuple
 
-from consensus.codec.classes import own_bases
-from consensus.codec.modules import package_of
+from consensus.codec.kinds.classes import own_bases
+from consensus.codec.kinds.modules import package_of
 
 _SYMBOL_OPERATIONS: Final = frozenset(dis.opname[each] for each in dis.hasname)
 """Operations on global variables, attributes and modules, unlike locals and constants."""

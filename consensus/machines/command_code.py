@@ -17,9 +17,9 @@ from collections.abc import Iterable, Iterator, Mapping, Set
 from types import FunctionType, ModuleType
 from typing import Any, Final
 
-from consensus.codec.classes import own_bases
-from consensus.codec.defaults import declared_defaults, validators_of
-from consensus.codec.modules import has_stable_commands
+from consensus.codec.kinds.classes import own_bases
+from consensus.codec.kinds.defaults import declared_defaults, validators_of
+from consensus.codec.kinds.modules import has_stable_commands
 from consensus.machines.assignments import assignments_of
 from consensus.machines.code import functions_of, is_own_code
 from consensus.machines.fingerprints import body_of, definition_of, tree_text

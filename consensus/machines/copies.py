@@ -6,7 +6,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, cast
 
-from consensus.codec.copying import is_constant
+from consensus.codec.state.copying import is_constant
 from consensus.machines.adapter import Adapter, adapter_of
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.state import attributes_of, copy_state, set_attributes

@@ -20,8 +20,8 @@ from types import ModuleType, TracebackType
 from typing import Any, Final
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
-from consensus.codec.classes import own_bases
 from consensus.codec.current import active_release
+from consensus.codec.kinds.classes import own_bases
 from consensus.errors import CommandFailed, ConsensusError, Refused, StorageError, UncertainError
 from consensus.machines.code import is_own_code, own_functions, referenced_values
 from consensus.machines.signatures import MethodTable

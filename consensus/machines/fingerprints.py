@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping, Sequence
 from types import CodeType
 from typing import Any, Final
 
-from consensus.codec.modules import has_stable_commands
+from consensus.codec.kinds.modules import has_stable_commands
 from consensus.machines.code import own_functions
 
 _PARSE_ATTEMPTS: Final = 10

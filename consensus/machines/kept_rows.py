@@ -10,8 +10,8 @@ from itertools import islice
 from typing import Any, Final
 
 from consensus.codec import SCALARS, Table, ValueCodec
-from consensus.codec.children import has_children, sample_of
-from consensus.codec.sharing import is_mutable
+from consensus.codec.state.children import has_children, sample_of
+from consensus.codec.state.sharing import is_mutable
 from consensus.machines.state import attributes_of
 from consensus.runtime.logs import get_logger
 

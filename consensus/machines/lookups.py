@@ -12,8 +12,8 @@ from itertools import islice
 from typing import Any, Final
 
 from consensus.codec import SCALARS, ValueCodec
-from consensus.codec.children import CONTAINERS, MAPPINGS, Siblings, known_children
-from consensus.codec.records import stored_attributes
+from consensus.codec.kinds.records import stored_attributes
+from consensus.codec.state.children import CONTAINERS, MAPPINGS, Siblings, known_children
 
 OBJECTS_MAX: Final = 200
 ITEMS_MAX: Final = 16

@@ -13,8 +13,8 @@ from collections.abc import ItemsView, Iterator, KeysView, ValuesView
 from typing import Any, Final
 
 from consensus.codec import SCALARS, InvalidValue, ValueCodec
-from consensus.codec.copying import Copier, deep_copy
-from consensus.codec.protocol import copy_slots
+from consensus.codec.kinds.protocol import copy_slots
+from consensus.codec.state.copying import Copier, deep_copy
 from consensus.errors import CommandFailed, OutcomeUnknown, Refused
 from consensus.machines.errors import EXCEPTION_KEY
 from consensus.machines.errors import ErrorResult as ErrorResult

@@ -16,7 +16,7 @@ from typing import Any, Final
 import attrs
 
 from consensus.codec import ClassTable, InvalidValue, Level, ValueCodec
-from consensus.codec.sharing import is_mutable
+from consensus.codec.state.sharing import is_mutable
 from consensus.errors import InvalidCommand
 from consensus.machines.calls import Call, decode_call, encode_call
 from consensus.machines.overrides import MARK

@@ -20,10 +20,9 @@ from collections import defaultdict
 from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple
 
-from consensus.codec.classes import own_bases
-from consensus.codec.copying import CLASSLESS_CODEC, Copier, deep_copy, is_same
-from consensus.codec.levels import Level
-from consensus.codec.records import (
+from consensus.codec.kinds.classes import own_bases
+from consensus.codec.kinds.levels import Level
+from consensus.codec.kinds.records import (
     UNCHANGED,
     UNSET,
     caches_of,
@@ -34,7 +33,8 @@ from consensus.codec.records import (
     with_present_names,
     with_stored_names,
 )
-from consensus.codec.sharing import is_mutable, may_be_shared
+from consensus.codec.state.copying import CLASSLESS_CODEC, Copier, deep_copy, is_same
+from consensus.codec.state.sharing import is_mutable, may_be_shared
 from consensus.machines.code import usage_of
 
 _CLASS_PREFIX: Final = "class."

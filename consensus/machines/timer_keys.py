@@ -17,7 +17,7 @@ from datetime import UTC, date, datetime
 from typing import Final
 from uuid import UUID
 
-from consensus.codec.classes import ClassTable
+from consensus.codec.kinds.classes import ClassTable
 
 _UNREACHABLE: Final = ".?"
 """Ends the name of a class that its module does not have, such as a local one."""

@@ -30,7 +30,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Any, Final, NamedTuple
 from zoneinfo import ZoneInfoNotFoundError
 
-from consensus.codec.classes import ClassTable
+from consensus.codec.kinds.classes import ClassTable
 from consensus.machines.local_times import LocalTime
 from consensus.machines.timer_keys import same_enumerations
 

@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import FIRST_COMPLETED, Future, ProcessPoolExecutor, wait
 from typing import NamedTuple
 
-from consensus.codec.classes import ClassTable
+from consensus.codec.kinds.classes import ClassTable
 from consensus.testing.lifecycle import Lifecycle
 from consensus.testing.lifecycle.registry import OPERATIONS
 from consensus.testing.lifecycle.search import PATIENCE_S, SEEDS_PER_EXAMPLES

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from consensus.codec.hashing import hash_steps
+from consensus.codec.state.hashing import hash_steps
 from consensus.statemachine import run_steps
 from tests.upgrade.models_program import Ticket, Tickets, open_replica
 

@@ -7,7 +7,7 @@ commit 5603f06 supports, as that release wrote them. ``values-3.txt`` is a snaps
 
 from pathlib import Path
 
-from consensus.codec.hashing import hash_steps
+from consensus.codec.state.hashing import hash_steps
 from tests.consensus.codec import ordinary
 from tests.consensus.codec.states import describe, every_type, finish, hashes, read, written
 from tests.statemachines.subclasses import Jobs

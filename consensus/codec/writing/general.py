@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from typing import Any
 
-from consensus.codec import records, tags
+from consensus.codec import tags
 from consensus.codec.cycles import FILLED
 from consensus.codec.errors import ITEM
-from consensus.codec.forms import Form
+from consensus.codec.kinds import records
+from consensus.codec.kinds.forms import Form
 from consensus.codec.references import tag_start
 from consensus.codec.writing.walk import Walk
 

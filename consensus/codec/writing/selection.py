@@ -8,10 +8,10 @@ from datetime import datetime, timezone
 from types import NoneType
 from typing import Any, Final
 
-from consensus.codec import models, records, registry
-from consensus.codec.conversions import CONVERSIONS
 from consensus.codec.errors import ITEM
 from consensus.codec.interface import Codec
+from consensus.codec.kinds import models, records, registry
+from consensus.codec.kinds.conversions import CONVERSIONS
 from consensus.codec.plain import SCALARS
 from consensus.codec.references import References
 from consensus.codec.table.mapping import Table

@@ -10,9 +10,9 @@ from uuid import UUID
 from zoneinfo import ZoneInfo
 
 from consensus.codec import tags
-from consensus.codec.conversions import is_fixed_zone
 from consensus.codec.errors import ITEM
-from consensus.codec.forms import Form
+from consensus.codec.kinds.conversions import is_fixed_zone
+from consensus.codec.kinds.forms import Form
 from consensus.codec.plain import SCALARS, dumps_scalar
 from consensus.codec.references import tag_start
 from consensus.codec.table.rows import GRAPH_START

@@ -11,8 +11,9 @@ from collections.abc import Callable, Sequence
 from operator import attrgetter, itemgetter
 from typing import Any, Final, NamedTuple
 
-from consensus.codec import models, records, tags
+from consensus.codec import tags
 from consensus.codec.errors import add_step
+from consensus.codec.kinds import models, records
 from consensus.codec.references import tag_start
 from consensus.codec.writing.general import write_tagged
 from consensus.codec.writing.walk import Walk, Writer, quote

@@ -15,7 +15,7 @@ from concurrent.futures import Future
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from consensus.codec.hashing import DeferredHashes
+from consensus.codec.state.hashing import DeferredHashes
 from consensus.errors import DataDamaged
 from consensus.group.checks.reports import StateHashes
 from consensus.runtime.concurrency.steps import wait_step

@@ -11,9 +11,9 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 from consensus.codec import Table, ValueCodec
-from consensus.codec.classes import own_bases
-from consensus.codec.modules import has_stable_commands
-from consensus.codec.records import with_stored_names
+from consensus.codec.kinds.classes import own_bases
+from consensus.codec.kinds.modules import has_stable_commands
+from consensus.codec.kinds.records import with_stored_names
 from consensus.codec.table import rowtree
 from consensus.codec.table.rows import SEPARATOR
 from consensus.group.checks.shapes import type_names

@@ -19,11 +19,11 @@ from types import BuiltinMethodType, FunctionType, MethodWrapperType, ModuleType
 from typing import Any, Final, Literal, NamedTuple
 
 from consensus.codec import SCALARS
-from consensus.codec.children import BASE_CONTAINERS, ends_of
-from consensus.codec.classes import own_bases
-from consensus.codec.defaults import declared_defaults
-from consensus.codec.modules import has_stable_commands
-from consensus.codec.records import caches_of, stored_attributes
+from consensus.codec.kinds.classes import own_bases
+from consensus.codec.kinds.defaults import declared_defaults
+from consensus.codec.kinds.modules import has_stable_commands
+from consensus.codec.kinds.records import caches_of, stored_attributes
+from consensus.codec.state.children import BASE_CONTAINERS, ends_of
 from consensus.machines.code import (
     functions_of,
     is_own_code,

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final, NotRequired, TypedDict
 
 from consensus import __version__
-from consensus.codec.records import UNCHANGED, UNSET
+from consensus.codec.kinds.records import UNCHANGED, UNSET
 from consensus.group.checks.findings import Change
 from consensus.group.checks.item_types import ItemTypes, item_types_of
 from consensus.group.checks.shapes import (

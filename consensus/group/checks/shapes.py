@@ -11,11 +11,11 @@ import typing
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any, NotRequired, TypedDict
 
-from consensus.codec import ValueCodec, registry
-from consensus.codec.defaults import Default, private_attributes_of
-from consensus.codec.hashing import hash_steps
-from consensus.codec.models import is_model, is_struct, is_wrapper
-from consensus.codec.records import (
+from consensus.codec import ValueCodec
+from consensus.codec.kinds import registry
+from consensus.codec.kinds.defaults import Default, private_attributes_of
+from consensus.codec.kinds.models import is_model, is_struct, is_wrapper
+from consensus.codec.kinds.records import (
     UNSET,
     caches_of,
     fields_of,
@@ -23,6 +23,7 @@ from consensus.codec.records import (
     present_names_of,
     slots_of,
 )
+from consensus.codec.state.hashing import hash_steps
 from consensus.group.checks.findings import Change, or_drop
 from consensus.machines.code import usage_of
 from consensus.statemachine import run_steps

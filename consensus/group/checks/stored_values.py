@@ -8,9 +8,9 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Final
 
 from consensus.codec import ClassTable, InvalidValue, Table, ValueCodec
-from consensus.codec.decoding import CLASS_FAMILIES
-from consensus.codec.models import PRIVATE
-from consensus.codec.records import UNSET
+from consensus.codec.kinds.models import PRIVATE
+from consensus.codec.kinds.records import UNSET
+from consensus.codec.reading.decoding import CLASS_FAMILIES
 from consensus.codec.references import ReadObjects
 from consensus.codec.table.rows import RowGroup
 from consensus.group.checks.findings import Change, Impact, or_drop

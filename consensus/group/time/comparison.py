@@ -17,8 +17,8 @@ from functools import lru_cache, partial
 from typing import Any, Final
 
 from consensus.codec import ValueCodec
-from consensus.codec.decoding import class_of_tag
-from consensus.codec.records import UNSET, layout_of
+from consensus.codec.kinds.records import UNSET, layout_of
+from consensus.codec.reading.decoding import class_of_tag
 from consensus.group.checks.differences import hash_equally, layouts_of
 from consensus.group.checks.monitor import TICK_S, Monitor
 from consensus.group.checks.reports import REPORTED_HASHES

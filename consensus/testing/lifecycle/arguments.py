@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from decimal import Decimal
 from typing import Any, Final
 
-from consensus.codec.models import is_model
+from consensus.codec.kinds.models import is_model
 from consensus.errors import ConfigError
 from consensus.runtime.extras import needs_extra
 

@@ -19,9 +19,9 @@ import pydantic
 
 from consensus import MethodMachine, command
 from consensus.codec import register_type
-from consensus.codec.hashing import hash_steps
-from consensus.codec.reader import read_steps
-from consensus.codec.snapshot import JsonSnapshot
+from consensus.codec.state.hashing import hash_steps
+from consensus.codec.state.reader import read_steps
+from consensus.codec.state.snapshot import JsonSnapshot
 from consensus.machines.state import get_state, isolate_class_attributes, set_state
 
 T = TypeVar("T")

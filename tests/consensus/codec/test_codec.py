@@ -9,8 +9,8 @@ from decimal import Decimal
 import pytest
 
 from consensus.codec import ClassTable, InvalidValue, Level, ValueCodec, level_of, register_type
-from consensus.codec.hashing import hash_steps
-from consensus.codec.sampling import check_sample
+from consensus.codec.state.hashing import hash_steps
+from consensus.codec.state.sampling import check_sample
 from tests.consensus.codec.states import (
     CET,
     CODEC,

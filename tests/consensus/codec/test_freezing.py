@@ -10,11 +10,11 @@ from typing import Any, NamedTuple
 import pytest
 
 from consensus import MethodMachine
-from consensus.codec.children import grouped
-from consensus.codec.hashing import hash_steps
 from consensus.codec.pieces import no_garbage_collection
-from consensus.codec.sharing import SharedObjects
-from consensus.codec.snapshot import JsonSnapshot
+from consensus.codec.state.children import grouped
+from consensus.codec.state.hashing import hash_steps
+from consensus.codec.state.sharing import SharedObjects
+from consensus.codec.state.snapshot import JsonSnapshot
 from consensus.statemachine import run_steps
 
 

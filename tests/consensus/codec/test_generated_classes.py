@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from consensus import MethodMachine
 from consensus.codec.corrections import as_release
-from consensus.codec.records import stored_attributes
+from consensus.codec.kinds.records import stored_attributes
 from consensus.errors import SnapshotFailed
 from consensus.runtime.releases import RELEASE_0_3
 from consensus.statemachine import run_steps

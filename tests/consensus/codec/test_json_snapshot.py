@@ -25,8 +25,8 @@ from consensus import (
     command,
     query,
 )
-from consensus.codec.reader import read_steps
-from consensus.codec.snapshot import JsonSnapshot
+from consensus.codec.state.reader import read_steps
+from consensus.codec.state.snapshot import JsonSnapshot
 from consensus.engines.local import LocalEngine
 from consensus.engines.native import NativeEngine
 from consensus.errors import SnapshotFailed

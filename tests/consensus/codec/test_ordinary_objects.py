@@ -16,9 +16,9 @@ import pytest
 from consensus import ConsensusError, Entry, InvalidCommand, MethodMachine, command
 from consensus.backup.untagged import loads_untagged
 from consensus.codec import ClassTable, InvalidValue, Level, ValueCodec
-from consensus.codec.hashing import hash_steps
-from consensus.codec.reader import read_steps
-from consensus.codec.sampling import check_sample
+from consensus.codec.state.hashing import hash_steps
+from consensus.codec.state.reader import read_steps
+from consensus.codec.state.sampling import check_sample
 from consensus.group.checks.shapes import changed_meaning, shapes_of
 from consensus.machines.calls import Call
 from consensus.machines.lookups import default_sizes, undo_defaults

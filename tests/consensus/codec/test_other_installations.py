@@ -8,7 +8,7 @@ import pytest
 
 from consensus.codec import ValueCodec
 from consensus.codec.corrections import as_release
-from consensus.codec.forms import standard_form
+from consensus.codec.kinds.forms import standard_form
 from consensus.runtime.releases import RELEASE_0_5
 
 

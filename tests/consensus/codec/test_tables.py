@@ -268,7 +268,7 @@ def test_a_command_turns_a_dict_into_a_table() -> None:
 def test_a_table_is_suggested_once_for_a_dict_that_makes_commands_wait(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr("consensus.codec.snapshot.SLOW_FREEZE_S", 0)
+    monkeypatch.setattr("consensus.codec.state.snapshot.SLOW_FREEZE_S", 0)
     shop = Shop()
     for size, warnings in ((100, 0), (10_000, 1), (10_000, 1)):
         shop.orders = dict.fromkeys(range(size))

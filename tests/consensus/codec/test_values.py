@@ -144,7 +144,7 @@ def test_a_number_may_be_divided_between_chunks():
 @pytest.mark.slow
 def test_sets_have_the_same_text_in_every_process():
     program = (
-        "from consensus.codec.snapshot import JsonSnapshot\n"
+        "from consensus.codec.state.snapshot import JsonSnapshot\n"
         "print(*JsonSnapshot('M', [set('abcdefg'), [[[[set('abcdefg')]]]]]).chunks())"
     )
     outputs = {

@@ -232,7 +232,7 @@ def test_unchanged_rows_are_not_decoded_at_a_start(member, release, monkeypatch)
     member.stop()
     with monkeypatch.context() as patch:
         patch.setattr(
-            "consensus.codec.decoding.class_of_tag",
+            "consensus.codec.reading.decoding.class_of_tag",
             lambda _, tag: pytest.fail(f"{tag} was decoded"),
         )
         shop = member(release(("RED", "CRIMSON")))

@@ -98,8 +98,10 @@ class Large(MethodMachine, version=2):
 
 def test_too_little_memory_for_the_check_of_a_migration_is_put_to_the_vote(monkeypatch):
     ERRORS[:] = [MemoryError()]
-    monkeypatch.setattr("consensus.codec.snapshot.JsonSnapshot.checked_chunks", fail)
-    monkeypatch.setattr("consensus.codec.snapshot.JsonSnapshot.freeze_if_small", lambda _: False)
+    monkeypatch.setattr("consensus.codec.state.snapshot.JsonSnapshot.checked_chunks", fail)
+    monkeypatch.setattr(
+        "consensus.codec.state.snapshot.JsonSnapshot.freeze_if_small", lambda _: False
+    )
     with pytest.raises(Exception, match="cannot be stored") as raised:
         _run_atomically(Large(), "convert")
     assert origin_of(raised.value, Large) is Origin.UNCERTAIN

@@ -11,9 +11,9 @@ import sys
 from collections.abc import Iterable
 from typing import Any, Final
 
-from consensus.codec import models
-from consensus.codec.children import Siblings, has_children, known_children
-from consensus.codec.records import layout_of
+from consensus.codec.kinds import models
+from consensus.codec.kinds.records import layout_of
+from consensus.codec.state.children import Siblings, has_children, known_children
 from consensus.codec.values import ValueCodec
 from consensus.statemachine import Steps
 

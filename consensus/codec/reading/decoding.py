@@ -12,14 +12,15 @@ from itertools import chain
 from types import NoneType
 from typing import TYPE_CHECKING, Any, Final
 
-from consensus.codec import columns, models, protocol, records, registry
-from consensus.codec.conversions import (
-    FACTORIES,
-)
+from consensus.codec import columns
 from consensus.codec.corrections import are_corrected
 from consensus.codec.cycles import FILLED
-from consensus.codec.forms import standard_form
-from consensus.codec.readers import reader_of
+from consensus.codec.kinds import models, protocol, records, registry
+from consensus.codec.kinds.conversions import (
+    FACTORIES,
+)
+from consensus.codec.kinds.forms import standard_form
+from consensus.codec.reading.readers import reader_of
 from consensus.codec.references import ReadObjects
 from consensus.codec.table.mapping import Table, table_of
 from consensus.codec.table.rows import RowGroup

@@ -25,9 +25,6 @@ from typing import Any, Final
 
 import attrs
 
-from consensus.codec.batches import WEIGHT_MAX, ValueBatch, batches_of
-from consensus.codec.children import CONTAINERS
-from consensus.codec.copying import frozen_copy, is_constant
 from consensus.codec.cycles import empty_text, is_filled
 from consensus.codec.errors import (
     ENDLESS,
@@ -36,12 +33,15 @@ from consensus.codec.errors import (
     at_step,
     in_state,
 )
-from consensus.codec.levels import TRAILERS, Level, level_of
+from consensus.codec.kinds.levels import TRAILERS, Level, level_of
 from consensus.codec.pieces import no_garbage_collection
 from consensus.codec.plain import SCALARS, dumps_json
-from consensus.codec.reader import read_steps
 from consensus.codec.references import References, tag_start
-from consensus.codec.sharing import SharedObjects
+from consensus.codec.state.batches import WEIGHT_MAX, ValueBatch, batches_of
+from consensus.codec.state.children import CONTAINERS
+from consensus.codec.state.copying import frozen_copy, is_constant
+from consensus.codec.state.reader import read_steps
+from consensus.codec.state.sharing import SharedObjects
 from consensus.codec.table.mapping import Table, mark_replicated
 from consensus.codec.table.rows import Rows
 from consensus.codec.tags import split

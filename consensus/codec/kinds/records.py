@@ -12,11 +12,11 @@ from typing import Any, Final
 
 import attrs
 
-from consensus.codec import models
 from consensus.codec.corrections import are_models_completed
-from consensus.codec.defaults import Default, private_attributes_of
-from consensus.codec.defaults import declared_defaults as declared_defaults
-from consensus.codec.defaults import fields_of as fields_of
+from consensus.codec.kinds import models
+from consensus.codec.kinds.defaults import Default, private_attributes_of
+from consensus.codec.kinds.defaults import declared_defaults as declared_defaults
+from consensus.codec.kinds.defaults import fields_of as fields_of
 
 UNSET: Final = "__unset__"
 """Key of the fields that have no value, which distinguishes them from fields of a later release."""

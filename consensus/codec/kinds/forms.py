@@ -15,9 +15,9 @@ from datetime import timezone
 from pathlib import Path, WindowsPath
 from typing import Any, Final, NamedTuple
 
-from consensus.codec import models, protocol, records
-from consensus.codec.conversions import CONVERSIONS, is_fixed_zone
-from consensus.codec.levels import Level
+from consensus.codec.kinds import models, protocol, records
+from consensus.codec.kinds.conversions import CONVERSIONS, is_fixed_zone
+from consensus.codec.kinds.levels import Level
 
 
 class Form(NamedTuple):

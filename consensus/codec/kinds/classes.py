@@ -16,11 +16,11 @@ from collections import Counter, OrderedDict, UserDict, UserList, deque
 from collections.abc import Callable, Container, Iterable, Iterator
 from typing import Any, Final
 
-from consensus.codec.defaults import declared_defaults
-from consensus.codec.forms import Form, object_form
-from consensus.codec.models import generic_origin, is_model, is_struct
-from consensus.codec.modules import imported_modules
-from consensus.codec.records import is_value_class
+from consensus.codec.kinds.defaults import declared_defaults
+from consensus.codec.kinds.forms import Form, object_form
+from consensus.codec.kinds.models import generic_origin, is_model, is_struct
+from consensus.codec.kinds.modules import imported_modules
+from consensus.codec.kinds.records import is_value_class
 
 _FRAMEWORK_PACKAGES: Final = ("consensus", "builtins", "typing")
 _HARMLESS_BASES: Final = (

@@ -8,10 +8,10 @@ from itertools import islice
 from sys import getrefcount
 from typing import Any, Final
 
-from consensus.codec.batches import ValueBatch
-from consensus.codec.children import Siblings, grouped, has_children, known_children
+from consensus.codec.kinds.records import layout_of
 from consensus.codec.plain import SCALARS
-from consensus.codec.records import layout_of
+from consensus.codec.state.batches import ValueBatch
+from consensus.codec.state.children import Siblings, grouped, has_children, known_children
 from consensus.codec.table.mapping import Table
 from consensus.codec.values import ValueCodec
 

@@ -6,7 +6,7 @@ import enum
 import re
 from typing import Final
 
-from consensus.codec.conversions import FIRST_CONVERSIONS, ZONE_NAME
+from consensus.codec.kinds.conversions import FIRST_CONVERSIONS, ZONE_NAME
 
 
 class Level(enum.IntEnum):

@@ -12,7 +12,7 @@ import json
 from collections.abc import Generator, Iterable
 from typing import Any, Final
 
-from consensus.codec.levels import TRAILERS
+from consensus.codec.kinds.levels import TRAILERS
 from consensus.codec.pieces import no_garbage_collection
 from consensus.codec.values import ValueCodec
 

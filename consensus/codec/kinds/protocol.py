@@ -11,7 +11,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from consensus.codec.corrections import are_corrected
-from consensus.codec.records import caches_of, read_slots, slots_of
+from consensus.codec.kinds.records import caches_of, read_slots, slots_of
 
 _HOOKS: Final = (
     *("__reduce__", "__reduce_ex__", "__getstate__", "__setstate__"),

@@ -22,15 +22,15 @@ from itertools import islice
 from typing import Any, Final
 from uuid import UUID
 
-from consensus.codec import registry
-from consensus.codec.batches import BatchLayer, ValueBatch, batches_of
-from consensus.codec.children import CONTAINERS, Siblings, children_of, has_children
-from consensus.codec.conversions import is_fixed_zone
 from consensus.codec.errors import in_state
+from consensus.codec.kinds import registry
+from consensus.codec.kinds.conversions import is_fixed_zone
+from consensus.codec.kinds.records import UNCHANGED, UNSET, caches_of
 from consensus.codec.pieces import no_garbage_collection
 from consensus.codec.plain import SCALARS
-from consensus.codec.records import UNCHANGED, UNSET, caches_of
-from consensus.codec.sharing import is_mutable
+from consensus.codec.state.batches import BatchLayer, ValueBatch, batches_of
+from consensus.codec.state.children import CONTAINERS, Siblings, children_of, has_children
+from consensus.codec.state.sharing import is_mutable
 from consensus.codec.table.mapping import Table
 from consensus.codec.tags import factory_name
 from consensus.codec.values import SETS, ValueCodec

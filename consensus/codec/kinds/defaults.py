@@ -19,7 +19,7 @@ from typing import Any, Final
 
 import attrs
 
-from consensus.codec import models
+from consensus.codec.kinds import models
 from consensus.codec.table.mapping import Table
 
 Default = Callable[[], Any] | None

@@ -15,17 +15,17 @@ from collections.abc import Callable, Set
 from functools import lru_cache, partial
 from typing import Any, Final
 
-from consensus.codec import records
-from consensus.codec.children import (
+from consensus.codec.kinds import records
+from consensus.codec.kinds.conversions import CONVERSIONS, FIRST_CONVERSIONS
+from consensus.codec.kinds.levels import Level
+from consensus.codec.plain import SCALARS
+from consensus.codec.state.children import (
     CONTAINERS,
     MAPPINGS,
     Siblings,
     children_of,
     has_children,
 )
-from consensus.codec.conversions import CONVERSIONS, FIRST_CONVERSIONS
-from consensus.codec.levels import Level
-from consensus.codec.plain import SCALARS
 from consensus.codec.table.mapping import Table, current_rows
 from consensus.codec.values import SETS, ValueCodec
 

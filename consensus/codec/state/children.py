@@ -14,7 +14,7 @@ from operator import attrgetter, iadd, itemgetter, methodcaller
 from typing import Any, Final, NamedTuple
 
 from consensus.codec.errors import ITEM
-from consensus.codec.records import layout_of
+from consensus.codec.kinds.records import layout_of
 from consensus.codec.values import SETS, ValueCodec
 
 MAPPINGS: Final = frozenset({dict, OrderedDict, Counter, defaultdict})

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections import defaultdict
 from typing import Any, Final
 
-from consensus.codec.children import CONTAINERS, has_children, sample_of
 from consensus.codec.cycles import empty_text
 from consensus.codec.errors import at_step, in_state
 from consensus.codec.plain import SCALARS
+from consensus.codec.state.children import CONTAINERS, has_children, sample_of
 from consensus.codec.table.mapping import Table
 from consensus.codec.tags import factory_name, split
 from consensus.codec.values import ValueCodec

@@ -9,9 +9,9 @@ import enum
 from collections.abc import Callable
 from typing import Any, Final
 
-from consensus.codec import models, records
 from consensus.codec.corrections import are_corrected
-from consensus.codec.forms import Form
+from consensus.codec.kinds import models, records
+from consensus.codec.kinds.forms import Form
 
 Reader = Callable[[Any], Any]
 

@@ -12,12 +12,12 @@ from typing import Any, Final, NamedTuple
 
 import attrs
 
-from consensus.codec import registry
-from consensus.codec.children import CONTAINERS, Siblings, children_of, grouped
 from consensus.codec.columns import SHARED
-from consensus.codec.models import generic_origin
+from consensus.codec.kinds import registry
+from consensus.codec.kinds.models import generic_origin
+from consensus.codec.kinds.records import layout_of
 from consensus.codec.plain import SCALARS
-from consensus.codec.records import layout_of
+from consensus.codec.state.children import CONTAINERS, Siblings, children_of, grouped
 from consensus.codec.table.mapping import Table
 from consensus.codec.values import ValueCodec
 

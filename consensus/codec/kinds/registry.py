@@ -6,10 +6,10 @@ import re
 from collections.abc import Callable
 from typing import Any, Final, TypeVar
 
-from consensus.codec.conversions import CONVERSIONS
-from consensus.codec.forms import Form, object_form, record_form
-from consensus.codec.models import is_struct
-from consensus.codec.records import is_value_class, layout_of
+from consensus.codec.kinds.conversions import CONVERSIONS
+from consensus.codec.kinds.forms import Form, object_form, record_form
+from consensus.codec.kinds.models import is_struct
+from consensus.codec.kinds.records import is_value_class, layout_of
 from consensus.codec.table.mapping import Table
 
 T = TypeVar("T")

@@ -1,0 +1,1 @@
+"""Creates values from their tags and contents. ``writing`` does the opposite."""

@@ -1,0 +1,1 @@
+"""Work on a whole state, in steps: snapshots, hashes, copies and searches."""
