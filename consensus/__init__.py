@@ -62,7 +62,7 @@ if TYPE_CHECKING:
     from consensus.group.node import Node
     from consensus.machines.durable_machine import DurableMethodMachine
     from consensus.machines.machine_set import MachineSet
-    from consensus.machines.sources import source_label
+    from consensus.machines.source.sources import source_label
     from consensus.methods import MethodMachine, Refused, command, migration, query
     from consensus.operations import Health
     from consensus.problems import Problem
@@ -248,7 +248,7 @@ export_lazily(
         ),
         "consensus.machines.durable_machine": ("DurableMethodMachine",),
         "consensus.machines.machine_set": ("MachineSet",),
-        "consensus.machines.sources": ("source_label",),
+        "consensus.machines.source.sources": ("source_label",),
         "consensus.methods": ("MethodMachine", "Refused", "command", "migration", "query"),
         "consensus.group.node": ("Node",),
         "consensus.operations": ("Health",),

@@ -24,8 +24,6 @@ from typing import Any
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
-from consensus.machines import timers
-from consensus.machines.local_times import LocalTime
 from consensus.machines.running import (
     EPOCH,
     UNIT_TEST,
@@ -34,7 +32,9 @@ from consensus.machines.running import (
     running_call,
     running_command,
 )
-from consensus.machines.timer_keys import Key, enumerations_of, key_text
+from consensus.machines.timers import pending as timers
+from consensus.machines.timers.keys import Key, enumerations_of, key_text
+from consensus.machines.timers.local_times import LocalTime
 from consensus.runtime.releases import RELEASE_0_4
 from consensus.types import Entry
 

@@ -13,15 +13,15 @@ if TYPE_CHECKING:
     from consensus.calls.changes import ResultChange
     from consensus.calls.proxies import channel_of, client_proxy
     from consensus.group.snapshots import machine_states
-    from consensus.machines.call_sizes import command_bytes_max, in_utf8
-    from consensus.machines.calls import encode_call
+    from consensus.machines.calls.encoding import encode_call
+    from consensus.machines.calls.sizes import command_bytes_max, in_utf8
+    from consensus.machines.commands.versions import logged_migration
     from consensus.machines.durable_machine import DurableMethodMachine
-    from consensus.machines.exceptions import RolledBack, hidden_failure
-    from consensus.machines.frames import FileSnapshot
-    from consensus.machines.pages import StoredTable
+    from consensus.machines.outcomes.exceptions import RolledBack, hidden_failure
     from consensus.machines.running import timer_savepoint
     from consensus.machines.short_calls import NeedsThread, attempt_deadline_s
-    from consensus.machines.versions import logged_migration
+    from consensus.machines.state.frames import FileSnapshot
+    from consensus.machines.state.pages import StoredTable
     from consensus.runtime.concurrency.exits import call_after_exit_handlers
     from consensus.runtime.concurrency.threads import Flag, start_thread, unpatched
     from consensus.runtime.stats import Durations, EngineStats, PeerTraffic
@@ -75,15 +75,15 @@ export_lazily(
         "consensus.calls.changes": ("ResultChange",),
         "consensus.calls.proxies": ("channel_of", "client_proxy"),
         "consensus.group.snapshots": ("machine_states",),
-        "consensus.machines.call_sizes": ("command_bytes_max", "in_utf8"),
-        "consensus.machines.calls": ("encode_call",),
+        "consensus.machines.calls.sizes": ("command_bytes_max", "in_utf8"),
+        "consensus.machines.calls.encoding": ("encode_call",),
         "consensus.machines.durable_machine": ("DurableMethodMachine",),
-        "consensus.machines.exceptions": ("RolledBack", "hidden_failure"),
-        "consensus.machines.frames": ("FileSnapshot",),
-        "consensus.machines.pages": ("StoredTable",),
+        "consensus.machines.outcomes.exceptions": ("RolledBack", "hidden_failure"),
+        "consensus.machines.state.frames": ("FileSnapshot",),
+        "consensus.machines.state.pages": ("StoredTable",),
         "consensus.machines.running": ("timer_savepoint",),
         "consensus.machines.short_calls": ("NeedsThread", "attempt_deadline_s"),
-        "consensus.machines.versions": ("logged_migration",),
+        "consensus.machines.commands.versions": ("logged_migration",),
         "consensus.runtime.concurrency.exits": ("call_after_exit_handlers",),
         "consensus.runtime.system.forksafety": ("call_in_children",),
         "consensus.runtime.stats": ("Durations", "EngineStats", "PeerTraffic"),

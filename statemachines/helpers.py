@@ -16,7 +16,7 @@ from typing import Any, Final, NamedTuple
 
 from consensus.codec.state.children import BASE_CONTAINERS
 from consensus.group.checks.outside import look_into
-from consensus.machines.code import names_in, own_functions
+from consensus.machines.source.code import names_in, own_functions
 from consensus.runtime.logs import get_logger
 
 log = get_logger(__name__)

@@ -19,10 +19,10 @@ from consensus.codec.kinds.records import UNSET
 from consensus.codec.state.reader import read_steps
 from consensus.codec.state.sampling import check_sample
 from consensus.machines.adapter import adapter_of
-from consensus.machines.attribute_state import AttributeState
-from consensus.machines.commands import CommandRunner
+from consensus.machines.commands.runner import CommandRunner
 from consensus.machines.method_adapter import MethodAdapter
-from consensus.machines.state import attributes_of, take_attributes
+from consensus.machines.state.attribute_state import AttributeState
+from consensus.machines.state.attributes import attributes_of, take_attributes
 from consensus.machines.storage import ReplaceState
 from consensus.runtime.logs import get_logger
 from consensus.runtime.releases import RELEASE_0_4

@@ -15,7 +15,7 @@ from consensus import (
     QueueFull,
     Refused,
 )
-from consensus.machines.results import raise_failure
+from consensus.machines.outcomes.results import raise_failure
 from consensus.runtime.timeouts import PROPOSE_TIMEOUT_S, READ_TIMEOUT_S
 from consensus.types import Caller
 from statemachines.sessions import (

@@ -17,8 +17,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 from consensus import Entry, command, context, query
 from consensus.machines.adapter import Adapter
-from consensus.machines.calls import Call
-from consensus.machines.signatures import Method
+from consensus.machines.calls.encoding import Call
+from consensus.machines.calls.signatures import Method
 from consensus.runtime.exports import declare_types
 from statemachines.rows import RowsMachine
 

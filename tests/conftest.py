@@ -20,7 +20,7 @@ import structlog
 from click.testing import CliRunner, Result
 
 from chaos import guardian
-from consensus.machines.fingerprints import repeating
+from consensus.machines.source.fingerprints import repeating
 from consensus.runtime.system import IS_LINUX
 from tests.leftovers import nothing_left
 

@@ -15,7 +15,7 @@ from chaos.history.format import History, Operation, Outcome
 from chaos.history.values import MachineTypes, as_json, as_python
 from chaos.mistakes import describe_error, is_deliberate
 from consensus import Refused
-from consensus.machines.results import failure_result
+from consensus.machines.outcomes.results import failure_result
 
 CHECKER: Final = "model"
 

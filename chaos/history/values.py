@@ -17,8 +17,8 @@ from typing import Any, Final
 from consensus import MethodMachine
 from consensus.codec import ValueCodec
 from consensus.hosting.loading import load_machine
+from consensus.machines.calls.signatures import MethodTable
 from consensus.machines.machine_set import MachineSet
-from consensus.machines.signatures import MethodTable
 
 _BUILT_IN: Final = ValueCodec()
 

@@ -13,9 +13,9 @@ from chaos.history.values import MachineTypes
 from chaos.workloads.recording import Call
 from consensus import CommandFailed, InvalidCommand, OutcomeUnknown, ReadFailed
 from consensus.client import Client
-from consensus.machines import calls
-from consensus.machines.errors import EXCEPTION_KEY
-from consensus.machines.results import decode_result, is_failure, raise_error
+from consensus.machines.calls import encoding as calls
+from consensus.machines.outcomes.errors import EXCEPTION_KEY
+from consensus.machines.outcomes.results import decode_result, is_failure, raise_error
 from consensus.remote.wire import BadRequest
 
 _UNSUPPORTED_RESULT: Final = "the method ran, but its result is not supported"

@@ -21,9 +21,9 @@ from consensus.codec.references import ReadObjects
 from consensus.codec.state.reader import read_steps
 from consensus.codec.state.snapshot import JsonSnapshot
 from consensus.group.checks.shapes import oldest_name
-from consensus.machines.code import usage_of
 from consensus.machines.method_adapter import MethodAdapter
-from consensus.machines.state import attribute_names
+from consensus.machines.source.code import usage_of
+from consensus.machines.state.attributes import attribute_names
 from consensus.statemachine import run_steps
 
 

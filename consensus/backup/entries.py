@@ -25,10 +25,10 @@ from consensus.group.calls import headers
 from consensus.group.events.consumers import CONSUMERS
 from consensus.group.switch.entries import without_program_headers
 from consensus.group.time.schedule import TIME
-from consensus.machines.calls import decode_call
-from consensus.machines.machine_record import MachineRecord
+from consensus.machines.calls.encoding import decode_call
+from consensus.machines.commands.versions import is_activation
 from consensus.machines.running import EPOCH
-from consensus.machines.versions import is_activation
+from consensus.machines.state.machine_record import MachineRecord
 from consensus.types import Committed, Entry
 
 _OF_THE_FRAMEWORK: Final = re.compile(rb"\xffRY. raftyard (\w+) \d+ (.*)", re.DOTALL)

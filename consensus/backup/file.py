@@ -20,7 +20,7 @@ from typing import Any, BinaryIO, Final, Self
 import attrs
 
 from consensus.errors import DataDamaged, StorageError
-from consensus.machines.machine_record import FILE_NAME
+from consensus.machines.state.machine_record import FILE_NAME
 from consensus.runtime.system.files import replace_file
 from consensus.statemachine import SNAPSHOT_CHUNK_BYTES_MAX
 from consensus.storage.directory import stored_group

@@ -18,10 +18,10 @@ from consensus.errors import Halted, Stopped
 from consensus.machines.adapter import Adapter, adapter_of
 from consensus.machines.copies import copy_machine
 from consensus.machines.durable import DurableAdapter, durable_adapters
-from consensus.machines.machine_record import FILE_NAME
 from consensus.machines.machine_set import MachineSet
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.router import Router
+from consensus.machines.state.machine_record import FILE_NAME
 from consensus.runtime.concurrency.threads import Flag, start_thread
 from consensus.statemachine import StateMachine, read_chunks, run_steps
 from consensus.types import Entry, Position

@@ -10,8 +10,8 @@ from consensus.group.events.consumers import ConsumerState
 from consensus.group.snapshots import CALLS, EVENTS, LinesSnapshot, read_lines
 from consensus.group.time.failing import FAILURES
 from consensus.group.time.schedule import TIME
-from consensus.machines.frames import Section
-from consensus.machines.timers import Timer
+from consensus.machines.state.frames import Section
+from consensus.machines.timers.pending import Timer
 
 
 class Remnants:

@@ -43,10 +43,10 @@ from consensus.group.durable import CHECKPOINT_FILE, MACHINES_DIRECTORY
 from consensus.group.failures import notes
 from consensus.group.failures.votes import NO_EFFECT, Outcome, Verdict
 from consensus.machines.adapter import adapter_of, require_machine
-from consensus.machines.calls import prefix_of
-from consensus.machines.machine_record import FILE_NAME
+from consensus.machines.calls.encoding import prefix_of
 from consensus.machines.machine_set import MachineSet
-from consensus.machines.results import EncodedResult, is_failure, raise_error
+from consensus.machines.outcomes.results import EncodedResult, is_failure, raise_error
+from consensus.machines.state.machine_record import FILE_NAME
 from consensus.runtime.logs import get_logger
 from consensus.statemachine import StateMachine, releasing
 from consensus.storage.directory import stored_group

@@ -16,8 +16,8 @@ from consensus.errors import ConsensusError, Halted, ProposalDropped, Stopped
 from consensus.group.checks.checking import hashes_of
 from consensus.group.node import Node
 from consensus.group.recorder import digests_of
+from consensus.machines.commands.versions import is_activation
 from consensus.machines.labels import label_of
-from consensus.machines.versions import is_activation
 from consensus.statemachine import StateMachine
 from consensus.storage.program_record import Digests
 from consensus.types import Committed, Entry, Position, Proposal

@@ -24,10 +24,10 @@ from consensus.errors import ConfigError, IncompatibleProgram, StorageError
 from consensus.group.checks.programs import describe_program
 from consensus.group.compatibility import CompatibilityCheck, StoredData
 from consensus.machines.adapter import adapter_of, require_machine
-from consensus.machines.frames import FramedSnapshot, read_sections, used_machines
-from consensus.machines.machine_record import MachineRecord
 from consensus.machines.machine_set import MachineSet
 from consensus.machines.router import PROGRAM, Router, SingleRouter
+from consensus.machines.state.frames import FramedSnapshot, read_sections, used_machines
+from consensus.machines.state.machine_record import MachineRecord
 from consensus.statemachine import SNAPSHOT_CHUNK_BYTES_MAX, StateMachine, StateSnapshot
 
 SCRUBBERS_GROUP: Final = "raftyard.scrubbers"
@@ -187,7 +187,7 @@ class _Scrub:
             self.report.removed.append(f"dropped values of {dropped} in {title}: {count}")
         for dropped in sorted(values.in_use):
             self.report.kept.append(f"{dropped} in {title}, which is dropped but still in use")
-        # The rows now have the form of this program; see ``machines.stored_rows``.
+        # The rows now have the form of this program; see ``machines.state.stored_rows``.
         self._program[name] = present
         return snapshot
 

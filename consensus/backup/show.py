@@ -17,7 +17,7 @@ from consensus.backup.file import open_backup
 from consensus.backup.remnants import Remnants, described
 from consensus.backup.untagged import loads_untagged
 from consensus.group.snapshots import machine_states
-from consensus.machines.frames import read_sections
+from consensus.machines.state.frames import read_sections
 
 STATES_GROUP: Final = "raftyard.states"
 """The group of entry points by which a package shows the snapshots of its machines.

@@ -18,8 +18,8 @@ from consensus.backup.history import StoredState, stored_snapshots
 from consensus.errors import SnapshotFailed, StateUnavailable
 from consensus.group.durable import Checkpoint, read_checkpoint
 from consensus.group.node import Node
-from consensus.machines.frames import FramedSnapshot, read_sections, used_machines
 from consensus.machines.router import PROGRAM
+from consensus.machines.state.frames import FramedSnapshot, read_sections, used_machines
 from consensus.runtime.concurrency.threads import in_thread
 from consensus.statemachine import BytesSnapshot, StateSnapshot, Steps, freeze
 from consensus.types import Position

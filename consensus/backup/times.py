@@ -17,8 +17,8 @@ from consensus.group.calls import headers
 from consensus.group.durable import read_checkpoint
 from consensus.group.switch.entries import without_program_headers
 from consensus.group.time.schedule import TIME
-from consensus.machines.calls import decode_call, prefix_of
-from consensus.machines.frames import read_sections
+from consensus.machines.calls.encoding import decode_call, prefix_of
+from consensus.machines.state.frames import read_sections
 from consensus.types import Entry, Position
 
 

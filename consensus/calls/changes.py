@@ -11,7 +11,7 @@ from consensus.calls.links import TimedPoll, result_digest
 from consensus.calls.options import CallOptions
 from consensus.calls.proxies import channel_of
 from consensus.machines.method_machine import MethodMachine
-from consensus.machines.results import decode_result, encoded_result
+from consensus.machines.outcomes.results import decode_result, encoded_result
 from consensus.types import Consistency
 
 

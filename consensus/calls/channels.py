@@ -17,12 +17,12 @@ from consensus.calls.options import CallOptions
 from consensus.calls.streams import Stream
 from consensus.codec import SCALARS
 from consensus.errors import InvalidCommand, Unsupported
-from consensus.machines.call_sizes import as_sent
-from consensus.machines.calls import Call
+from consensus.machines.calls.encoding import Call
+from consensus.machines.calls.signatures import Method
+from consensus.machines.calls.sizes import as_sent
 from consensus.machines.method_machine import MethodMachine
-from consensus.machines.results import ErrorResult, decode_result
+from consensus.machines.outcomes.results import ErrorResult, decode_result
 from consensus.machines.running import RUNNING, RunningCommand
-from consensus.machines.signatures import Method
 from consensus.types import Consistency
 
 Arguments = dict[str, Any]

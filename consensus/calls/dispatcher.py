@@ -26,7 +26,7 @@ from consensus.errors import (
     ReadFailed,
 )
 from consensus.group.calls import headers
-from consensus.machines.prefixes import prefix_of
+from consensus.machines.calls.prefixes import prefix_of
 from consensus.runtime.concurrency.portal import Job, Portal
 from consensus.runtime.timeouts import PROPOSE_TIMEOUT_S, READ_TIMEOUT_S
 from consensus.types import Applied, Consistency

@@ -13,9 +13,9 @@ from consensus.calls.channels import Arguments, MachineChannel, Values
 from consensus.calls.options import CallOptions
 from consensus.calls.proxies import target_of
 from consensus.calls.retries import Retry
-from consensus.machines.calls import decode_call
+from consensus.machines.calls.encoding import decode_call
+from consensus.machines.calls.signatures import Method
 from consensus.machines.method_machine import MethodMachine
-from consensus.machines.signatures import Method
 from consensus.runtime.timeouts import PROPOSE_TIMEOUT_S
 from consensus.types import Caller, Consistency
 

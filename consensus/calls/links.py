@@ -9,7 +9,7 @@ from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 from consensus.errors import Unsupported
-from consensus.machines.prefixes import prefix_of
+from consensus.machines.calls.prefixes import prefix_of
 from consensus.types import Applied, Caller, Consistency
 
 if TYPE_CHECKING:

@@ -12,8 +12,8 @@ from consensus.calls.channels import Channel, MachineChannel
 from consensus.calls.dispatcher import Dispatcher, Target
 from consensus.calls.options import CallOptions
 from consensus.calls.streams import Stream
+from consensus.machines.calls.signatures import Method
 from consensus.machines.method_machine import MethodMachine
-from consensus.machines.signatures import Method
 from consensus.runtime.timeouts import PROPOSE_TIMEOUT_S
 from consensus.types import Consistency
 

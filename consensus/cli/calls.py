@@ -11,7 +11,7 @@ import click
 
 from consensus.cli.common import fail, timeout_s, with_client
 from consensus.errors import ConfigError
-from consensus.machines.results import raise_failure
+from consensus.machines.outcomes.results import raise_failure
 from consensus.remote import wire
 from consensus.remote.client import SyncClient
 from consensus.remote.json_calls import parse_arguments, post_call

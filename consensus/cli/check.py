@@ -15,7 +15,7 @@ from consensus.cli.common import EXIT_FAILED, client_settings, fail
 from consensus.errors import ConsensusError
 from consensus.hosting.compatibility import program_label
 from consensus.hosting.loading import load_machines
-from consensus.machines.sources import source_files
+from consensus.machines.source.sources import source_files
 
 EXIT_NOT_CHECKED: Final = 2
 _TIME_LIMIT_S_MAX: Final = 7 * 24 * 3600

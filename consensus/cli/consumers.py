@@ -17,7 +17,7 @@ from consensus.cli.status import reports_state
 from consensus.errors import Refused
 from consensus.group.events.consumers import encode_command, logged_position
 from consensus.group.events.requests import explaining_release
-from consensus.machines.results import raise_error
+from consensus.machines.outcomes.results import raise_error
 from consensus.remote.client import SyncClient
 from consensus.report import ConsumerReport, to_json
 from consensus.types import Consistency

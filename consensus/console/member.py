@@ -15,8 +15,8 @@ from typing import Any, TextIO
 from consensus.console.journal import JournalWriter
 from consensus.console.sources import record_sources, require_same_sources
 from consensus.machines.labels import override_label
+from consensus.machines.outcomes.tracebacks import FAILURE_LISTENERS, traceback_text
 from consensus.machines.running import RUNNING, RunningCommand
-from consensus.machines.tracebacks import FAILURE_LISTENERS, traceback_text
 
 
 class _CopyingStream:

@@ -34,8 +34,8 @@ from consensus.group.machine import GroupMachine, PlainGroupMachine
 from consensus.group.plain import plain_files, storage_directory
 from consensus.group.service import Service
 from consensus.machines.adapter import Adapter
-from consensus.machines.machine_record import MachineRecord
 from consensus.machines.machine_set import MachineSet
+from consensus.machines.state.machine_record import MachineRecord
 from consensus.runtime.logs import get_logger
 
 if TYPE_CHECKING:

@@ -50,15 +50,15 @@ from consensus.group.switch.entries import SWITCH, LabelledCommand, read_entry, 
 from consensus.group.time.pending_calls import PENDING_TIMERS, unresolved_call
 from consensus.group.time.schedule import TIME, Schedule
 from consensus.group.versions.activation import RELEASE, ActiveRelease
-from consensus.machines.calls import decode_call
-from consensus.machines.frames import read_sections
+from consensus.machines.calls.encoding import decode_call
+from consensus.machines.commands.versions import PREFIX, missing_version
 from consensus.machines.labels import label_of
 from consensus.machines.method_adapter import MethodAdapter
-from consensus.machines.progress import with_progress
 from consensus.machines.router import PROGRAM, Router, SectionReader, missing_machine
-from consensus.machines.state import renamed_attributes
-from consensus.machines.stored_rows import as_texts, classes_to_decode, replace_groups
-from consensus.machines.versions import PREFIX, missing_version
+from consensus.machines.state.attributes import renamed_attributes
+from consensus.machines.state.frames import read_sections
+from consensus.machines.state.progress import with_progress
+from consensus.machines.state.stored_rows import as_texts, classes_to_decode, replace_groups
 from consensus.runtime.releases import RELEASE_0_3
 from consensus.statemachine import GroupTime, run_steps
 from consensus.storage.program_record import Digests, is_same_program

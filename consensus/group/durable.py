@@ -25,9 +25,9 @@ from consensus.group.discarded import machine_directory, set_aside
 from consensus.group.failures.votes import NO_EFFECT
 from consensus.group.machine import GroupMachine
 from consensus.machines.durable import durable_adapters
-from consensus.machines.errors import UncertainFailure
-from consensus.machines.frames import used_machines
-from consensus.machines.results import load_result
+from consensus.machines.outcomes.errors import UncertainFailure
+from consensus.machines.outcomes.results import load_result
+from consensus.machines.state.frames import used_machines
 from consensus.runtime.concurrency.threadpool import ThreadPool
 from consensus.runtime.logs import get_logger
 from consensus.runtime.system.files import replace_file

@@ -23,10 +23,10 @@ from consensus.group.service import Service
 from consensus.group.switch.gate import OtherProgram
 from consensus.group.time.schedule import TIME
 from consensus.machines.adapter import Adapter
-from consensus.machines.errors import UncertainFailure
-from consensus.machines.large import LARGE_BYTES, has_many_objects, thread_steps
-from consensus.machines.results import load_result
-from consensus.machines.timers import CHANGE
+from consensus.machines.outcomes.errors import UncertainFailure
+from consensus.machines.outcomes.large import LARGE_BYTES, has_many_objects, thread_steps
+from consensus.machines.outcomes.results import load_result
+from consensus.machines.timers.pending import CHANGE
 from consensus.runtime.releases import RELEASE_0_5
 from consensus.statemachine import (
     SLICE_S,

@@ -38,11 +38,11 @@ from consensus.group.versions.service import VersionService
 from consensus.machines.adapter import Adapter, adapter_of
 from consensus.machines.durable import durable_adapters
 from consensus.machines.labels import label_of
-from consensus.machines.large import LARGE_BYTES, LargeChecks, idle_timeout
-from consensus.machines.machine_record import MachineRecord
 from consensus.machines.machine_set import MachineSet
 from consensus.machines.memory_queries import MemoryAnswer, MemoryQueries, can_leave_loop
+from consensus.machines.outcomes.large import LARGE_BYTES, LargeChecks, idle_timeout
 from consensus.machines.router import Router, SingleRouter
+from consensus.machines.state.machine_record import MachineRecord
 from consensus.node.layer import Layer
 from consensus.node.parts import NodeParts
 from consensus.runtime.concurrency.supervisor import TaskSupervisor

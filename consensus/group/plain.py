@@ -21,8 +21,8 @@ from consensus.group.failures.service import FailureService
 from consensus.group.failures.votes import UNKNOWN_EFFECT, effect_of
 from consensus.group.service import answer_request
 from consensus.machines.adapter import Adapter
-from consensus.machines.errors import UncertainFailure
-from consensus.machines.machine_record import MachineRecord
+from consensus.machines.outcomes.errors import UncertainFailure
+from consensus.machines.state.machine_record import MachineRecord
 from consensus.node.layer import Layer
 from consensus.node.parts import NodeParts
 from consensus.statemachine import StateMachine, Step, Steps, failed_entry

@@ -13,7 +13,7 @@ from consensus.errors import InvalidCommand
 from consensus.group.calls import headers
 from consensus.group.calls.service import CallService
 from consensus.group.time.schedule import TIME
-from consensus.machines.calls import decode_call
+from consensus.machines.calls.encoding import decode_call
 from consensus.machines.router import Router
 from consensus.types import Entry
 

@@ -6,7 +6,7 @@ import json
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Final
 
-from consensus.machines.frames import read_sections
+from consensus.machines.state.frames import read_sections
 from consensus.statemachine import StateSnapshot, Steps
 
 CALLS: Final = "$calls"

@@ -11,8 +11,8 @@ from consensus.hosting.runner import Runner
 from consensus.machines.adapter import adapter_of
 from consensus.machines.machine_set import MachineSet
 from consensus.machines.method_adapter import MethodAdapter
-from consensus.machines.pages import page_of
-from consensus.machines.state import attributes_in_class, attributes_of
+from consensus.machines.state.attributes import attributes_in_class, attributes_of
+from consensus.machines.state.pages import page_of
 from consensus.remote.wire import ANSWERED, BadRequest
 from consensus.runtime.concurrency.threads import in_thread
 

@@ -12,8 +12,8 @@ from consensus.errors import CommandFailed, InvalidCommand, Refused
 from consensus.group.calls import headers
 from consensus.hosting.conversion import CallConversion, describe_methods
 from consensus.hosting.routing import Request, Route
-from consensus.machines.large import is_large, outside_loop
-from consensus.machines.results import ErrorResult, raise_error
+from consensus.machines.outcomes.large import is_large, outside_loop
+from consensus.machines.outcomes.results import ErrorResult, raise_error
 from consensus.remote import wire
 from consensus.remote.permissions import check_command, check_query
 from consensus.runtime.security.rights import Right, needs

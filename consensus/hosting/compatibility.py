@@ -28,13 +28,13 @@ from consensus.group.failures.votes import Outcome
 from consensus.group.former_checkpoint import former_checkpoint
 from consensus.group.plain import plain_files
 from consensus.machines.adapter import adapter_of
-from consensus.machines.command_code import command_code_of
 from consensus.machines.labels import label_of
-from consensus.machines.machine_record import MachineRecord
 from consensus.machines.machine_set import MachineSet
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.router import Router, SingleRouter
-from consensus.machines.sources import source_files
+from consensus.machines.source.command_code import command_code_of
+from consensus.machines.source.sources import source_files
+from consensus.machines.state.machine_record import MachineRecord
 from consensus.remote.client import SyncClient
 from consensus.statemachine import StateMachine
 from consensus.storage.directory import stored_identity

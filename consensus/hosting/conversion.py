@@ -9,10 +9,10 @@ from consensus.backup.untagged import loads_untagged
 from consensus.errors import InvalidCommand
 from consensus.group.node import Node
 from consensus.hosting.routing import Request
-from consensus.machines.arguments import Converter, describe_method, unconverted_records
-from consensus.machines.calls import Call, decode_call, prefix_of
-from consensus.machines.results import ErrorResult
-from consensus.machines.signatures import Method, MethodTable
+from consensus.machines.calls.arguments import Converter, describe_method, unconverted_records
+from consensus.machines.calls.encoding import Call, decode_call, prefix_of
+from consensus.machines.calls.signatures import Method, MethodTable
+from consensus.machines.outcomes.results import ErrorResult
 from consensus.remote import wire
 
 

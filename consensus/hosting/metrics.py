@@ -18,7 +18,7 @@ from prometheus_client.registry import Collector
 
 from consensus.group.durable import CHECKPOINT_FILE, MACHINES_DIRECTORY
 from consensus.hosting.runner import Runner
-from consensus.machines.slow_calls import SLOW_CALL_S
+from consensus.machines.calls.slow_calls import SLOW_CALL_S
 from consensus.report import CommandCounts, GroupReport, Histogram, MemberDetails, recent_failures
 from consensus.runtime.stats import Durations, EngineStats
 from consensus.types import Role

@@ -17,7 +17,7 @@ from consensus.calls.callers import MachineCaller
 from consensus.calls.options import CallOptions
 from consensus.errors import ConfigError, Stopped
 from consensus.hosting.threaded import RunnerThread, ThreadedMember
-from consensus.machines.prefixes import prefix_of
+from consensus.machines.calls.prefixes import prefix_of
 from consensus.operations import TIMEOUT_S as TIMEOUT_S
 from consensus.runtime.concurrency.starvation import check_switch_interval
 from consensus.runtime.exports import declare_types

@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 
 from consensus.codec.pieces import dumps_in_pieces, is_large, loads_in_pieces
 from consensus.errors import ConsensusError, QueueFull
-from consensus.machines.large import LARGE_BYTES, outside_loop
+from consensus.machines.outcomes.large import LARGE_BYTES, outside_loop
 from consensus.remote.unread import admit_answer
 from consensus.remote.wire import (
     ANSWERED,

@@ -32,7 +32,7 @@ from consensus.hosting.backups import encode_blocks
 from consensus.machines.adapter import Adapter
 from consensus.machines.durable import DurableAdapter
 from consensus.machines.method_adapter import MethodAdapter
-from consensus.machines.state import shared_class_attributes
+from consensus.machines.state.attributes import shared_class_attributes
 from consensus.runtime.logs import get_logger
 from consensus.statemachine import releasing
 from consensus.storage.durable import sync_directory

@@ -9,7 +9,7 @@ from typing import Any, cast
 from consensus.codec.state.copying import is_constant
 from consensus.machines.adapter import Adapter, adapter_of
 from consensus.machines.method_adapter import MethodAdapter
-from consensus.machines.state import attributes_of, copy_state, set_attributes
+from consensus.machines.state.attributes import attributes_of, copy_state, set_attributes
 from consensus.statemachine import StateMachine
 
 

@@ -11,18 +11,18 @@ from typing import Any, NamedTuple
 from consensus.codec import dumps_json
 from consensus.errors import InvalidCommand, UncertainError
 from consensus.machines.adapter import Adapter
-from consensus.machines.attribute_state import AttributeState
-from consensus.machines.calls import decode_call, split_call
-from consensus.machines.commands import CommandRunner
-from consensus.machines.errors import UncertainFailure
-from consensus.machines.exceptions import RolledBack
+from consensus.machines.calls.encoding import decode_call, split_call
+from consensus.machines.commands.runner import CommandRunner
+from consensus.machines.commands.versions import is_activation
 from consensus.machines.method_adapter import MethodAdapter
+from consensus.machines.outcomes.errors import UncertainFailure
+from consensus.machines.outcomes.exceptions import RolledBack
+from consensus.machines.outcomes.results import dump_result, encoded_result, load_result
 from consensus.machines.overrides import bind_overrides
-from consensus.machines.queries import QueryRunner
-from consensus.machines.query_threads import QueryThreads
-from consensus.machines.results import dump_result, encoded_result, load_result
+from consensus.machines.queries.runner import QueryRunner
+from consensus.machines.queries.threads import QueryThreads
 from consensus.machines.short_calls import BYTES_MAX, NeedsThread, ShortCalls
-from consensus.machines.versions import is_activation
+from consensus.machines.state.attribute_state import AttributeState
 from consensus.runtime.concurrency.threadpool import ThreadPool
 from consensus.statemachine import NodeContext, PendingAnswer, Step, Steps, note_failed_entry
 from consensus.types import Entry, Position

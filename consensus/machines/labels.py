@@ -7,7 +7,7 @@ from typing import Final
 
 from consensus.errors import ConfigError
 from consensus.machines.adapter import Adapter
-from consensus.machines.sources import require_sources
+from consensus.machines.source.sources import require_sources
 
 LABEL_CHARACTERS_MAX: Final = 100
 

@@ -10,7 +10,7 @@ import attrs
 
 from consensus.errors import ConfigError
 from consensus.machines.adapter import adapter_of, require_machine
-from consensus.machines.calls import prefix_of
+from consensus.machines.calls.encoding import prefix_of
 from consensus.machines.router import Router
 from consensus.statemachine import (
     MachineIdentity,

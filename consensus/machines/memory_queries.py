@@ -22,10 +22,10 @@ from consensus.codec import SCALARS
 from consensus.codec.current import WATCHED, TableUser
 from consensus.errors import ConsensusError, InvalidCommand, ReadFailed, Refused
 from consensus.machines.adapter import Adapter
+from consensus.machines.calls.signatures import Method
+from consensus.machines.calls.slow_calls import SLOW_CALL_S
 from consensus.machines.method_adapter import MethodAdapter
-from consensus.machines.results import copy_result, encoded_result
-from consensus.machines.signatures import Method
-from consensus.machines.slow_calls import SLOW_CALL_S
+from consensus.machines.outcomes.results import copy_result, encoded_result
 from consensus.problems import Code, Problem
 from consensus.runtime.concurrency.state_guard import PATIENCE_S, StateGuard
 from consensus.runtime.logs import get_logger

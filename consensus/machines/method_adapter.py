@@ -17,25 +17,25 @@ import attrs
 
 from consensus.codec.corrections import snapshot_reading_steps
 from consensus.machines.adapter import Adapter
-from consensus.machines.attribute_state import AttributeState
-from consensus.machines.calls import Call
-from consensus.machines.commands import CommandRunner, CommandStats
-from consensus.machines.kept_rows import KeptRows
-from consensus.machines.overrides import Overrides, is_done_by_adapter
-from consensus.machines.queries import QueryRunner, RunQuery
-from consensus.machines.results import (
+from consensus.machines.calls.encoding import Call
+from consensus.machines.calls.signatures import Method, MethodTable
+from consensus.machines.calls.slow_calls import SlowCalls
+from consensus.machines.commands.kept_rows import KeptRows
+from consensus.machines.commands.runner import CommandRunner, CommandStats
+from consensus.machines.commands.versions import Versions
+from consensus.machines.outcomes.results import (
     ErrorResult,
     exception_result,
     portable,
 )
+from consensus.machines.overrides import Overrides, is_done_by_adapter
+from consensus.machines.queries.runner import QueryRunner, RunQuery
 from consensus.machines.running import RunningCommand, direct_clock_ms
-from consensus.machines.signatures import Method, MethodTable
-from consensus.machines.slow_calls import SlowCalls
-from consensus.machines.state import (
+from consensus.machines.state.attribute_state import AttributeState
+from consensus.machines.state.attributes import (
     isolate_class_attributes,
 )
 from consensus.machines.storage import ReplaceState
-from consensus.machines.versions import Versions
 from consensus.statemachine import (
     GroupTime,
     MachineIdentity,

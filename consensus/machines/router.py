@@ -15,24 +15,24 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 from consensus.errors import InvalidCommand, StorageError
 from consensus.machines.adapter import Adapter
-from consensus.machines.calls import decode_call, encode_call, prefix_of
-from consensus.machines.frames import FORMAT, FramedSnapshot, read_sections
+from consensus.machines.calls.encoding import decode_call, encode_call, prefix_of
+from consensus.machines.commands.unknown_calls import UnknownCall
+from consensus.machines.commands.versions import Versions
 from consensus.machines.method_adapter import MethodAdapter
-from consensus.machines.progress import with_progress
-from consensus.machines.results import refusal_result
-from consensus.machines.storage import ReplaceState
-from consensus.machines.stored_rows import (
+from consensus.machines.outcomes.results import refusal_result
+from consensus.machines.state.frames import FORMAT, FramedSnapshot, read_sections
+from consensus.machines.state.progress import with_progress
+from consensus.machines.state.stored_rows import (
     as_texts,
     classes_to_decode,
     replace_groups,
 )
-from consensus.machines.unknown_calls import UnknownCall
-from consensus.machines.versions import Versions
+from consensus.machines.storage import ReplaceState
 from consensus.statemachine import BytesSnapshot, MachineIdentity, StateSnapshot, Steps
 from consensus.types import Entry, Position
 
 if TYPE_CHECKING:
-    from consensus.machines.machine_record import MachineRecord
+    from consensus.machines.state.machine_record import MachineRecord
 
 PROGRAM: Final = "$program"
 """The section of a snapshot that describes its writer's machines. Release 0.3.0 ignores it."""

@@ -20,10 +20,10 @@ import attrs
 
 from consensus.codec.current import CURRENT, TableUser
 from consensus.errors import InvalidCommand
-from consensus.machines.calls import decode_call
-from consensus.machines.signatures import MethodTable
-from consensus.machines.timers import CHANGE, Duration, Timers, duration_ms
-from consensus.machines.timers import EPOCH as EPOCH
+from consensus.machines.calls.encoding import decode_call
+from consensus.machines.calls.signatures import MethodTable
+from consensus.machines.timers.pending import CHANGE, Duration, Timers, duration_ms
+from consensus.machines.timers.pending import EPOCH as EPOCH
 from consensus.statemachine import GroupTime, T
 from consensus.types import Entry
 

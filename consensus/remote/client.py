@@ -12,7 +12,7 @@ from consensus.calls.callers import BlockingCaller, LoopDispatcher, blocking
 from consensus.calls.dispatcher import Dispatcher, Target
 from consensus.calls.options import CallOptions
 from consensus.errors import ConfigError
-from consensus.machines.results import raise_failure
+from consensus.machines.outcomes.results import raise_failure
 from consensus.operations import TIMEOUT_S, BlockingOperations
 from consensus.remote.blocking import PoolDispatcher
 from consensus.remote.endpoints import ClientConfig, Endpoints, endpoint_url

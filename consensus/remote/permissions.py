@@ -8,8 +8,8 @@ from typing import Any, Final
 from consensus.errors import InvalidCommand
 from consensus.group.events.consumers import PREFIX as CONSUMERS_PREFIX
 from consensus.group.node import Node
-from consensus.machines import versions
-from consensus.machines.calls import decode_call
+from consensus.machines.calls.encoding import decode_call
+from consensus.machines.commands import versions
 from consensus.runtime.security.rights import Right, require
 
 _TO_A_SERVICE: Final = re.compile(rb"\$\w+ ")

@@ -28,8 +28,8 @@ from consensus.errors import (
     ReadFailed,
     Stopped,
 )
-from consensus.machines.calls import encode_call
-from consensus.machines.results import (
+from consensus.machines.calls.encoding import encode_call
+from consensus.machines.outcomes.results import (
     EncodedResult,
     ErrorResult,
     failure_result,

@@ -27,7 +27,7 @@ from consensus.engines.local import LocalEngine, LocalLog
 from consensus.errors import InvalidCommand
 from consensus.group.node import Node
 from consensus.machines.adapter import Adapter, adapter_of
-from consensus.machines.state import get_state
+from consensus.machines.state.attributes import get_state
 from consensus.runtime.system.processes import KILLED_STATUS, SIGKILL
 from consensus.statemachine import SNAPSHOT_CHUNK_BYTES_MAX, StateMachine, read_chunks, run_steps
 from consensus.types import Entry, Position, Proposal, ProposalId

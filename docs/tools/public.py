@@ -99,7 +99,7 @@ TOPICS = {
         "Engines and storage",
         "consensus.engine consensus.engines consensus.settings consensus.plugins consensus.runtime "
         "consensus.storage consensus.group consensus.machines.durable_machine "
-        "consensus.machines.exceptions consensus.machines.frames",
+        "consensus.machines.outcomes.exceptions consensus.machines.state.frames",
         "NativeEngine Engine EngineHost MemberSettings DurableMethodMachine",
     ),
     "syncobj": Topic("PySyncObj's interface", "consensus.syncobj", "SyncObj SyncObjConf"),

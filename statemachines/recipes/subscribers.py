@@ -23,7 +23,7 @@ from consensus.group.events.consumers import TEXT_CHARACTERS_MAX, encode_command
 from consensus.group.events.kinds import kind_names
 from consensus.group.events.requests import NEEDS_UPGRADE, explaining_release
 from consensus.machines.method_machine import MethodMachine
-from consensus.machines.results import raise_error
+from consensus.machines.outcomes.results import raise_error
 from consensus.runtime.concurrency.threads import Flag
 from consensus.runtime.logs import get_logger
 from statemachines.recipes.leases import (

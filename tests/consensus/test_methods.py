@@ -13,7 +13,7 @@ from structlog.testing import capture_logs
 from consensus import BytesSnapshot, Entry, Handle, MethodMachine, Node, Refused, command, query
 from consensus.engines.local import LocalEngine
 from consensus.engines.native import NativeEngine
-from consensus.machines.calls import CALL_DEPTH_MAX, encode_call
+from consensus.machines.calls.encoding import CALL_DEPTH_MAX, encode_call
 from tests.interop import free_ports
 from tests.waiting import wait_until
 

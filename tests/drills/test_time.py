@@ -85,7 +85,7 @@ def test_a_host_lacks_the_zone_of_a_timer(drill, monkeypatch):
         raise ZoneInfoNotFoundError(name)
 
     with monkeypatch.context() as host:
-        host.setattr("consensus.machines.local_times.ZoneInfo", no_zone)
+        host.setattr("consensus.machines.timers.local_times.ZoneInfo", no_zone)
         drill.restart("a")
         drill.advice("time-zone-unknown", "tzdata", "restart this member")
     drill.restart("a")

@@ -8,8 +8,8 @@ import pytest
 
 from consensus import Replica, SnapshotFailed, context
 from consensus.group.versions.activation import Activation
-from consensus.machines import commands
-from consensus.machines.exceptions import Origin
+from consensus.machines.commands import runner as commands
+from consensus.machines.outcomes.exceptions import Origin
 from consensus.testing.lifecycle import History, Lifecycle, Result, Setup, Step
 from consensus.testing.lifecycle.run import Run
 from tests.lifecycle.hosts import Hosts

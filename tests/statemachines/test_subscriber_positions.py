@@ -18,7 +18,7 @@ from consensus.group.events.history import EventHistory
 from consensus.group.events.kinds import EventJudge, kind_names
 from consensus.group.names import logged_name
 from consensus.machines.adapter import adapter_of
-from consensus.machines.results import load_result, raise_error
+from consensus.machines.outcomes.results import load_result, raise_error
 from consensus.machines.router import Router
 from consensus.statemachine import run_steps
 from consensus.types import Entry

@@ -9,7 +9,7 @@ import pytest
 
 from consensus import ConfigError, MethodMachine, Replica, source_label
 from consensus.launcher.ports import free_ports
-from consensus.machines.sources import require_sources, source_files
+from consensus.machines.source.sources import require_sources, source_files
 
 FILES = {
     "outer/__init__.py": "raise SystemExit\n",

@@ -29,7 +29,7 @@ from consensus.codec.kinds.levels import Level
 from consensus.codec.state.hashing import hash_steps
 from consensus.codec.state.snapshot import JsonSnapshot
 from consensus.codec.table.rows import Rows
-from consensus.machines.results import copy_result
+from consensus.machines.outcomes.results import copy_result
 from consensus.runtime.releases import RELEASE_0_3, RELEASE_0_4, RELEASE_0_5
 from consensus.statemachine import run_steps
 

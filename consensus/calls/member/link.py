@@ -12,8 +12,8 @@ from consensus.calls.member.queries import REBUILDING, MemberQueries, Read
 from consensus.errors import Halted, ProposalDropped, ReadFailed, Stopped
 from consensus.group.events.requests import prepare_command
 from consensus.group.node import Node
-from consensus.machines.large import LARGE_BYTES
 from consensus.machines.machine_set import MachineSet
+from consensus.machines.outcomes.large import LARGE_BYTES
 from consensus.runtime.concurrency.portal import Portal
 from consensus.runtime.stats import CallStats
 from consensus.types import Consistency

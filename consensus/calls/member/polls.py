@@ -25,8 +25,8 @@ from consensus.calls.wakeups import SIGNALLED
 from consensus.errors import EventsCompacted, Halted, Stopped
 from consensus.group.events import requests as consumers
 from consensus.group.node import Node
-from consensus.machines.results import EncodedResult
-from consensus.machines.table_watches import WatchedQuery
+from consensus.machines.outcomes.results import EncodedResult
+from consensus.machines.queries.table_watches import WatchedQuery
 from consensus.types import Consistency
 
 WATCH_TIME_SHARE: Final = 0.2

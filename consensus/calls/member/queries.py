@@ -20,7 +20,7 @@ from consensus.errors import ConsensusError, Halted, ReadFailed, Stopped
 from consensus.group.node import Node
 from consensus.machines.memory_queries import Answer, can_leave_loop
 from consensus.machines.method_adapter import MethodAdapter
-from consensus.machines.query_threads import CHECK_S
+from consensus.machines.queries.threads import CHECK_S
 from consensus.runtime.concurrency.portal import Job, Portal, TaskJob
 from consensus.statemachine import PendingAnswer
 from consensus.types import Consistency

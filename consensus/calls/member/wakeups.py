@@ -14,7 +14,7 @@ import attrs
 from consensus.calls.wakeups import SignalKey, listeners
 from consensus.errors import ConsensusError, InvalidCommand
 from consensus.group.node import Node
-from consensus.machines.calls import decode_call
+from consensus.machines.calls.encoding import decode_call
 from consensus.machines.machine_set import MachineSet
 
 CLAIM_S: Final = 1.0

@@ -16,9 +16,9 @@ from consensus.cli.bench.placeholders import PLACEHOLDER, expand
 from consensus.cli.calls import json_request
 from consensus.codec import ValueCodec
 from consensus.errors import ConfigError
-from consensus.machines.arguments import Converter, standard_annotation
-from consensus.machines.calls import Call
-from consensus.machines.results import raise_error
+from consensus.machines.calls.arguments import Converter, standard_annotation
+from consensus.machines.calls.encoding import Call
+from consensus.machines.outcomes.results import raise_error
 from consensus.remote.client import SyncClient
 from consensus.remote.json_calls import parse_arguments, post_call
 

@@ -23,8 +23,13 @@ from consensus.errors import InvalidCommand
 from consensus.group.calls import headers
 from consensus.group.names import former_name
 from consensus.group.snapshots import LINE_ITEMS, LinesSnapshot, read_lines
-from consensus.machines.calls import decode_call
-from consensus.machines.results import ErrorResult, dump_result, refusal_result, unknown_result
+from consensus.machines.calls.encoding import decode_call
+from consensus.machines.outcomes.results import (
+    ErrorResult,
+    dump_result,
+    refusal_result,
+    unknown_result,
+)
 from consensus.machines.router import Router
 from consensus.statemachine import StateSnapshot, Steps
 

@@ -25,13 +25,13 @@ from typing import Any, Final
 from consensus.group.checks.hashing import complete_steps
 from consensus.group.checks.problems import ReportProblem
 from consensus.machines.adapter import Adapter, adapter_of
-from consensus.machines.calls import Call, decode_call
-from consensus.machines.code import is_own_code
+from consensus.machines.calls.encoding import Call, decode_call
+from consensus.machines.calls.signatures import Method
 from consensus.machines.method_adapter import MethodAdapter
-from consensus.machines.results import ErrorResult, dump_result
+from consensus.machines.outcomes.results import ErrorResult, dump_result
 from consensus.machines.running import RunningCommand
-from consensus.machines.signatures import Method
-from consensus.machines.state import copy_state, put_back
+from consensus.machines.source.code import is_own_code
+from consensus.machines.state.attributes import copy_state, put_back
 from consensus.problems import Code, Problem
 from consensus.statemachine import run_steps
 

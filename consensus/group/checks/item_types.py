@@ -17,8 +17,8 @@ from consensus.codec.kinds.records import with_stored_names
 from consensus.codec.table import rowtree
 from consensus.codec.table.rows import SEPARATOR
 from consensus.group.checks.shapes import type_names
-from consensus.machines.code import functions_of
-from consensus.machines.fingerprints import definition_of
+from consensus.machines.source.code import functions_of
+from consensus.machines.source.fingerprints import definition_of
 
 ItemTypes = dict[str, dict[str, list[str]]]
 """For each attribute, the names of the types of "a key", "a row", "a value" or "an item"."""

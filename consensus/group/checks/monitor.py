@@ -40,7 +40,7 @@ from consensus.group.checks.reports import REPORTED_HASHES, MemberReport, Report
 from consensus.group.gate import Gate
 from consensus.group.service import AppliedState, Service
 from consensus.machines.adapter import Adapter
-from consensus.machines.calls import decode_call
+from consensus.machines.calls.encoding import decode_call
 from consensus.machines.durable import durable_adapters
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.router import Router

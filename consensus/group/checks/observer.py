@@ -12,11 +12,11 @@ from consensus.errors import SnapshotFailed
 from consensus.group.checks import checking
 from consensus.group.checks.outside import OutsideVariables
 from consensus.group.checks.problems import ReportProblem
-from consensus.machines.calls import Call
+from consensus.machines.calls.encoding import Call
+from consensus.machines.calls.signatures import Method
 from consensus.machines.method_adapter import AdapterObserver, MethodAdapter
-from consensus.machines.results import ErrorResult, failure_result
-from consensus.machines.signatures import Method
-from consensus.machines.state import lost_slots, renamed_attributes
+from consensus.machines.outcomes.results import ErrorResult, failure_result
+from consensus.machines.state.attributes import lost_slots, renamed_attributes
 from consensus.problems import Code, Problem
 from consensus.runtime.logs import get_logger
 from consensus.runtime.releases import RELEASE_0_3

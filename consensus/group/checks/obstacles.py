@@ -12,10 +12,10 @@ from typing import Final
 from consensus.group.checks.findings import Change
 from consensus.group.checks.programs import CommandDescription, MachineDescription
 from consensus.group.checks.shapes import Shape, changed_meaning, fields_in
-from consensus.machines.command_code import MACHINE, command_code_of, is_same_part
-from consensus.machines.fingerprints import has_changed
-from consensus.machines.signatures import MethodTable
-from consensus.machines.versions import PREFIX
+from consensus.machines.calls.signatures import MethodTable
+from consensus.machines.commands.versions import PREFIX
+from consensus.machines.source.command_code import MACHINE, command_code_of, is_same_part
+from consensus.machines.source.fingerprints import has_changed
 
 _SWITCH: Final = "Give the program a new label, and deploy it with a switch"
 _SWITCH_OR_VERSION: Final = (

@@ -24,14 +24,14 @@ from consensus.codec.kinds.defaults import declared_defaults
 from consensus.codec.kinds.modules import has_stable_commands
 from consensus.codec.kinds.records import caches_of, stored_attributes
 from consensus.codec.state.children import BASE_CONTAINERS, ends_of
-from consensus.machines.code import (
+from consensus.machines.source.code import (
     functions_of,
     is_own_code,
     names_in,
     own_functions,
     usage_of,
 )
-from consensus.machines.state import attributes_in_class
+from consensus.machines.state.attributes import attributes_in_class
 from consensus.statemachine import StateMachine
 
 _OBJECTS_MAX: Final = 200

@@ -24,14 +24,14 @@ from consensus.group.checks.shapes import (
     missing_shape,
     shapes_of,
 )
-from consensus.machines.calls import Call
-from consensus.machines.command_code import command_code_of
-from consensus.machines.fingerprints import fingerprint, has_changed
+from consensus.machines.calls.encoding import Call
+from consensus.machines.calls.signatures import Method, matches_types
+from consensus.machines.commands.versions import PREFIX
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.router import Router
-from consensus.machines.signatures import Method, matches_types
-from consensus.machines.state import attribute_names
-from consensus.machines.versions import PREFIX
+from consensus.machines.source.command_code import command_code_of
+from consensus.machines.source.fingerprints import fingerprint, has_changed
+from consensus.machines.state.attributes import attribute_names
 
 FORMAT: Final = 2
 """Rises when a release of Raftyard changes what it reports or hashes. 0.2.0 has no such key."""

@@ -25,7 +25,7 @@ from consensus.codec.kinds.records import (
 )
 from consensus.codec.state.hashing import hash_steps
 from consensus.group.checks.findings import Change, or_drop
-from consensus.machines.code import usage_of
+from consensus.machines.source.code import usage_of
 from consensus.statemachine import run_steps
 
 

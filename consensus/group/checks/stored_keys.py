@@ -14,7 +14,7 @@ from typing import Final
 
 from consensus.group.checks.findings import Change, or_drop
 from consensus.group.checks.shapes import Shape
-from consensus.machines.timers import Timer
+from consensus.machines.timers.pending import Timer
 
 _TOKEN: Final = re.compile(r'"(?:[^"\\]|\\.)*"|[()]|[^(),]+')
 

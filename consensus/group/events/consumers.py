@@ -11,7 +11,7 @@ from typing import Any, Final
 import attrs
 
 from consensus.errors import InvalidCommand
-from consensus.machines.calls import Call, decode_call, encode_call
+from consensus.machines.calls.encoding import Call, decode_call, encode_call
 
 CONSUMERS: Final = "$consumers"
 PREFIX: Final = f"{CONSUMERS} ".encode()

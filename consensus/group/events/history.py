@@ -17,7 +17,7 @@ from consensus.errors import EventsCompacted
 from consensus.group.events.consumers import CONSUMERS_MAX, PRESENT, ConsumerState, decode_command
 from consensus.group.names import current_name
 from consensus.group.snapshots import LINE_ITEMS, LinesSnapshot, read_lines
-from consensus.machines.results import refusal_result
+from consensus.machines.outcomes.results import refusal_result
 from consensus.machines.router import Router
 from consensus.machines.running import COMMAND_EVENTS_MAX
 from consensus.problems import Code, Problem

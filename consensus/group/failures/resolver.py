@@ -53,7 +53,7 @@ from consensus.group.failures.votes import (
     Vote,
 )
 from consensus.machines.adapter import Adapter
-from consensus.machines.errors import ErrorResult, UncertainFailure, portable
+from consensus.machines.outcomes.errors import ErrorResult, UncertainFailure, portable
 from consensus.node.layer import Pause
 from consensus.node.parts import NodeParts
 from consensus.problems import Problem

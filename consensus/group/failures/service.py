@@ -17,7 +17,7 @@ from consensus.group.failures.voter import REQUEST, Voter
 from consensus.group.failures.votes import PREFIX, Vote
 from consensus.group.gate import Gate
 from consensus.group.service import Service
-from consensus.machines.errors import UncertainFailure
+from consensus.machines.outcomes.errors import UncertainFailure
 from consensus.node.layer import Pause
 from consensus.node.parts import NodeParts
 from consensus.runtime.concurrency.steps import wait_steps

@@ -21,8 +21,8 @@ from consensus.group.calls.headers import MAGIC
 from consensus.group.switch.rules import Action, Kind, SwitchState, SwitchStep
 from consensus.group.time.schedule import TIME
 from consensus.group.versions import activation
-from consensus.machines.calls import decode_call
-from consensus.machines.prefixes import prefix_of
+from consensus.machines.calls.encoding import decode_call
+from consensus.machines.calls.prefixes import prefix_of
 from consensus.node.layer import VOTE_PREFIX
 from consensus.runtime.releases import RELEASE_0_5, RELEASE_0_6, Release
 

@@ -22,7 +22,7 @@ from consensus.group.switch import entries as formats
 from consensus.group.switch import messages, rules
 from consensus.group.switch.rules import Members, SwitchProgress, SwitchState, SwitchStep, Trial
 from consensus.group.versions.activation import HEADER_KIND
-from consensus.machines.results import refusal_result
+from consensus.machines.outcomes.results import refusal_result
 from consensus.node.parts import NodeParts
 from consensus.problems import Code, Problem
 from consensus.runtime.logs import get_logger

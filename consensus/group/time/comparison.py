@@ -22,9 +22,9 @@ from consensus.codec.reading.decoding import class_of_tag
 from consensus.group.checks.differences import hash_equally, layouts_of
 from consensus.group.checks.monitor import TICK_S, Monitor
 from consensus.group.checks.reports import REPORTED_HASHES
-from consensus.machines.calls import decode_call
+from consensus.machines.calls.encoding import decode_call
 from consensus.machines.router import Router
-from consensus.machines.timers import Timer
+from consensus.machines.timers.pending import Timer
 from consensus.problems import Code, Problem
 
 SLICE_TIMERS: Final = 200

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple
 
-from consensus.machines.timers import Timer, Timers
+from consensus.machines.timers.pending import Timer, Timers
 
 KEPT_MAX: Final = 100
 FAILURES: Final = "failures"

@@ -18,7 +18,7 @@ from consensus.group.checks.monitor import Monitor
 from consensus.group.checks.programs import Program, changed_classes, missing_part
 from consensus.group.service import AppliedState
 from consensus.group.time.schedule import Schedule
-from consensus.machines.calls import Call, decode_call
+from consensus.machines.calls.encoding import Call, decode_call
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.router import Router
 from consensus.types import NodeId

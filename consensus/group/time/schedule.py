@@ -22,10 +22,10 @@ from consensus.group import names
 from consensus.group.snapshots import LINE_ITEMS, LinesSnapshot, read_lines
 from consensus.group.time.comparison import FrozenTimers
 from consensus.group.time.failing import FAILURES, FailingTimers, TimerFailure, TimerRun
-from consensus.machines.calls import decode_call, encode_call, prefix_of
-from consensus.machines.results import error_name
+from consensus.machines.calls.encoding import decode_call, encode_call, prefix_of
+from consensus.machines.outcomes.results import error_name
 from consensus.machines.router import Router
-from consensus.machines.timers import Timer, Timers
+from consensus.machines.timers.pending import Timer, Timers
 from consensus.runtime.logs import get_logger
 from consensus.runtime.releases import RELEASE_0_4, RELEASE_0_6
 from consensus.statemachine import GroupTime, StateSnapshot, Steps

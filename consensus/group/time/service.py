@@ -8,9 +8,9 @@ from consensus.group.checks.monitor import Monitor
 from consensus.group.service import AppliedState, Service
 from consensus.group.time.comparison import TimerComparison
 from consensus.group.time.schedule import TIME, Schedule
-from consensus.machines.calls import decode_call
+from consensus.machines.calls.encoding import decode_call
+from consensus.machines.commands.unknown_calls import UnknownCall
 from consensus.machines.router import Router
-from consensus.machines.unknown_calls import UnknownCall
 from consensus.runtime.concurrency.supervisor import TaskSupervisor
 from consensus.statemachine import GroupTime
 from consensus.types import Entry

@@ -34,12 +34,12 @@ from consensus.group.checks.reports import MemberReport
 from consensus.group.events.consumers import CONSUMERS
 from consensus.group.gate import Gate
 from consensus.group.versions.activation import Activation
-from consensus.machines.calls import Call, decode_call
+from consensus.machines.calls.encoding import Call, decode_call
+from consensus.machines.commands.versions import is_activation, is_migration
 from consensus.machines.durable import durable_adapters
-from consensus.machines.large import LARGE_BYTES, outside_loop
-from consensus.machines.results import ErrorResult
+from consensus.machines.outcomes.large import LARGE_BYTES, outside_loop
+from consensus.machines.outcomes.results import ErrorResult
 from consensus.machines.router import Router
-from consensus.machines.versions import is_activation, is_migration
 from consensus.problems import Code, Problem
 
 RETRY_S: Final = 0.05

@@ -12,8 +12,8 @@ from consensus.group.gate import Gate
 from consensus.group.service import Service
 from consensus.group.snapshots import VERSIONS, LinesSnapshot, read_lines
 from consensus.group.versions.admission import Admission
+from consensus.machines.commands.versions import Versions
 from consensus.machines.router import Router
-from consensus.machines.versions import Versions
 from consensus.node.parts import NodeParts
 from consensus.node.proposals import too_large
 from consensus.problems import Problem

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 
 from consensus.machines.adapter import adapter_of
-from consensus.machines.errors import UncertainFailure
+from consensus.machines.outcomes.errors import UncertainFailure
 from consensus.testing.lifecycle.invariants import (
     check_invariants,
     member_hashes,

@@ -14,12 +14,12 @@ from typing import Any
 from consensus import context
 from consensus.group.checks.hashing import complete_steps
 from consensus.machines.adapter import adapter_of
-from consensus.machines.calls import decode_call
-from consensus.machines.errors import UncertainFailure
+from consensus.machines.calls.encoding import decode_call
 from consensus.machines.method_adapter import MethodAdapter
-from consensus.machines.results import ErrorResult, decode_result
+from consensus.machines.outcomes.errors import UncertainFailure
+from consensus.machines.outcomes.results import ErrorResult, decode_result
 from consensus.machines.running import running_command
-from consensus.machines.timers import CHANGE
+from consensus.machines.timers.pending import CHANGE
 from consensus.runtime.releases import Release
 from consensus.statemachine import NodeContext, StateMachine, read_chunks, run_steps
 from consensus.testing.lifecycle.records import Answer, RecordedCall

@@ -12,7 +12,7 @@ from consensus.backup.file import open_backup, write_backup
 from consensus.errors import ConfigError, EventsCompacted, OutcomeUnknown, StorageError
 from consensus.group.events.consumers import PREFIX, encode_command
 from consensus.group.events.history import EventHistory, position_after
-from consensus.machines.frames import FramedSnapshot, read_sections
+from consensus.machines.state.frames import FramedSnapshot, read_sections
 from consensus.statemachine import BytesSnapshot, run_steps
 from consensus.types import Entry
 from statemachines import Database

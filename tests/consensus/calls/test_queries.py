@@ -15,7 +15,7 @@ from consensus import MethodMachine, Refused, Replica, command, query, with_opti
 from consensus.calls.member import queries
 from consensus.errors import ReadFailed, Stopped
 from consensus.launcher.ports import free_addresses
-from consensus.machines.query_threads import TOGETHER_MIN, QueryThreads
+from consensus.machines.queries.threads import TOGETHER_MIN, QueryThreads
 from consensus.runtime.concurrency import turns
 from statemachines import Database
 from tests.waiting import wait_until_sync

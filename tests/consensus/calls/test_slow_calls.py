@@ -24,7 +24,7 @@ from consensus.engines.local import LocalEngine
 from consensus.errors import ReadFailed, Stopped
 from consensus.launcher.ports import free_addresses
 from consensus.machines import memory_queries
-from consensus.machines.slow_calls import SLOW_CALL_S
+from consensus.machines.calls.slow_calls import SLOW_CALL_S
 from consensus.remote.connection import ClientConnection
 from consensus.types import Consistency, Position
 from tests.waiting import wait_until_sync

@@ -21,7 +21,7 @@ from consensus import MachineSet, MethodMachine, Refused, SyncClient, command, p
 from consensus.cli.bench import driver
 from consensus.cli.bench.placeholders import expand
 from consensus.launcher.cluster import Cluster, Program
-from consensus.machines.arguments import standard_annotation, type_text
+from consensus.machines.calls.arguments import standard_annotation, type_text
 
 ROOT = Path(__file__).parents[3]
 BENCH = [sys.executable, "-m", "consensus.cli", "bench", "--clients=2", "--timeout=60"]

@@ -22,7 +22,7 @@ from consensus.codec import register_type
 from consensus.codec.state.hashing import hash_steps
 from consensus.codec.state.reader import read_steps
 from consensus.codec.state.snapshot import JsonSnapshot
-from consensus.machines.state import get_state, isolate_class_attributes, set_state
+from consensus.machines.state.attributes import get_state, isolate_class_attributes, set_state
 
 T = TypeVar("T")
 CET = timezone(timedelta(hours=1), "CET")

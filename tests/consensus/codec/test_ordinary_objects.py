@@ -20,8 +20,8 @@ from consensus.codec.state.hashing import hash_steps
 from consensus.codec.state.reader import read_steps
 from consensus.codec.state.sampling import check_sample
 from consensus.group.checks.shapes import changed_meaning, shapes_of
-from consensus.machines.calls import Call
-from consensus.machines.lookups import default_sizes, undo_defaults
+from consensus.machines.calls.encoding import Call
+from consensus.machines.queries.lookups import default_sizes, undo_defaults
 from tests.consensus.codec import ordinary
 from tests.consensus.codec.ordinary import CODEC, Holder, Node, Order, chain_of
 from tests.consensus.codec.states import finish, written

@@ -21,7 +21,7 @@ from consensus.backup.untagged import loads_untagged
 from consensus.codec import Table
 from consensus.codec.table import rowtree
 from consensus.codec.table.mapping import current_rows
-from consensus.machines.results import is_failure
+from consensus.machines.outcomes.results import is_failure
 from consensus.statemachine import run_steps
 from consensus.types import Position
 from tests.consensus.codec.tables import STORED, apply, saved

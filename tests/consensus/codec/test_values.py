@@ -21,7 +21,7 @@ from hypothesis import strategies as st
 from consensus import Entry, InvalidCommand, MethodMachine, Position, command
 from consensus.codec import InvalidValue
 from consensus.machines.adapter import adapter_of
-from consensus.machines.unknown_calls import UnknownCall
+from consensus.machines.commands.unknown_calls import UnknownCall
 from consensus.statemachine import NodeContext
 
 

@@ -8,7 +8,7 @@ from consensus.errors import Unsupported
 from consensus.group.attachment import Attachment
 from consensus.group.service import LeaderRequest, Service
 from consensus.group.snapshots import LinesSnapshot, read_lines
-from consensus.machines.calls import encode_call, prefix_of
+from consensus.machines.calls.encoding import encode_call, prefix_of
 from consensus.problems import Code, Problem
 from consensus.statemachine import read_chunks, run_steps
 from statemachines import Counter

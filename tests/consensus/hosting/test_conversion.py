@@ -17,8 +17,8 @@ from click.testing import CliRunner
 import statemachines
 from consensus import MethodMachine, Replica, command, query
 from consensus.cli.app import main
-from consensus.machines.arguments import Converter
-from consensus.machines.calls import encode_call
+from consensus.machines.calls.arguments import Converter
+from consensus.machines.calls.encoding import encode_call
 from consensus.remote import wire
 from consensus.remote.json_calls import parse_arguments
 from tests.consensus.hosting.hosts import TIMING, addresses

@@ -5,7 +5,7 @@ import logging
 
 import pytest
 
-from consensus.machines import progress
+from consensus.machines.state import progress
 from tests.consensus.hosting.shop import declare
 from tests.consensus.hosting.shop import member as member
 from tests.consensus.hosting.shop import release as release

@@ -9,7 +9,7 @@ import pydantic
 import pytest
 
 from consensus import MethodMachine, Refused, SyncClient, command
-from consensus.machines.arguments import describe_method
+from consensus.machines.calls.arguments import describe_method
 from consensus.problems import Code, problems_in
 from tests.consensus.hosting.hosts import addresses
 

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from consensus import Entry, InvalidCommand, MethodMachine, command
 from consensus.codec import ValueCodec
-from consensus.machines.calls import CALL_DEPTH_MAX, Call, decode_call
+from consensus.machines.calls.encoding import CALL_DEPTH_MAX, Call, decode_call
 from tests.statemachines.builtin import MACHINES
 from tests.statemachines.driver import refused, snapshot_bytes
 

@@ -4,7 +4,7 @@ import ast
 import gc
 import inspect
 
-from consensus.machines.fingerprints import _source_text
+from consensus.machines.source.fingerprints import _source_text
 
 
 def test_a_finalizer_may_format_a_traceback_meanwhile(monkeypatch):

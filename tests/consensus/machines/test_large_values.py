@@ -25,7 +25,7 @@ from consensus import (
 )
 from consensus.codec import Table, pieces
 from consensus.engines.local import LocalEngine
-from consensus.machines import table_watches
+from consensus.machines.queries import table_watches
 from tests.waiting import wait_until
 
 RUNS: Counter[Any] = Counter()

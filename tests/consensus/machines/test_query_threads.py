@@ -6,7 +6,7 @@ import threading
 import pytest
 
 from consensus.errors import ReadFailed
-from consensus.machines.query_threads import QueryThreads
+from consensus.machines.queries.threads import QueryThreads
 
 
 async def test_a_long_query_holds_up_neither_earlier_nor_later_ones():

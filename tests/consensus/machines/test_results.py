@@ -14,8 +14,8 @@ import pytest
 
 from consensus import CommandFailed, Entry, Halted, Handle, MethodMachine, Node, command, query
 from consensus.engines.local import LocalEngine, LocalLog
-from consensus.machines.exceptions import describe_exception
-from consensus.machines.results import copy_result
+from consensus.machines.outcomes.exceptions import describe_exception
+from consensus.machines.outcomes.results import copy_result
 from statemachines import Session, SessionMachine
 
 

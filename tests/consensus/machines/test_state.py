@@ -10,7 +10,7 @@ import attrs
 import pytest
 
 from consensus import MethodMachine, command
-from consensus.machines.state import copy_state, get_state, lost_slots, put_back
+from consensus.machines.state.attributes import copy_state, get_state, lost_slots, put_back
 from tests.consensus.codec.states import attached, hashes, machine_class, restored, written
 
 

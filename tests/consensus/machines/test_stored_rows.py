@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from consensus.machines.stored_rows import classes_to_decode, replace_groups
+from consensus.machines.state.stored_rows import classes_to_decode, replace_groups
 
 PAIRS = [["a],[", {"$": "]]}"}], [1.5, [[1], [2]]], ["long", "x" * 100_000], [7, 12345]]
 GROUP = f'{{"$":"rows","$":{json.dumps(PAIRS, separators=(",", ":"))}}}'

@@ -22,7 +22,7 @@ from consensus import command as replicated
 from consensus import query as answered
 from consensus.engines.local import LocalEngine, LocalLog
 from consensus.engines.native import NativeEngine
-from consensus.machines.machine_record import FILE_NAME
+from consensus.machines.state.machine_record import FILE_NAME
 from consensus.methods import encode_call
 from statemachines import SessionMachine
 from statemachines.sessions import encode_plain

@@ -33,7 +33,7 @@ from consensus.cli.app import main
 from consensus.group.calls import headers
 from consensus.hosting.application import SERVE_STATE_VARIABLE, ClientApplication
 from consensus.launcher.ports import free_addresses
-from consensus.machines.calls import encode_call
+from consensus.machines.calls.encoding import encode_call
 from consensus.operations import Operations
 from consensus.remote import wire
 from consensus.remote.server import CallServer

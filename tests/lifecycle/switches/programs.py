@@ -7,7 +7,7 @@ import threading
 from typing import Any, NamedTuple
 
 from consensus import ConfigError, MethodMachine, command, context, migration, query
-from consensus.machines.calls import decode_call
+from consensus.machines.calls.encoding import decode_call
 from consensus.testing.lifecycle.run import Run
 from consensus.types import Entry
 from statemachines import SqliteMachine

@@ -9,7 +9,7 @@ from typing import Any
 from consensus import Node, StateMachine
 from consensus.group.failures.notes import skip_entry
 from consensus.machines.adapter import adapter_of
-from consensus.machines.calls import decode_call
+from consensus.machines.calls.encoding import decode_call
 from consensus.problems import Problem
 from consensus.testing.lifecycle import calls
 from consensus.testing.lifecycle.history import Violation

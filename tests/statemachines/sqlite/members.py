@@ -3,8 +3,8 @@
 import json
 
 from consensus import Entry, Replica
-from consensus.machines.calls import Call
-from consensus.machines.results import decode_result
+from consensus.machines.calls.encoding import Call
+from consensus.machines.outcomes.results import decode_result
 from statemachines.sqlite import Database
 from tests.interop import free_ports
 from tests.waiting import wait_until_sync

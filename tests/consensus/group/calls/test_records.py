@@ -23,7 +23,7 @@ from consensus.errors import EventsCompacted, Stopped
 from consensus.group.calls import records
 from consensus.group.calls.headers import MAGIC, keyed, numbered, repeated
 from consensus.group.events import history as events
-from consensus.machines.results import decode_result
+from consensus.machines.outcomes.results import decode_result
 from consensus.statemachine import run_steps
 
 

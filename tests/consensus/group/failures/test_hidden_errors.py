@@ -7,8 +7,8 @@ import pytest
 from consensus import MethodMachine, Node, command, migration, proxy
 from consensus.engines.local import LocalEngine
 from consensus.errors import StorageError, UncertainError
-from consensus.machines.exceptions import Origin, origin_of
-from consensus.machines.versions import _run_atomically
+from consensus.machines.commands.versions import _run_atomically
+from consensus.machines.outcomes.exceptions import Origin, origin_of
 from statemachines.sqlite import SqliteMachine
 
 ERRORS = []

@@ -14,8 +14,8 @@ from consensus.group.failures.resolver import Resolver
 from consensus.group.failures.voter import Voter
 from consensus.group.failures.votes import Vote
 from consensus.machines.adapter import adapter_of
-from consensus.machines.errors import UncertainFailure
-from consensus.machines.results import failure_result
+from consensus.machines.outcomes.errors import UncertainFailure
+from consensus.machines.outcomes.results import failure_result
 from consensus.node.layer import Pause
 from consensus.types import Entry
 from tests.consensus.group.failures.machines import Shelf

@@ -8,8 +8,8 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 import pytest
 
 from consensus import CommandFailed, Refused, command, with_options
-from consensus.machines.commands import CommandRunner
-from consensus.machines.exceptions import Origin, origin_of
+from consensus.machines.commands.runner import CommandRunner
+from consensus.machines.outcomes.exceptions import Origin, origin_of
 from consensus.runtime import zones
 from tests.consensus.group.failures.machines import WEAK, Shelf
 

@@ -11,10 +11,10 @@ from consensus import MethodMachine, Node, Replay, Replica, command, context, qu
 from consensus.engines.local import LocalEngine
 from consensus.group.time.schedule import Schedule
 from consensus.launcher.ports import free_addresses
-from consensus.machines import local_times
 from consensus.machines.adapter import adapter_of
 from consensus.machines.router import SingleRouter
-from consensus.machines.timers import Timer, Timers, change_text
+from consensus.machines.timers import local_times
+from consensus.machines.timers.pending import Timer, Timers, change_text
 from consensus.runtime.releases import RELEASE_0_3
 from consensus.statemachine import GroupTime, run_steps
 from consensus.testing.clock import START, ManualClock

@@ -9,7 +9,7 @@ import pytest
 from consensus import MethodMachine, Node, Refused, command, context, query
 from consensus.engines.local import LocalEngine
 from consensus.group.time.schedule import encode_command
-from consensus.machines.timers import Timer, Timers, change_text
+from consensus.machines.timers.pending import Timer, Timers, change_text
 from consensus.testing.clock import START, ManualClock
 from statemachines import SessionMachine
 from statemachines.sessions import encode_plain

@@ -24,7 +24,7 @@ from consensus.codec import ValueCodec
 from consensus.codec.errors import InvalidValue
 from consensus.codec.table.mapping import Table
 from consensus.errors import InvalidCommand
-from consensus.machines.state import attributes_of
+from consensus.machines.state.attributes import attributes_of
 
 ROWS_MAX: Final = 50
 COLUMNS_MAX: Final = 40

@@ -20,7 +20,7 @@ from consensus.codec.table import rowtree
 from consensus.codec.table.mapping import Read, current_rows
 from consensus.codec.table.rows import Rows
 from consensus.errors import ConsensusError
-from consensus.machines.state import attributes_of, changed_class_attributes
+from consensus.machines.state.attributes import attributes_of, changed_class_attributes
 
 OTHER_OBJECTS_MAX: Final = 500
 """Attributes outside the tables that are larger are not compared, and count as changed."""

@@ -23,8 +23,8 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 from consensus.codec.current import active_release
 from consensus.codec.kinds.classes import own_bases
 from consensus.errors import CommandFailed, ConsensusError, Refused, StorageError, UncertainError
-from consensus.machines.code import is_own_code, own_functions, referenced_values
-from consensus.machines.signatures import MethodTable
+from consensus.machines.calls.signatures import MethodTable
+from consensus.machines.source.code import is_own_code, own_functions, referenced_values
 from consensus.runtime.releases import RELEASE_0_4, RELEASE_0_5
 from consensus.runtime.zones import is_unknown_name, lacks_zone
 

@@ -20,13 +20,13 @@ from typing import Any, Final
 from consensus.codec.kinds.classes import own_bases
 from consensus.codec.kinds.defaults import declared_defaults, validators_of
 from consensus.codec.kinds.modules import has_stable_commands
-from consensus.machines.assignments import assignments_of
-from consensus.machines.code import functions_of, is_own_code
-from consensus.machines.fingerprints import body_of, definition_of, tree_text
-from consensus.machines.signatures import MethodTable
+from consensus.machines.calls.signatures import MethodTable
+from consensus.machines.source.assignments import assignments_of
+from consensus.machines.source.code import functions_of, is_own_code
+from consensus.machines.source.fingerprints import body_of, definition_of, tree_text
 from consensus.runtime.logs import get_logger
 
-log = get_logger(__name__)
+log = get_logger("consensus.machines.command_code")
 
 MACHINE: Final = "self"
 """Stands for the machine's class in the name of a part, because that class can be renamed."""

@@ -7,7 +7,7 @@ import time
 from collections import Counter
 from typing import Final
 
-from consensus.machines.signatures import Method
+from consensus.machines.calls.signatures import Method
 from consensus.runtime.logs import get_logger
 
 log = get_logger("consensus.methods")

@@ -12,7 +12,7 @@ from typing import Any, Final
 from consensus.codec import SCALARS, Table, ValueCodec
 from consensus.codec.state.children import has_children, sample_of
 from consensus.codec.state.sharing import is_mutable
-from consensus.machines.state import attributes_of
+from consensus.machines.state.attributes import attributes_of
 from consensus.runtime.logs import get_logger
 
 log = get_logger("consensus.methods")

@@ -19,7 +19,12 @@ from typing import Any, Final, NamedTuple
 from consensus.codec import ValueCodec
 from consensus.codec.pieces import LARGE_BYTES as LARGE_BYTES
 from consensus.codec.pieces import is_large as is_large
-from consensus.machines.results import EncodedResult, copy_result, encoded_result, unknown_result
+from consensus.machines.outcomes.results import (
+    EncodedResult,
+    copy_result,
+    encoded_result,
+    unknown_result,
+)
 from consensus.runtime.concurrency.starvation import own_jobs
 from consensus.runtime.concurrency.threadpool import ThreadPool
 from consensus.statemachine import SLICE_S, Steps, T, note_failed_entry

@@ -35,7 +35,7 @@ from consensus.codec.kinds.records import (
 )
 from consensus.codec.state.copying import CLASSLESS_CODEC, Copier, deep_copy, is_same
 from consensus.codec.state.sharing import is_mutable, may_be_shared
-from consensus.machines.code import usage_of
+from consensus.machines.source.code import usage_of
 
 _CLASS_PREFIX: Final = "class."
 _NOT_STATE: Final = ("__", "_raftyard", "_abc_")

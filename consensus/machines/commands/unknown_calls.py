@@ -9,14 +9,14 @@
 
 from __future__ import annotations
 
-from consensus.machines.calls import Call
-from consensus.machines.results import refusal_result
-from consensus.machines.signatures import MethodTable
-from consensus.machines.versions import PREFIX, missing_version
+from consensus.machines.calls.encoding import Call
+from consensus.machines.calls.signatures import MethodTable
+from consensus.machines.commands.versions import PREFIX, missing_version
+from consensus.machines.outcomes.results import refusal_result
 from consensus.runtime.logs import get_logger
 from consensus.statemachine import NodeContext
 
-log = get_logger(__name__)
+log = get_logger("consensus.machines.unknown_calls")
 
 
 class UnknownCall(Exception):

@@ -19,21 +19,21 @@ import attrs
 from consensus.codec import SCALARS
 from consensus.codec.corrections import as_release
 from consensus.errors import InvalidCommand, Refused, UncertainError
-from consensus.machines.calls import FORMS_MAX, Call, decode_call, split_call
-from consensus.machines.errors import UncertainFailure
-from consensus.machines.exceptions import Origin, is_zone_error, origin_of
-from consensus.machines.large import LargeWork
-from consensus.machines.results import (
+from consensus.machines.calls.encoding import FORMS_MAX, Call, decode_call, split_call
+from consensus.machines.calls.signatures import Method
+from consensus.machines.calls.slow_calls import SLOW_CALL_S
+from consensus.machines.commands.unknown_calls import refuse_logged_call
+from consensus.machines.outcomes.errors import UncertainFailure
+from consensus.machines.outcomes.exceptions import Origin, is_zone_error, origin_of
+from consensus.machines.outcomes.large import LargeWork
+from consensus.machines.outcomes.results import (
     ErrorResult,
     encoded_result,
     error_name,
     refusal_result,
 )
+from consensus.machines.outcomes.tracebacks import announce_failure, last_own_line
 from consensus.machines.running import RUNNING, RunningCommand
-from consensus.machines.signatures import Method
-from consensus.machines.slow_calls import SLOW_CALL_S
-from consensus.machines.tracebacks import announce_failure, last_own_line
-from consensus.machines.unknown_calls import refuse_logged_call
 from consensus.runtime.logs import get_logger
 from consensus.runtime.releases import RELEASE_0_5
 from consensus.runtime.zones import lacks_zone

@@ -30,7 +30,7 @@ from consensus.codec.pieces import (
 )
 from consensus.codec.plain import ENCODER, LARGE_CHARACTERS, plain_text
 from consensus.errors import InvalidCommand
-from consensus.machines.prefixes import prefix_of as prefix_of
+from consensus.machines.calls.prefixes import prefix_of as prefix_of
 
 CALL_DEPTH_MAX: Final = 100
 """Deepest nesting of lists and objects in a call. Python's own limit depends on the stack of the

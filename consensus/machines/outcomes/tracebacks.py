@@ -11,7 +11,7 @@ from collections.abc import Callable
 from itertools import dropwhile
 from typing import Final
 
-from consensus.machines.code import is_own_code
+from consensus.machines.source.code import is_own_code
 
 FRAMES_MAX: Final = 20
 CAUSES_MAX: Final = 3

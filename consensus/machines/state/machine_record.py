@@ -14,12 +14,12 @@ from pathlib import Path
 from typing import Any, Final
 
 from consensus.errors import StorageError
-from consensus.machines.frames import FORMAT
+from consensus.machines.state.frames import FORMAT
 from consensus.runtime.logs import get_logger
 from consensus.statemachine import MachineIdentity
 from consensus.storage.durable import replace_text
 
-log = get_logger(__name__)
+log = get_logger("consensus.machines.machine_record")
 
 FILE_NAME: Final = "machine.json"
 

@@ -18,7 +18,7 @@ import attrs
 from consensus.codec import ClassTable, InvalidValue, Level, ValueCodec
 from consensus.codec.state.sharing import is_mutable
 from consensus.errors import InvalidCommand
-from consensus.machines.calls import Call, decode_call, encode_call
+from consensus.machines.calls.encoding import Call, decode_call, encode_call
 from consensus.machines.overrides import MARK
 
 BODY: Final = "_raftyard_body"

@@ -31,8 +31,8 @@ from typing import Any, Final, NamedTuple
 from zoneinfo import ZoneInfoNotFoundError
 
 from consensus.codec.kinds.classes import ClassTable
-from consensus.machines.local_times import LocalTime
-from consensus.machines.timer_keys import same_enumerations
+from consensus.machines.timers.keys import same_enumerations
+from consensus.machines.timers.local_times import LocalTime
 
 CHANGE: Final = "@"
 UNLESS_PENDING: Final = f"{CHANGE}?"

@@ -30,8 +30,8 @@ import attrs
 
 from consensus.codec.kinds import models, records
 from consensus.errors import InvalidCommand
-from consensus.machines import iso_times
-from consensus.machines.signatures import Method
+from consensus.machines.calls import iso_times
+from consensus.machines.calls.signatures import Method
 
 FLOAT_DIGITS_MAX: Final = 15
 """A number with more digits may have been rounded when its JSON was parsed."""

@@ -8,7 +8,7 @@ from typing import Final
 
 from consensus.runtime.logs import get_logger
 
-log = get_logger(__name__)
+log = get_logger("consensus.machines.progress")
 
 INTERVAL_S: Final = 3.0
 

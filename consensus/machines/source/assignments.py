@@ -16,7 +16,7 @@ from collections.abc import Iterator
 from types import ModuleType
 from typing import Final
 
-from consensus.machines.fingerprints import repeating
+from consensus.machines.source.fingerprints import repeating
 
 _CHARACTERS_MAX: Final = 200_000
 """Parsing a longer module, such as a generated one, would delay each start."""

@@ -16,10 +16,10 @@ from typing import Any, Final, TypeVar, cast
 
 from consensus.errors import Refused, SnapshotFailed, StorageError, UncertainError
 from consensus.machines.adapter import adapter_of
-from consensus.machines.calls import Call
-from consensus.machines.exceptions import Origin, origin_of
-from consensus.machines.fingerprints import fingerprint, has_changed
-from consensus.machines.tracebacks import announce_failure, last_own_line
+from consensus.machines.calls.encoding import Call
+from consensus.machines.outcomes.exceptions import Origin, origin_of
+from consensus.machines.outcomes.tracebacks import announce_failure, last_own_line
+from consensus.machines.source.fingerprints import fingerprint, has_changed
 from consensus.problems import Code, Problem
 from consensus.runtime.logs import get_logger, without_message
 from consensus.types import Entry, MachineVersion

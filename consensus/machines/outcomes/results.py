@@ -16,12 +16,12 @@ from consensus.codec import SCALARS, InvalidValue, ValueCodec
 from consensus.codec.kinds.protocol import copy_slots
 from consensus.codec.state.copying import Copier, deep_copy
 from consensus.errors import CommandFailed, OutcomeUnknown, Refused
-from consensus.machines.errors import EXCEPTION_KEY
-from consensus.machines.errors import ErrorResult as ErrorResult
-from consensus.machines.errors import portable as portable
-from consensus.machines.exceptions import create_exception, describe_exception
-from consensus.machines.signatures import MethodTable
-from consensus.machines.tracebacks import traceback_text
+from consensus.machines.calls.signatures import MethodTable
+from consensus.machines.outcomes.errors import EXCEPTION_KEY
+from consensus.machines.outcomes.errors import ErrorResult as ErrorResult
+from consensus.machines.outcomes.errors import portable as portable
+from consensus.machines.outcomes.exceptions import create_exception, describe_exception
+from consensus.machines.outcomes.tracebacks import traceback_text
 
 MESSAGE_CHARACTERS_MAX: Final = 1000
 

@@ -18,14 +18,14 @@ from consensus.codec.state.hashing import hash_steps
 from consensus.codec.state.reader import read_steps
 from consensus.codec.state.sampling import check_sample
 from consensus.codec.state.snapshot import JsonSnapshot
-from consensus.machines.frames import read_sections
 from consensus.machines.running import RUNNING, RunningCall
-from consensus.machines.state import (
+from consensus.machines.state.attributes import (
     copy_state,
     get_state,
     put_back,
     set_state,
 )
+from consensus.machines.state.frames import read_sections
 from consensus.machines.storage import ReplaceState
 from consensus.statemachine import (
     BytesSnapshot,

@@ -13,7 +13,7 @@ from types import CodeType
 from typing import Any, Final
 
 from consensus.codec.kinds.modules import has_stable_commands
-from consensus.machines.code import own_functions
+from consensus.machines.source.code import own_functions
 
 _PARSE_ATTEMPTS: Final = 10
 

@@ -1,0 +1,1 @@
+"""A call before it runs: its encoding, the method's signature, and the arguments."""

@@ -1,0 +1,1 @@
+"""Runs a machine's commands and migrations."""

@@ -1,0 +1,1 @@
+"""How a call ends: its result, or an exception with its traceback."""

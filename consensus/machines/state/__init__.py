@@ -1,0 +1,1 @@
+"""A machine's state: its attributes, their snapshots, and what is recorded about them."""

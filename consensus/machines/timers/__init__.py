@@ -1,0 +1,1 @@
+"""The pending timers of a machine, their keys, and their local times."""
