@@ -36,7 +36,7 @@ from chaos.cluster.rpc import CallFailed
 from chaos.cluster.sockets import accepts_connections, connections
 from chaos.cluster.targets.base import Control, Feature, Layout, MemberAddresses, Target
 from chaos.toxid.registry import LinkState
-from consensus.hosting.fault_test import replaced_directories
+from consensus.hosting.start.fault_test import replaced_directories
 from consensus.launcher.ports import ReservedPorts, is_in_use
 from consensus.runtime.clock import CLOCK_FILE, CLOCK_FILE_VARIABLE
 

@@ -16,7 +16,7 @@ from typing import Any, Final
 
 from consensus import MethodMachine
 from consensus.codec import ValueCodec
-from consensus.hosting.loading import load_machine
+from consensus.hosting.program.loading import load_machine
 from consensus.machines.calls.signatures import MethodTable
 from consensus.machines.machine_set import MachineSet
 

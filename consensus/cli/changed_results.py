@@ -20,7 +20,7 @@ from consensus.backup.entries import LoggedCommand
 from consensus.backup.replay import Replay
 from consensus.backup.untagged import loads_untagged
 from consensus.errors import ConsensusError, Halted
-from consensus.hosting.loading import load_machines
+from consensus.hosting.program.loading import load_machines
 from consensus.machines.outcomes.errors import EXCEPTION_KEY
 from consensus.machines.outcomes.results import ErrorResult, dump_result
 from consensus.statemachine import StateMachine

@@ -13,8 +13,8 @@ import click
 from consensus.cli.checker import TIME_LIMIT_S, Check, CheckOutcome
 from consensus.cli.common import EXIT_FAILED, client_settings, fail
 from consensus.errors import ConsensusError
-from consensus.hosting.compatibility import program_label
-from consensus.hosting.loading import load_machines
+from consensus.hosting.program.compatibility import program_label
+from consensus.hosting.program.loading import load_machines
 from consensus.machines.source.sources import source_files
 
 EXIT_NOT_CHECKED: Final = 2

@@ -18,8 +18,8 @@ import click
 
 from consensus.errors import ConsensusError, IncompatibleProgram
 from consensus.group.checks.findings import Findings
-from consensus.hosting.compatibility import check_against
-from consensus.hosting.loading import load_machines
+from consensus.hosting.program.compatibility import check_against
+from consensus.hosting.program.loading import load_machines
 
 TIME_LIMIT_S: Final = 600.0
 

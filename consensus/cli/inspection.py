@@ -23,7 +23,7 @@ from consensus.backup.times import LogTimes
 from consensus.cli.changed_results import RecordingReplay, results_without_skip
 from consensus.cli.common import with_client
 from consensus.errors import ConfigError, Halted
-from consensus.hosting.loading import load_machines
+from consensus.hosting.program.loading import load_machines
 from consensus.remote.client import SyncClient
 from consensus.statemachine import StateMachine
 from consensus.types import Consistency, Position

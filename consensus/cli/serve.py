@@ -19,13 +19,13 @@ from consensus.cli.flags import (
     read_accepted_secret,
     read_secret,
 )
-from consensus.hosting.accepted_secret import AcceptedSecret
 from consensus.hosting.backups import create_schedule
-from consensus.hosting.loading import cluster_token, load_engine_factory, load_machine
-from consensus.hosting.port import ClientPort, MetricsPort
+from consensus.hosting.ports.port import ClientPort, MetricsPort
 from consensus.hosting.process import run_process
+from consensus.hosting.program.loading import cluster_token, load_engine_factory, load_machine
 from consensus.hosting.provider import create_provider
 from consensus.hosting.runner import Runner
+from consensus.hosting.start.accepted_secret import AcceptedSecret
 from consensus.runtime.logoutput import open_standard_streams
 from consensus.runtime.logs import LEVELS, log_to_stdout
 from consensus.runtime.net import descriptors

@@ -10,7 +10,7 @@ from typing import Any, Final
 from consensus.backup.entries import LogFilter
 from consensus.console.development import DevelopmentGroup
 from consensus.errors import ConsensusError
-from consensus.hosting.routing import Request, Route
+from consensus.hosting.ports.routing import Request, Route
 from consensus.remote.client import Client
 from consensus.remote.json_calls import parse_arguments, post_call
 from consensus.remote.wire import BadRequest

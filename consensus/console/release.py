@@ -23,8 +23,8 @@ from consensus.backup.replay import Replay
 from consensus.console.sources import Stamp, record_sources, stamp_of
 from consensus.errors import ConsensusError, StorageError
 from consensus.group.durable import read_checkpoint
-from consensus.hosting.compatibility import check_against, check_start
-from consensus.hosting.loading import load_machine
+from consensus.hosting.program.compatibility import check_against, check_start
+from consensus.hosting.program.loading import load_machine
 from consensus.machines.labels import override_label
 from consensus.statemachine import StateMachine
 

@@ -18,7 +18,7 @@ from typing import Any, Final
 
 from consensus.console.files import API_HEADERS, respond, send_file
 from consensus.errors import ConfigError
-from consensus.hosting.routing import HttpRouter, Receive, Route, Send
+from consensus.hosting.ports.routing import HttpRouter, Receive, Route, Send
 from consensus.launcher.ports import HOST
 from consensus.runtime.net.http1 import Http1Server
 from consensus.runtime.net.sockets import listen

@@ -11,7 +11,7 @@ from typing import Final
 
 from consensus import errors
 from consensus.group.node import Node
-from consensus.hosting.reporter import REQUEST, Reporter
+from consensus.hosting.reports.reporter import REQUEST, Reporter
 from consensus.node.voters import CATCH_UP_S, current_voters, voters_of
 from consensus.runtime.logs import get_logger
 from consensus.runtime.timeouts import CHANGE_TIMEOUT_S

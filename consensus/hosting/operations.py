@@ -24,11 +24,12 @@ from consensus.errors import (
 )
 from consensus.group.failures import messages, notes
 from consensus.group.switch.rules import Trial
-from consensus.hosting import leader, wildcards
+from consensus.hosting import leader
 from consensus.hosting.backups import backup_blocks
 from consensus.hosting.log_reader import LogReader
 from consensus.hosting.member_operations import MemberOperations, metrics_text
 from consensus.hosting.runner import Runner
+from consensus.hosting.start import wildcards
 from consensus.operations import TIMEOUT_S, Health, check_page
 from consensus.problems import Code, Problem
 from consensus.report import GroupReport, PendingTimer

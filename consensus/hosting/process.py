@@ -19,7 +19,7 @@ from consensus.runtime.system.processes import on_stop
 from consensus.runtime.system.systemd import ServiceNotifier
 
 with needs_extra("server"):
-    from consensus.hosting.port import ClientPort
+    from consensus.hosting.ports.port import ClientPort
 
 log = get_logger(__name__)
 

@@ -22,10 +22,10 @@ from consensus.engines.native.startup.bootstrap import (
 from consensus.engines.native.startup.identity import may_not_found_reason
 from consensus.errors import ConfigError, Halted, Stopped, StorageError
 from consensus.group.node import Node
-from consensus.hosting import addresses, joining, wildcards
-from consensus.hosting.engines import create_engine, native_engine
-from consensus.hosting.exposure import check_peer_port
 from consensus.hosting.runner import EngineProvider
+from consensus.hosting.start import addresses, joining, wildcards
+from consensus.hosting.start.engines import create_engine, native_engine
+from consensus.hosting.start.exposure import check_peer_port
 from consensus.problems import Problem
 from consensus.runtime.concurrency.supervisor import TaskSupervisor
 from consensus.runtime.logs import get_logger

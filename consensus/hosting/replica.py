@@ -127,11 +127,11 @@ class Replica(ThreadedMember):
         switch_interval_s: float | None = None,
         **engine_options: Unpack[MemberOptions],
     ) -> None:
-        from consensus.hosting.accepted_secret import AcceptedSecret
         from consensus.hosting.backups import create_schedule
-        from consensus.hosting.fault_test import current_fault_test
         from consensus.hosting.provider import create_provider
         from consensus.hosting.runner import Runner
+        from consensus.hosting.start.accepted_secret import AcceptedSecret
+        from consensus.hosting.start.fault_test import current_fault_test
         from consensus.machines.machine_set import MachineSet
         from consensus.runtime.security.credentials import context_of_client_port
 
@@ -146,7 +146,7 @@ class Replica(ThreadedMember):
             if address is not None:
                 check_address(argument, address)
                 with needs_extra("server"):
-                    importlib.import_module("consensus.hosting.port")
+                    importlib.import_module("consensus.hosting.ports.port")
         check_switch_interval(switch_interval_s)
         settings = MemberSettings(
             name=self.name,
@@ -184,7 +184,7 @@ class Replica(ThreadedMember):
                 accepted_secret=accepted,
             )
             if client_address or metrics_address or fault_test:
-                from consensus.hosting.port import ClientPort, MetricsPort
+                from consensus.hosting.ports.port import ClientPort, MetricsPort
 
                 if client_address:
                     runner.ports.append(ClientPort(runner, [client_address], client_tls))

@@ -23,14 +23,14 @@ from consensus.group.expiries import propose_due_commands
 from consensus.group.failures import messages
 from consensus.group.node import Node
 from consensus.group.time.pending_calls import PENDING_TIMERS, PendingCallWatch
-from consensus.hosting import membership
-from consensus.hosting.accepted_secret import AcceptedSecret
 from consensus.hosting.backups import BackupSchedule
-from consensus.hosting.compatibility import check_backup, check_start
 from consensus.hosting.leader import POLL_S, LeaderService, transfer_before_stop
-from consensus.hosting.reporter import Reporter
+from consensus.hosting.program.compatibility import check_backup, check_start
+from consensus.hosting.program.trial import Trials, check_trial_timeout
+from consensus.hosting.reports import membership
+from consensus.hosting.reports.reporter import Reporter
+from consensus.hosting.start.accepted_secret import AcceptedSecret
 from consensus.hosting.stuck_leader import leave_leadership_when_stuck
-from consensus.hosting.trial import Trials, check_trial_timeout
 from consensus.machines.adapter import adapter_of
 from consensus.machines.machine_set import MachineSet
 from consensus.problems import Code, Problem

@@ -13,8 +13,8 @@ from typing import cast
 from consensus.calls.callers import BlockingCaller
 from consensus.engine import Engine
 from consensus.errors import Stopped
-from consensus.hosting.exposure import check_peer_port
 from consensus.hosting.runner import EngineProvider, Runner
+from consensus.hosting.start.exposure import check_peer_port
 from consensus.hosting.threaded import RunnerThread, ThreadedMember
 from consensus.node.node import READ_TIMEOUT_S
 from consensus.runtime.concurrency.starvation import check_switch_interval

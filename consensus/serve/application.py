@@ -1,5 +1,5 @@
-"""Former location of names in ``consensus.hosting.application``."""
+"""Former location of names in ``consensus.hosting.ports.application``."""
 
-from consensus.hosting.application import SERVE_STATE_VARIABLE, describe
+from consensus.hosting.ports.application import SERVE_STATE_VARIABLE, describe
 
 __all__ = ["SERVE_STATE_VARIABLE", "describe"]

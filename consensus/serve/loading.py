@@ -1,5 +1,5 @@
-"""Former location of ``consensus.hosting.loading``."""
+"""Former location of ``consensus.hosting.program.loading``."""
 
-from consensus.hosting.loading import cluster_token, load_machine
+from consensus.hosting.program.loading import cluster_token, load_machine
 
 __all__ = ["cluster_token", "load_machine"]

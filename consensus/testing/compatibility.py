@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from consensus.hosting.compatibility import check_against
+from consensus.hosting.program.compatibility import check_against
 from consensus.machines.adapter import require_machine
 from consensus.statemachine import StateMachine
 

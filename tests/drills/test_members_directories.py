@@ -6,7 +6,7 @@ import shutil
 import pytest
 
 from consensus import ConfigError, Replica, StorageError
-from consensus.hosting import joining
+from consensus.hosting.start import joining
 from tests.consensus.served import Notes
 from tests.drills.members import TIMEOUT_S, any_origin, group  # noqa: F401
 

@@ -27,8 +27,8 @@ from chaos.cluster.targets.base import (
 from chaos.imports import import_environment
 from consensus.client import Client
 from consensus.errors import ConfigError, ConsensusError
-from consensus.hosting.application import SERVE_STATE_VARIABLE
-from consensus.hosting.loading import load_machine
+from consensus.hosting.ports.application import SERVE_STATE_VARIABLE
+from consensus.hosting.program.loading import load_machine
 from consensus.problems import Code
 from consensus.remote.wire import BadRequest
 

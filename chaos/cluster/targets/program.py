@@ -11,8 +11,8 @@ from chaos.cluster.targets.base import Api, Launch, Layout, Target, TargetUnavai
 from chaos.cluster.targets.commandline import CommandLine
 from chaos.cluster.targets.machine import MachineControl, engine_options
 from consensus.client import Client
-from consensus.hosting.application import SERVE_STATE_VARIABLE
-from consensus.hosting.fault_test import FaultTest
+from consensus.hosting.ports.application import SERVE_STATE_VARIABLE
+from consensus.hosting.start.fault_test import FaultTest
 from consensus.runtime.net.addresses import split_address
 
 PLACEHOLDERS: Final = ("name", "address", "members", "named_members", "directory", "port")

@@ -15,5 +15,5 @@ A program has a *label*, and the label of the group is replicated state::
 | ``layouts`` | hashes the names that a program stores |
 | ``messages`` | the texts of problems and refusals |
 
-A trial needs a second node, so it is in ``hosting.trial``.
+A trial needs a second node, so it is in ``hosting.program.trial``.
 """

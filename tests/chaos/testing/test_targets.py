@@ -20,7 +20,7 @@ from chaos.cli import main
 from chaos.runner.cell import run_command
 from chaos.runner.origin import recorded_target
 from consensus import ConfigError, Replica
-from consensus.hosting.fault_test import FAULT_TEST_VARIABLE
+from consensus.hosting.start.fault_test import FAULT_TEST_VARIABLE
 from tests.chaos.testing import targets
 
 OWN = targets.__name__

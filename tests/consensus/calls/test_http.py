@@ -11,7 +11,7 @@ import pytest
 
 from consensus import InvalidCommand, MethodMachine, ReadFailed, Replica, SyncClient, query
 from consensus.group.calls import headers as call_headers
-from consensus.hosting import routing
+from consensus.hosting.ports import routing
 from consensus.launcher.ports import free_addresses
 from consensus.remote import wire
 from consensus.remote.frames import UPGRADE_REQUEST

@@ -33,7 +33,7 @@ class Shop(MethodMachine):
 
 @pytest.fixture(autouse=True)
 def _short_times(monkeypatch):
-    monkeypatch.setattr("consensus.hosting.reporter.INTERVAL_S", 0.1)
+    monkeypatch.setattr("consensus.hosting.reports.reporter.INTERVAL_S", 0.1)
     monkeypatch.setattr("consensus.report.STUCK_CONSUMER_S", 0.05)
 
 

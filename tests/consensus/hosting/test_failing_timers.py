@@ -9,7 +9,7 @@ import pytest
 from consensus import CommandFailed, MethodMachine, Refused, Table, command, context
 from consensus.backup.scrub import scrub_backup
 from consensus.group.time import failing
-from consensus.hosting.reporter import without_timer_keys
+from consensus.hosting.reports.reporter import without_timer_keys
 from consensus.problems import Code
 from consensus.testing import ReplicaGroup
 from statemachines.sqlite import SqliteMachine

@@ -9,7 +9,7 @@ from prometheus_client import CollectorRegistry
 from consensus import ConfigError, ConsensusError, Refused, Replica, proxy
 from consensus.client import SyncClient
 from consensus.engines.native import NativeEngine
-from consensus.hosting.exposure import warn_if_unprotected
+from consensus.hosting.start.exposure import warn_if_unprotected
 from consensus.launcher.ports import free_addresses
 from consensus.runtime.security.secret import secret_contexts
 from consensus.sync import SyncNode

@@ -17,7 +17,7 @@ from consensus import (
     with_options,
 )
 from consensus.client import SyncClient
-from consensus.hosting import joining
+from consensus.hosting.start import joining
 from consensus.runtime.net.addresses import split_address
 from consensus.runtime.security.secret import secret_contexts
 from consensus.storage.host_record import HostRecord

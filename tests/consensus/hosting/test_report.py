@@ -8,7 +8,7 @@ import httpx
 import pytest
 
 from consensus import ConfigError, GroupReport, MethodMachine, ReadFailed, command, context
-from consensus.hosting import reporter
+from consensus.hosting.reports import reporter
 from consensus.problems import Code
 from consensus.remote.reports import combine
 from consensus.report import BackupReport, MemberDetails, MemberView, from_json

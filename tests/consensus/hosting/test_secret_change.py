@@ -13,7 +13,7 @@ from types import SimpleNamespace
 import pytest
 
 from consensus import ConfigError, ConsensusError, Replica, SyncClient, create_credential, proxy
-from consensus.hosting.accepted_secret import AcceptedSecret
+from consensus.hosting.start.accepted_secret import AcceptedSecret
 from consensus.launcher.ports import free_addresses
 from consensus.runtime.security.credentials import context_of_client
 from consensus.runtime.security.rights import Right, right_of

@@ -12,10 +12,10 @@ import pytest
 
 from consensus import Client, Node, Replica, proxy
 from consensus.console.server import serving
-from consensus.hosting.engines import create_engine
-from consensus.hosting.port import ClientPort, MetricsPort
+from consensus.hosting.ports.port import ClientPort, MetricsPort
 from consensus.hosting.provider import create_provider
 from consensus.hosting.runner import Runner
+from consensus.hosting.start.engines import create_engine
 from consensus.launcher.ports import free_addresses
 from consensus.runtime.net.addresses import split_address
 from consensus.runtime.net.http1 import Http1Server

@@ -31,7 +31,7 @@ from consensus import (
 )
 from consensus.cli.app import main
 from consensus.group.calls import headers
-from consensus.hosting.application import SERVE_STATE_VARIABLE, ClientApplication
+from consensus.hosting.ports.application import SERVE_STATE_VARIABLE, ClientApplication
 from consensus.launcher.ports import free_addresses
 from consensus.machines.calls.encoding import encode_call
 from consensus.operations import Operations

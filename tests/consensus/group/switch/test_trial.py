@@ -182,7 +182,7 @@ def test_a_trial_that_has_ended_the_process_is_repeated_later(replica_group, mon
         started.set()
         crashed.wait(WAIT_S)
 
-    monkeypatch.setattr("consensus.hosting.trial.RETRY_S", 3 if remedy == "wait" else 600)
+    monkeypatch.setattr("consensus.hosting.program.trial.RETRY_S", 3 if remedy == "wait" else 600)
     group = begun(replica_group, with_sales("v1"), size=1)
     redeploy(group, with_sales("v2", convert=run_until_crash))
     assert started.wait(WAIT_S)

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 
 from consensus.errors import ChangeRefused, ConfigError
-from consensus.hosting.exposure import is_loopback
+from consensus.hosting.start.exposure import is_loopback
 from consensus.runtime.net.addresses import AddressError
 from consensus.runtime.net.sockets import is_wildcard
 from consensus.settings import MemberSettings

@@ -18,7 +18,7 @@ from typing import Final
 import attrs
 
 from consensus.errors import ConfigError
-from consensus.hosting.engines import peer_tls
+from consensus.hosting.start.engines import peer_tls
 from consensus.problems import Code, Problem
 from consensus.runtime.net.sockets import client_host
 from consensus.runtime.security.credentials import context_of_client_port, credential_contexts

@@ -16,13 +16,14 @@ import attrs
 
 from consensus.backup.entries import LogFilter
 from consensus.errors import ConfigError, QueueFull, Stopped
-from consensus.hosting import membership, metrics
-from consensus.hosting.browsing import StateBrowser
-from consensus.hosting.call_routes import CallRoutes
-from consensus.hosting.capturing import capture_state
+from consensus.hosting import metrics
 from consensus.hosting.operations import LocalOperations
-from consensus.hosting.reporter import without_timer_keys
-from consensus.hosting.routing import HttpRouter, Request, Response, json_response
+from consensus.hosting.ports.browsing import StateBrowser
+from consensus.hosting.ports.call_routes import CallRoutes
+from consensus.hosting.ports.capturing import capture_state
+from consensus.hosting.ports.routing import HttpRouter, Request, Response, json_response
+from consensus.hosting.reports import membership
+from consensus.hosting.reports.reporter import without_timer_keys
 from consensus.hosting.runner import Runner
 from consensus.problems import problem_fields
 from consensus.remote.wire import (

@@ -6,7 +6,7 @@ import asyncio
 from typing import Any, Final
 
 from consensus.errors import Unsupported
-from consensus.hosting.routing import Request
+from consensus.hosting.ports.routing import Request
 from consensus.hosting.runner import Runner
 from consensus.machines.adapter import adapter_of
 from consensus.machines.machine_set import MachineSet

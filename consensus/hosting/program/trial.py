@@ -41,7 +41,7 @@ from consensus.storage.json_file import JsonFile
 if TYPE_CHECKING:
     from consensus.backup.migrations import TrialRun
 
-log = get_logger(__name__)
+log = get_logger("consensus.hosting.trial")
 
 RETRY_S: Final = 60.0
 """After a trial has ended the process, the member answers for so long before it tries again."""

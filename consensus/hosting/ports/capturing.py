@@ -8,7 +8,7 @@ from typing import Final
 
 from consensus.calls.member.link import NodeLink
 from consensus.group.node import Node
-from consensus.hosting.routing import Request, Response
+from consensus.hosting.ports.routing import Request, Response
 from consensus.remote.wire import BadRequest
 from consensus.statemachine import releasing
 

@@ -8,7 +8,7 @@ from typing import Any
 from consensus.backup.untagged import loads_untagged
 from consensus.errors import InvalidCommand
 from consensus.group.node import Node
-from consensus.hosting.routing import Request
+from consensus.hosting.ports.routing import Request
 from consensus.machines.calls.arguments import Converter, describe_method, unconverted_records
 from consensus.machines.calls.encoding import Call, decode_call, prefix_of
 from consensus.machines.calls.signatures import Method, MethodTable

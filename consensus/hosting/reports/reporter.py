@@ -19,8 +19,8 @@ from consensus import __version__
 from consensus.errors import ConsensusError
 from consensus.group.service import LeaderRequest
 from consensus.group.switch.rules import latest_state
-from consensus.hosting.failing_timers import failing_timers
-from consensus.hosting.membership import refusal_of
+from consensus.hosting.reports.failing_timers import failing_timers
+from consensus.hosting.reports.membership import refusal_of
 from consensus.problems import Code, Problem
 from consensus.report import (
     CommandCounts,

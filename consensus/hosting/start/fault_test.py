@@ -18,7 +18,7 @@ from consensus.errors import ConfigError
 from consensus.runtime.logs import get_logger
 from consensus.settings import MemberSettings
 
-log = get_logger(__name__)
+log = get_logger("consensus.hosting.fault_test")
 
 FAULT_TEST_VARIABLE: Final = "RAFTYARD_FAULT_TEST"
 

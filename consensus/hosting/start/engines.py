@@ -12,7 +12,7 @@ from consensus.engines.local import LocalEngine
 from consensus.engines.native import NativeEngine
 from consensus.engines.native.options import EngineOptions
 from consensus.errors import ConfigError
-from consensus.hosting.exposure import check_peer_port
+from consensus.hosting.start.exposure import check_peer_port
 from consensus.raft.changes import MEMBERS_MAX
 from consensus.runtime.security.secret import secret_bytes, secret_contexts
 from consensus.settings import MemberSettings

@@ -10,8 +10,8 @@ from typing import Any, Final
 from consensus.calls.member.link import NodeLink
 from consensus.errors import CommandFailed, InvalidCommand, Refused
 from consensus.group.calls import headers
-from consensus.hosting.conversion import CallConversion, describe_methods
-from consensus.hosting.routing import Request, Route
+from consensus.hosting.ports.conversion import CallConversion, describe_methods
+from consensus.hosting.ports.routing import Request, Route
 from consensus.machines.outcomes.large import is_large, outside_loop
 from consensus.machines.outcomes.results import ErrorResult, raise_error
 from consensus.remote import wire

@@ -28,7 +28,7 @@ from consensus.runtime.net.request_limits import TOO_MANY_BYTES, UnfinishedReque
 from consensus.runtime.security.rights import Right, needed_by, require
 from consensus.statemachine import T
 
-log = get_logger(__name__)
+log = get_logger("consensus.hosting.routing")
 
 _ENCODER: Final = json.JSONEncoder()
 

@@ -11,7 +11,7 @@ from consensus.errors import ConfigError
 from consensus.runtime.logs import get_logger
 from consensus.runtime.net.addresses import split_address
 
-log = get_logger(__name__)
+log = get_logger("consensus.hosting.exposure")
 
 
 def check_peer_port(engine: Engine) -> None:

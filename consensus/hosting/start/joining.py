@@ -20,8 +20,8 @@ from consensus.engines.native.startup.bootstrap import store_joined_group
 from consensus.group.failures import messages
 from consensus.group.failures.votes import QUESTION
 from consensus.group.node import Node
-from consensus.hosting import wildcards
-from consensus.hosting.engines import peer_tls
+from consensus.hosting.start import wildcards
+from consensus.hosting.start.engines import peer_tls
 from consensus.problems import Code, Problem
 from consensus.runtime.net.sockets import is_wildcard
 from consensus.runtime.timeouts import CHANGE_TIMEOUT_S, READ_TIMEOUT_S

@@ -9,9 +9,9 @@ import time
 from collections.abc import Sequence
 
 from consensus.errors import ConfigError
-from consensus.hosting.application import ClientApplication, MonitoringApplication
-from consensus.hosting.exposure import warn_if_unprotected
+from consensus.hosting.ports.application import ClientApplication, MonitoringApplication
 from consensus.hosting.runner import Runner
+from consensus.hosting.start.exposure import warn_if_unprotected
 from consensus.remote.server import CallServer
 from consensus.remote.unread import AnswerBuffer
 from consensus.runtime.net.addresses import split_address

@@ -1,0 +1,1 @@
+"""Builds the report of a group, which ``raftyard status`` shows."""

@@ -1,0 +1,1 @@
+"""What a member decides and checks at its start: engine, addresses, secrets and joining."""
