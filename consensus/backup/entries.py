@@ -23,7 +23,7 @@ from consensus.backup.untagged import loads_untagged
 from consensus.errors import ConfigError, InvalidCommand
 from consensus.group.calls import headers
 from consensus.group.events.consumers import CONSUMERS
-from consensus.group.switch.entries import without_program_headers
+from consensus.group.program.switch.entries import without_program_headers
 from consensus.group.time.schedule import TIME
 from consensus.machines.calls.encoding import decode_call
 from consensus.machines.commands.versions import is_activation

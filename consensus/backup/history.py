@@ -25,7 +25,7 @@ from consensus.errors import InvalidCommand, ReadFailed, StorageError, Unsupport
 from consensus.group.calls import headers
 from consensus.group.failures.notes import Notes
 from consensus.group.failures.votes import PREFIX, Ballot, Verdict, Vote
-from consensus.group.switch.entries import without_program_headers
+from consensus.group.program.switch.entries import without_program_headers
 from consensus.raft.configuration import Configuration
 from consensus.runtime.concurrency.threads import in_thread
 from consensus.runtime.system.files import open_descriptor, pread, try_lock

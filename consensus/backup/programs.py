@@ -7,8 +7,8 @@ from collections.abc import Collection, Iterator
 from operator import attrgetter
 
 from consensus.backup.history import StoredHistory, paced
-from consensus.group.switch.entries import LabelledCommand, digest_of, read_entry
-from consensus.group.switch.rules import Kind, SwitchState, SwitchStep
+from consensus.group.program.switch.entries import LabelledCommand, digest_of, read_entry
+from consensus.group.program.switch.rules import Kind, SwitchState, SwitchStep
 from consensus.storage.program_record import Digests, ProgramRecord, is_same_program
 
 

@@ -15,7 +15,7 @@ from consensus.engines.local import LocalEngine, LocalLog
 from consensus.errors import ConsensusError, Halted, ProposalDropped, Stopped
 from consensus.group.checks.checking import hashes_of
 from consensus.group.node import Node
-from consensus.group.recorder import digests_of
+from consensus.group.program.recorder import digests_of
 from consensus.machines.commands.versions import is_activation
 from consensus.machines.labels import label_of
 from consensus.statemachine import StateMachine

@@ -21,8 +21,8 @@ from consensus.backup.dropped import DroppedValues, mentioned
 from consensus.backup.file import BackupReader, open_backup, storage_errors, write_backup
 from consensus.backup.remnants import Remnants, described
 from consensus.errors import ConfigError, IncompatibleProgram, StorageError
-from consensus.group.checks.programs import describe_program
-from consensus.group.compatibility import CompatibilityCheck, StoredData
+from consensus.group.descriptions.programs import describe_program
+from consensus.group.program.compatibility import CompatibilityCheck, StoredData
 from consensus.machines.adapter import adapter_of, require_machine
 from consensus.machines.machine_set import MachineSet
 from consensus.machines.router import PROGRAM, Router, SingleRouter

@@ -15,7 +15,7 @@ from consensus.backup.history import StoredHistory, paced
 from consensus.errors import InvalidCommand, StorageError
 from consensus.group.calls import headers
 from consensus.group.durable import read_checkpoint
-from consensus.group.switch.entries import without_program_headers
+from consensus.group.program.switch.entries import without_program_headers
 from consensus.group.time.schedule import TIME
 from consensus.machines.calls.encoding import decode_call, prefix_of
 from consensus.machines.state.frames import read_sections

@@ -17,7 +17,7 @@ from typing import Any, Final, NamedTuple
 import click
 
 from consensus.errors import ConsensusError, IncompatibleProgram
-from consensus.group.checks.findings import Findings
+from consensus.group.descriptions.findings import Findings
 from consensus.hosting.program.compatibility import check_against
 from consensus.hosting.program.loading import load_machines
 

@@ -37,7 +37,7 @@ from consensus.cli.rollout import (
     reasons_to_wait,
 )
 from consensus.errors import ConsensusError, SwitchRefused
-from consensus.group.switch.messages import program
+from consensus.group.program.switch.messages import program
 from consensus.remote.client import SyncClient
 from consensus.report import GroupReport
 

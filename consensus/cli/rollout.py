@@ -14,7 +14,7 @@ import click
 
 from consensus.cli.common import EXIT_FAILED, EXIT_UNKNOWN
 from consensus.errors import ReadFailed, SwitchRefused
-from consensus.group.switch.messages import program, without_abort
+from consensus.group.program.switch.messages import program, without_abort
 from consensus.problems import COMMANDS_WAIT_CODES, Code, Problem, Severity
 from consensus.remote.client import SyncClient
 from consensus.report import GroupReport, MemberDetails

@@ -13,7 +13,7 @@ from consensus.cli.checker import Check
 from consensus.cli.common import client_options, client_settings, fail
 from consensus.cli.deployment import Deployment, begin
 from consensus.cli.rollout import STILL_OPEN, DeployCommand, DeploymentFailed, Exit, Rollout
-from consensus.group.switch.messages import program
+from consensus.group.program.switch.messages import program
 from consensus.remote.client import SyncClient
 
 BACKUP_TIMEOUT_S: Final = 30.0

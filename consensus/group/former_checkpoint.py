@@ -10,7 +10,7 @@ from pathlib import Path
 
 from consensus.group.durable import CHECKPOINT_FILE, Checkpoint, read_checkpoint
 from consensus.group.machine import GroupMachine
-from consensus.group.switch.entries import SWITCH, read_section
+from consensus.group.program.switch.entries import SWITCH, read_section
 from consensus.machines.state.frames import read_sections
 from consensus.statemachine import run_steps
 from consensus.storage.durable import sync_directory

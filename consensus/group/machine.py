@@ -18,9 +18,9 @@ from consensus.group.calls import headers
 from consensus.group.checks.capture import StateCapture
 from consensus.group.events.history import EventHistory
 from consensus.group.failures.votes import NO_EFFECT, UNKNOWN_EFFECT, effect_of
+from consensus.group.program.switch.gate import OtherProgram
 from consensus.group.runs import PLAIN_CODEC, Run, RunBuilder
 from consensus.group.service import Service
-from consensus.group.switch.gate import OtherProgram
 from consensus.group.time.schedule import TIME
 from consensus.machines.adapter import Adapter
 from consensus.machines.outcomes.errors import UncertainFailure

@@ -23,7 +23,7 @@ from consensus.errors import (
     SnapshotFailed,
 )
 from consensus.group.failures import messages, notes
-from consensus.group.switch.rules import Trial
+from consensus.group.program.switch.rules import Trial
 from consensus.hosting import leader
 from consensus.hosting.backups import backup_blocks
 from consensus.hosting.log_reader import LogReader

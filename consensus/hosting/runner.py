@@ -17,12 +17,12 @@ from consensus.engine import Engine
 from consensus.engines.native import NativeEngine
 from consensus.errors import ConfigError, ConsensusError, Halted, ReadFailed, Stopped, StorageError
 from consensus.group import discarded
-from consensus.group.checks.findings import Findings
+from consensus.group.descriptions.findings import Findings
 from consensus.group.durable import MACHINES_DIRECTORY
 from consensus.group.expiries import propose_due_commands
 from consensus.group.failures import messages
 from consensus.group.node import Node
-from consensus.group.time.pending_calls import PENDING_TIMERS, PendingCallWatch
+from consensus.group.program.pending_calls import PENDING_TIMERS, PendingCallWatch
 from consensus.hosting.backups import BackupSchedule
 from consensus.hosting.leader import POLL_S, LeaderService, transfer_before_stop
 from consensus.hosting.program.compatibility import check_backup, check_start

@@ -9,9 +9,9 @@ from collections.abc import Collection, Mapping
 from typing import Final
 
 from consensus.errors import ConsensusError
-from consensus.group.checks.differences import StateDifferences
-from consensus.group.checks.reports import MemberReport, ReportTable
 from consensus.group.node import Node
+from consensus.group.reports.differences import StateDifferences
+from consensus.group.reports.table import MemberReport, ReportTable
 from consensus.hosting.replica import Replica
 from consensus.statemachine import Steps
 

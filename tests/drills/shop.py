@@ -185,7 +185,7 @@ def _showing(last):
 @pytest.fixture
 def drill(tmp_path, monkeypatch):
     monkeypatch.setattr("consensus.group.checks.hashing.INTERVAL_MS_MAX", 1024)
-    monkeypatch.setattr("consensus.group.checks.exchange.INTERVAL_S", 0.5)
+    monkeypatch.setattr("consensus.group.reports.exchange.INTERVAL_S", 0.5)
     monkeypatch.syspath_prepend(tmp_path)  # for the commands that import a release in a child
     with contextlib.ExitStack() as cleanup:
         yield Drill(tmp_path, monkeypatch, cleanup)

@@ -7,7 +7,7 @@ import itertools
 import pytest
 
 from consensus import Replica, SnapshotFailed, context
-from consensus.group.versions.activation import Activation
+from consensus.group.program.versions.activation import Activation
 from consensus.machines.commands import runner as commands
 from consensus.machines.outcomes.exceptions import Origin
 from consensus.testing.lifecycle import History, Lifecycle, Result, Setup, Step

@@ -4,7 +4,7 @@ import contextlib
 import shutil
 from pathlib import Path
 
-from consensus.group.checks.reports import ReportTable
+from consensus.group.reports.table import ReportTable
 from consensus.storage.directory import DataDirectory
 
 STORED = Path(__file__).parent / "stored"

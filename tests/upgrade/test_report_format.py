@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from consensus.group.checks.reports import ReportTable
+from consensus.group.reports.table import ReportTable
 from consensus.report import GroupReport, from_json
 
 STORED = Path(__file__).parent / "stored"

@@ -12,7 +12,7 @@ from unittest import mock
 
 import pytest
 
-from tests.consensus.group.switch.programs import on_disk
+from tests.consensus.group.program.switch.programs import on_disk
 from tests.upgrade.switch_samples import opened
 
 SAMPLE = Path(__file__).parent / "stored" / "switch-1.tar.xz"

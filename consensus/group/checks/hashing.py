@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Final
 
 from consensus.codec.state.hashing import DeferredHashes
 from consensus.errors import DataDamaged
-from consensus.group.checks.reports import StateHashes
+from consensus.group.reports.table import StateHashes
 from consensus.runtime.concurrency.steps import wait_step
 from consensus.runtime.logs import get_logger
 from consensus.statemachine import Hashes, StateSnapshot, Steps, T, digest_steps

@@ -11,14 +11,6 @@ from functools import partial
 from typing import Any, Final
 
 from consensus.errors import InvalidCommand, SnapshotFailed
-from consensus.group.checks import reports
-from consensus.group.checks.differences import (
-    StateDifferences,
-    code_differences,
-    diverging_calls,
-    environment_differences,
-)
-from consensus.group.checks.exchange import Exchange
 from consensus.group.checks.hashing import StateHasher
 from consensus.group.checks.observer import (
     UNSTORABLE,
@@ -27,7 +19,8 @@ from consensus.group.checks.observer import (
     unstorable_problem,
 )
 from consensus.group.checks.problems import Problems
-from consensus.group.checks.programs import (
+from consensus.group.checks.replay import UNDO_REPLAY, ReplayCheck
+from consensus.group.descriptions.programs import (
     Program,
     changed_attributes,
     changed_classes,
@@ -35,9 +28,16 @@ from consensus.group.checks.programs import (
     describe_program,
     unreadable_attributes,
 )
-from consensus.group.checks.replay import UNDO_REPLAY, ReplayCheck
-from consensus.group.checks.reports import REPORTED_HASHES, MemberReport, ReportTable, StateHashes
 from consensus.group.gate import Gate
+from consensus.group.reports import table as reports
+from consensus.group.reports.differences import (
+    StateDifferences,
+    code_differences,
+    diverging_calls,
+    environment_differences,
+)
+from consensus.group.reports.exchange import Exchange
+from consensus.group.reports.table import REPORTED_HASHES, MemberReport, ReportTable, StateHashes
 from consensus.group.service import AppliedState, Service
 from consensus.machines.adapter import Adapter
 from consensus.machines.calls.encoding import decode_call

@@ -10,10 +10,10 @@ import math
 from pathlib import Path
 from typing import Any, Final
 
-from consensus.group.checks.differences import hash_equally, layouts_of
 from consensus.group.checks.problems import Problems
-from consensus.group.checks.programs import Program
-from consensus.group.checks.reports import StateHashes
+from consensus.group.descriptions.programs import Program
+from consensus.group.reports.differences import hash_equally, layouts_of
+from consensus.group.reports.table import StateHashes
 from consensus.problems import Code, Problem
 from consensus.storage.json_file import JsonFile
 

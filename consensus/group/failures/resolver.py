@@ -23,7 +23,7 @@ The states of a member:
 | held | the next command has ``pause_at``, a skip request or an earlier vote | a verdict |
 | voting | the failure has no verdict | a verdict |
 | needs a state | the member's effect is not that of the verdict | a snapshot, or a skip |
-| blocked | the next entry belongs to another program (``group/switch``) | a snapshot |
+| blocked | the next entry belongs to another program (``group/program/switch``) | a snapshot |
 
 In the last four the member is paused (``Pauses.current``), and its ``Voter`` votes or requests
 the state. A *marked* command passes ``hold`` and then ``settle``; a command that fails passes only

@@ -19,9 +19,9 @@ from typing import Any, Final
 from consensus.codec import ValueCodec
 from consensus.codec.kinds.records import UNSET, layout_of
 from consensus.codec.reading.decoding import class_of_tag
-from consensus.group.checks.differences import hash_equally, layouts_of
 from consensus.group.checks.monitor import TICK_S, Monitor
-from consensus.group.checks.reports import REPORTED_HASHES
+from consensus.group.reports.differences import hash_equally, layouts_of
+from consensus.group.reports.table import REPORTED_HASHES
 from consensus.machines.calls.encoding import decode_call
 from consensus.machines.router import Router
 from consensus.machines.timers.pending import Timer

@@ -19,14 +19,14 @@ from consensus.backup.history import StoredHistory, StoredState, read_history
 from consensus.engines.native.startup.startup import REPLACING
 from consensus.errors import ConsensusError, IncompatibleProgram, StorageError, Unsupported
 from consensus.group.attachment import takes_calls
-from consensus.group.checks import reports
-from consensus.group.checks.findings import Change, Findings
-from consensus.group.compatibility import CompatibilityCheck, StoredData
+from consensus.group.descriptions.findings import Change, Findings
 from consensus.group.durable import read_checkpoint
 from consensus.group.failures.notes import Notes
 from consensus.group.failures.votes import Outcome
 from consensus.group.former_checkpoint import former_checkpoint
 from consensus.group.plain import plain_files
+from consensus.group.program.compatibility import CompatibilityCheck, StoredData
+from consensus.group.reports import table as reports
 from consensus.machines.adapter import adapter_of
 from consensus.machines.labels import label_of
 from consensus.machines.machine_set import MachineSet

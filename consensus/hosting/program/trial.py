@@ -24,10 +24,10 @@ from consensus.backup.stored_state import BackupSource, backup_source
 from consensus.errors import ConfigError, ConsensusError, ReadFailed, StateUnavailable, StorageError
 from consensus.group.durable import CHECKPOINT_FILE, MACHINES_DIRECTORY
 from consensus.group.node import Node
-from consensus.group.switch import messages
-from consensus.group.switch.kept_backup import BackupNote
-from consensus.group.switch.layouts import layout_digest
-from consensus.group.switch.rules import SwitchState, Trial
+from consensus.group.program.switch import messages
+from consensus.group.program.switch.kept_backup import BackupNote
+from consensus.group.program.switch.layouts import layout_digest
+from consensus.group.program.switch.rules import SwitchState, Trial
 from consensus.hosting.backups import encode_blocks
 from consensus.machines.adapter import Adapter
 from consensus.machines.durable import DurableAdapter

@@ -17,8 +17,8 @@ import attrs
 
 from consensus import __version__
 from consensus.errors import ConsensusError
+from consensus.group.program.switch.rules import latest_state
 from consensus.group.service import LeaderRequest
-from consensus.group.switch.rules import latest_state
 from consensus.hosting.reports.failing_timers import failing_timers
 from consensus.hosting.reports.membership import refusal_of
 from consensus.problems import Code, Problem

@@ -19,7 +19,7 @@ from consensus.codec import ClassTable, InvalidValue, Level, ValueCodec
 from consensus.codec.state.hashing import hash_steps
 from consensus.codec.state.reader import read_steps
 from consensus.codec.state.sampling import check_sample
-from consensus.group.checks.shapes import changed_meaning, shapes_of
+from consensus.group.descriptions.shapes import changed_meaning, shapes_of
 from consensus.machines.calls.encoding import Call
 from consensus.machines.queries.lookups import default_sizes, undo_defaults
 from tests.consensus.codec import ordinary

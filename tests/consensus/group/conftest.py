@@ -4,8 +4,9 @@ import pytest
 
 from consensus import Node
 from consensus.engines.local import LocalEngine, LocalLog
-from consensus.group.checks import exchange, hashing, monitor
-from consensus.group.versions import admission
+from consensus.group.checks import hashing, monitor
+from consensus.group.program.versions import admission
+from consensus.group.reports import exchange
 from tests.waiting import wait_until
 
 

@@ -50,7 +50,7 @@ def test_transactions_work_in_a_mixed_group_and_hashes_raise_no_false_alarm(
     members, tmp_path, monkeypatch
 ):
     monkeypatch.setattr("consensus.group.checks.hashing.INTERVAL_MS_MAX", 1024)
-    monkeypatch.setattr("consensus.group.versions.admission.START_S", 0)
+    monkeypatch.setattr("consensus.group.program.versions.admission.START_S", 0)
     (tmp_path / "old.py").write_text(OLD_MEMBER)
     program = [sys.executable, "old.py", repr(members.addresses)]
     environment = {**os.environ, "PYTHONPATH": str(previous_release().tree)}

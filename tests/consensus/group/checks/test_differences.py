@@ -1,7 +1,7 @@
 """Differences between the states of members."""
 
-from consensus.group.checks.differences import StateDifferences
-from consensus.group.checks.reports import ReportTable
+from consensus.group.reports.differences import StateDifferences
+from consensus.group.reports.table import ReportTable
 
 
 def test_a_difference_is_forgotten_when_a_member_replaces_its_state():

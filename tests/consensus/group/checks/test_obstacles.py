@@ -4,8 +4,8 @@ import json
 
 import pytest
 
-from consensus.group.checks.obstacles import Obstacles
-from consensus.group.checks.programs import describe_program
+from consensus.group.descriptions.programs import describe_program
+from consensus.group.program.obstacles import Obstacles
 from consensus.machines.adapter import adapter_of
 from consensus.machines.router import SingleRouter
 from tests.refactorings.programs import load

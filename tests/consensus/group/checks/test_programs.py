@@ -7,7 +7,7 @@ import pytest
 
 from consensus import InvalidCommand, MachineSet, MethodMachine, Node, command, migration, proxy
 from consensus.engines.native import NativeEngine
-from consensus.group.checks.programs import fingerprint
+from consensus.group.descriptions.programs import fingerprint
 from consensus.launcher.ports import free_ports
 from consensus.testing import ReplicaGroup
 from consensus.types import Proposal, ProposalId

@@ -1,0 +1,136 @@
+"""The declared types of the keys and items in a machine's tables and other collections."""
+
+from __future__ import annotations
+
+import ast
+import contextlib
+import types
+import typing
+from collections import deque
+from collections.abc import Iterator, Mapping
+from typing import Any, Final
+
+from consensus.codec import Table, ValueCodec
+from consensus.codec.kinds.classes import own_bases
+from consensus.codec.kinds.modules import has_stable_commands
+from consensus.codec.kinds.records import with_stored_names
+from consensus.codec.table import rowtree
+from consensus.codec.table.rows import SEPARATOR
+from consensus.group.descriptions.shapes import type_names
+from consensus.machines.source.code import functions_of
+from consensus.machines.source.fingerprints import definition_of
+
+ItemTypes = dict[str, dict[str, list[str]]]
+"""For each attribute, the names of the types of "a key", "a row", "a value" or "an item"."""
+
+_SEQUENCES: Final = (list, set, frozenset, deque)
+_KEY: Final = "a key"
+_SHOWN_PARTS_MAX: Final = 8
+
+
+def item_types_of(machine: type) -> ItemTypes:
+    """Return the names of the ``item_hints_of`` a machine."""
+    return {
+        attribute: {role: _full_names(hint) for role, hint in roles.items()}
+        for attribute, roles in item_hints_of(machine).items()
+    }
+
+
+def _alternatives(hint: Any) -> tuple[Any, ...]:
+    is_union = typing.get_origin(hint) in (typing.Union, types.UnionType)
+    return typing.get_args(hint) if is_union else (hint,)
+
+
+def _parts(hint: Any) -> tuple[Any, ...]:
+    """Return the annotations in a tuple of a fixed length; none for any other annotation."""
+    parts = typing.get_args(hint) if typing.get_origin(hint) is tuple else ()
+    return () if Ellipsis in parts else parts
+
+
+def _full_names(hint: Any) -> list[str]:
+    """Return ``type_names``, in which a tuple also names its parts."""
+    names = []
+    for alternative in _alternatives(hint) if type_names(hint) else ():
+        parts = [" | ".join(_full_names(part)) or "Any" for part in _parts(alternative)]
+        names += [f"tuple[{', '.join(parts)}]"] if parts else type_names(alternative)
+    return sorted(names)
+
+
+def has_type(value: Any, hint: Any) -> bool:
+    """Return False if a value certainly lacks the annotated type."""
+    alternatives = _alternatives(hint)
+    if len(alternatives) > 1:
+        return any(has_type(value, alternative) for alternative in alternatives)
+    if (parts := _parts(hint)) and isinstance(value, tuple):
+        return len(value) == len(parts) and all(map(has_type, value, parts))
+    names = type_names(hint)
+    return not names or is_one_of(value, names)
+
+
+def is_one_of(value: Any, class_names: list[str]) -> bool:
+    """Return whether an annotation with these classes accepts a value."""
+    names = {kind.__name__ for kind in type(value).__mro__}
+    if isinstance(value, int):
+        names.add("float")
+    return not names.isdisjoint(class_names)
+
+
+def type_text(value: Any) -> str:
+    """Return the type of a value as an annotation."""
+    if type(value) is tuple and 0 < len(value) <= _SHOWN_PARTS_MAX:
+        return f"tuple[{', '.join(map(type_text, value))}]"
+    return type(value).__name__
+
+
+def item_hints_of(machine: type) -> dict[str, dict[str, Any]]:
+    """Return what the annotations in a machine's class and in its ``__init__`` declare."""
+    hints: dict[str, Any] = {}
+    with contextlib.suppress(Exception):  # such as names that are imported for type checkers only
+        hints |= typing.get_type_hints(machine)
+    for base in reversed(own_bases(machine)):
+        if not has_stable_commands(base.__module__):
+            for function in functions_of(vars(base).get("__init__")):
+                hints.update(_annotated_attributes(function))
+    found = {}
+    for name, hint in hints.items():
+        parts = zip(_roles(typing.get_origin(hint)), typing.get_args(hint), strict=False)
+        if declared := dict(parts):
+            found[name] = declared
+    return with_stored_names(machine, found)
+
+
+def _roles(kind: Any) -> tuple[str, ...]:
+    if isinstance(kind, type) and issubclass(kind, Mapping):
+        return _KEY, "a row" if kind is Table else "a value"
+    return ("an item",) if kind in _SEQUENCES else ()
+
+
+def _annotated_attributes(function: types.FunctionType) -> Iterator[tuple[str, Any]]:
+    """Yield the annotations of attributes in a function. Python keeps them only in the source."""
+    try:
+        definition = definition_of(function.__code__)
+    except (OSError, SyntaxError):
+        return
+    for node in ast.walk(definition):
+        match node:
+            case ast.AnnAssign(ast.Attribute(attr=name), annotation):
+                text = ast.unparse(annotation)
+            case ast.Assign(
+                [ast.Attribute(attr=name)], ast.Call(ast.Subscript(ast.Name("Table")) as kind)
+            ):
+                text = ast.unparse(kind)
+            case _:
+                continue
+        annotated = types.SimpleNamespace(__annotations__={name: text})
+        with contextlib.suppress(Exception):
+            yield from typing.get_type_hints(annotated, function.__globals__).items()
+
+
+def stored_items(collection: Any, role: str, codec: ValueCodec) -> Iterator[Any]:
+    """Return the keys or the items of a stored collection."""
+    if type(collection) is Table:
+        pairs = (text.split(SEPARATOR) for _, text in rowtree.items(codec.rows_of(collection).tree))
+        return (codec.for_rows().loads(key if role == _KEY else row) for key, row in pairs)
+    if isinstance(collection, dict):
+        return iter(collection if role == _KEY else collection.values())
+    return iter(collection if isinstance(collection, _SEQUENCES) else ())

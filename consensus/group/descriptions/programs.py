@@ -1,0 +1,231 @@
+"""The description of a program: its machines with their commands, classes and attributes.
+
+Members report it to each other, so that no call is logged that stops a member. Snapshots carry it,
+so that a later program can tell what has changed. It is no part of the state or of its hashes.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator, Mapping
+from typing import Any, Final, NotRequired, TypedDict
+
+from consensus import __version__
+from consensus.codec.kinds.records import UNCHANGED, UNSET
+from consensus.group.descriptions.findings import Change
+from consensus.group.descriptions.item_types import ItemTypes, item_types_of
+from consensus.group.descriptions.shapes import (
+    Shape,
+    annotated_types,
+    changed_initial_values,
+    changed_meaning,
+    initial_values,
+    instances_in,
+    missing_shape,
+    shapes_of,
+)
+from consensus.machines.calls.encoding import Call
+from consensus.machines.calls.signatures import Method, matches_types
+from consensus.machines.commands.versions import PREFIX
+from consensus.machines.method_adapter import MethodAdapter
+from consensus.machines.router import Router
+from consensus.machines.source.command_code import command_code_of
+from consensus.machines.source.fingerprints import fingerprint, has_changed
+from consensus.machines.state.attributes import attribute_names
+
+FORMAT: Final = 2
+"""Rises when a release of Raftyard changes what it reports or hashes. 0.2.0 has no such key."""
+
+
+class CommandDescription(TypedDict):
+    """A command, with its arguments by every name that it accepts."""
+
+    arguments: list[str] | None
+    """None if it has ``**kwargs``."""
+    required: list[list[str]]
+    types: dict[str, list[str]]
+    """The types that are checked."""
+    annotations: NotRequired[dict[str, list[str]]]
+    code: str
+
+
+class MachineDescription(TypedDict):
+    """A machine, with its commands by every name; None if it accepts other commands than calls."""
+
+    commands: dict[str, CommandDescription] | None
+    classes: dict[str, Shape]
+    code: str
+    environment: NotRequired[str]
+    capabilities: NotRequired[list[str]]
+    format: NotRequired[int]
+    version: NotRequired[int]
+    initial: NotRequired[dict[str, str]]
+    """See ``initial_values``."""
+    release: NotRequired[str]
+    """The release of Raftyard. Release 0.3.0 has neither this key nor the following ones."""
+    attributes: NotRequired[list[str]]
+    dropped: NotRequired[list[str]]
+    parts: NotRequired[dict[str, str]]
+    """See ``CommandCode.hashes``. Release 0.4.0 has neither this key nor the following ones."""
+    argument_classes: NotRequired[list[str]]
+    """The classes that the annotations of the commands' parameters lead to."""
+    item_types: NotRequired[ItemTypes]
+
+
+Program = dict[str, MachineDescription]
+
+
+def describe_program(router: Router) -> Program:
+    """Return the description of this member's machines."""
+    return {name: _describe_machine(router.with_methods.get(name)) for name in router.adapters}
+
+
+def _describe_machine(adapter: MethodAdapter | None) -> MachineDescription:
+    if adapter is None or not adapter.takes_only_calls:
+        return {"commands": None, "classes": {}, "code": "", "format": FORMAT}
+    kind = type(adapter.machine)
+    commands = {
+        name: _describe_command(kind, method)
+        for method in adapter.table
+        if method.mark.kind == "command"
+        for name in (method.name, *method.mark.former_names)
+    }
+    for version in range(2, adapter.versions.declared + 1):
+        commands[f"{PREFIX}{version}"]["code"] = adapter.versions.code(version)
+    classes = shapes_of(adapter.table.codec)
+    if adapter.initial_values is None:
+        codec = adapter.table.codec.for_state_of(adapter.machine)
+        adapter.initial_values = initial_values(_stored_attributes(adapter), codec)
+    functions = [method.function for method in adapter.table if method.mark.kind == "command"]
+    return {
+        "commands": commands,
+        "classes": classes,
+        "initial": adapter.initial_values,
+        "release": __version__,
+        "attributes": sorted(
+            {*attribute_names(kind), *adapter.initial_values} - {UNSET, UNCHANGED}
+        ),
+        "dropped": sorted(adapter.table.codec.classes.dropped_names()),
+        "parts": command_code_of(adapter.table).hashes,
+        "argument_classes": sorted(adapter.table.codec.classes.in_arguments_of(functions)),
+        "item_types": item_types_of(kind),
+        "format": FORMAT,
+        "version": adapter.versions.declared,
+        "code": fingerprint(kind, "__init__"),
+        "environment": adapter.environment(),
+        "capabilities": adapter.capabilities(),
+    }
+
+
+def _stored_attributes(adapter: MethodAdapter) -> Any:
+    """Return the machine's attributes by name; none if it stores its state in its own way."""
+    return {} if adapter.own.dump_state else adapter.storage.attributes(adapter.dump_state)
+
+
+def _describe_command(machine: type, method: Method) -> CommandDescription:
+    current = {**{name: name for name in method.by_name}, **method.mark.former_arguments}
+    takes_any = any(each.kind is each.VAR_KEYWORD for each in method.signature.parameters.values())
+    annotated = annotated_types(method.function)
+    return {
+        "annotations": {k: annotated[each] for k, each in current.items() if each in annotated},
+        "arguments": None if takes_any else sorted(current),
+        "required": [
+            sorted(name for name in current if current[name] == each)
+            for each in sorted(method.required)
+        ],
+        "types": {
+            name: [kind.__name__ for kind in method.types[each]]
+            for name, each in current.items()
+            if each in method.types
+        },
+        "code": fingerprint(machine, method.name),
+    }
+
+
+def missing_part(program: Program, name: str, call: Call | None) -> str:
+    """Return what a program lacks to apply a call with decoded arguments, or ""."""
+    if name not in program:
+        return f"has no machine {name!r}"
+    commands = program[name]["commands"]
+    if commands is None or call is None:
+        return ""
+    command = commands.get(call.method)
+    if command is None:
+        return f"has no command {name}.{call.method}"
+    if call.method.startswith(PREFIX) and has_changed(
+        str(call.arguments.get("code")), command["code"]
+    ):
+        return f"has another migration for {name}.{call.method}"
+    for argument, value in call.arguments.items():
+        if command["arguments"] is not None and argument not in command["arguments"]:
+            return f"has no argument {argument!r} in {name}.{call.method}"
+        if argument in command["types"] and not matches_types(value, command["types"][argument]):
+            return f"accepts no {type(value).__name__} as {argument!r} of {name}.{call.method}"
+    for names in command["required"]:
+        if {*call.arguments, *(call.defaults or ())}.isdisjoint(names):
+            return f"requires the argument {names[0]!r} of {name}.{call.method}"
+    return call.tagged_text and missing_shape(call.tagged_text, program[name]["classes"])
+
+
+def misread_part(program: Program, own: Program, name: str, call: Call | None) -> str:
+    """Return which argument of a call means something else to a program than to ``own``, or ""."""
+    if call is None or not call.tagged_text or name not in own:
+        return ""
+    for changed, _ in changed_classes({name: own[name]}, program):
+        if any(used == changed for used, _ in instances_in(call.tagged_text)):
+            return f"gives the values of {changed} another meaning"
+    return ""
+
+
+def missing_capabilities(programs: Mapping[str, Program], name: str) -> Iterator[tuple[str, str]]:
+    """Yield a member, and a capability of a machine that it lacks and another member has."""
+    owned = {k: set(it[name].get("capabilities", ())) for k, it in programs.items() if name in it}
+    for member, own in owned.items():
+        yield from ((member, each) for each in sorted(set().union(*owned.values()) - own))
+
+
+def changed_classes(before: Program, after: Program) -> Iterator[tuple[str, Change]]:
+    """Yield the name of each class whose stored values mean something else now, and the change."""
+    for machine in sorted(before.keys() & after.keys()):
+        old, new = before[machine]["classes"], after[machine]["classes"]
+        dropped = [*before[machine].get("dropped", ()), *after[machine].get("dropped", ())]
+        for name in sorted(old.keys() & new.keys()):
+            if change := changed_meaning(name, old[name], new[name], dropped):
+                yield name, change
+
+
+def changed_attributes(before: Program, after: Program) -> Iterator[str]:
+    """Yield a warning for each attribute whose initial value has changed."""
+    for name in sorted(before.keys() & after.keys()):
+        old, new = before[name].get("initial", {}), after[name].get("initial", {})
+        if before[name].get("version", 1) == after[name].get("version", 1):
+            yield from changed_initial_values(name, old, new)
+
+
+def unreadable_attributes(before: Program, adapters: Mapping[str, MethodAdapter]) -> Iterator[str]:
+    """Yield a warning for each initial value that the machine's former version cannot read."""
+    for name in sorted(before.keys() & adapters.keys()):
+        adapter, former = adapters[name], before[name]
+        is_newer = adapter.versions.declared > former.get("version", 1)
+        for attribute, value in _stored_attributes(adapter).items() if is_newer else ():
+            with contextlib.suppress(TypeError, ValueError):  # ``check_state`` reports it
+                if lack := missing_shape(adapter.table.codec.dumps(value), former["classes"]):
+                    yield (
+                        f"the former release {lack}, which __init__ puts into {name}.{attribute}, "
+                        "so it cannot read this member's snapshots. Create the value in the "
+                        "migration"
+                    )
+
+
+def changed_commands(one: Program, other: Program) -> Iterator[tuple[str, str]]:
+    """Yield the machine and the name of each command whose code differs between two programs.
+
+    Commands of another version are expected to differ.
+    """
+    for name in one.keys() & other.keys():
+        if one[name].get("version", 1) != other[name].get("version", 1):
+            continue
+        ours, theirs = one[name]["commands"] or {}, other[name]["commands"] or {}
+        for method in ours.keys() & theirs.keys():
+            if has_changed(ours[method]["code"], theirs[method]["code"]):
+                yield name, method

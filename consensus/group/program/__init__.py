@@ -1,0 +1,1 @@
+"""The change of a group's program."""

@@ -1,0 +1,463 @@
+"""Checks that a program can use everything that is stored for it, and changes nothing.
+
+Stored data name parts of the program in attributes, rows, keys of tables, pending timers, events,
+consumers, results of keyed calls, and the log after the snapshot. All values are decoded by one
+``Inspector``, and all calls are resolved by the machine's own table of methods.
+
+A fatal change is always refused. A harmful change is refused if the data have a description and the
+program is new to the member. Otherwise it is a warning: without a description an earlier release of
+Raftyard has accepted such a program, and a member that has run with a program must be able to start
+with it again, whatever other members have sent it meanwhile.
+
+The log of a group also has calls that the member has not received yet. The other members log them
+while it is down, so before they can know its new program. A class in the arguments of a command
+therefore counts as stored, unless the member is alone.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from functools import cached_property, partial
+from typing import Any
+
+import attrs
+
+from consensus.codec.corrections import reading_snapshot
+from consensus.codec.kinds.levels import TAG
+from consensus.codec.pieces import no_garbage_collection
+from consensus.codec.state.reader import read_steps
+from consensus.errors import IncompatibleProgram, InvalidCommand, StorageError
+from consensus.group.calls import headers
+from consensus.group.calls.records import CallRecords
+from consensus.group.descriptions.findings import Change, Findings, Impact
+from consensus.group.descriptions.programs import (
+    MachineDescription,
+    Program,
+    changed_classes,
+    describe_program,
+)
+from consensus.group.descriptions.shapes import replacement, stored_names_of
+from consensus.group.events.consumers import CONSUMERS
+from consensus.group.events.history import EventHistory
+from consensus.group.program.obstacles import Obstacles
+from consensus.group.program.pending_calls import PENDING_TIMERS, unresolved_call
+from consensus.group.program.recorder import digests_of
+from consensus.group.program.stored_keys import ChangedKeys
+from consensus.group.program.stored_values import (
+    Inspector,
+    changed_items,
+    changed_type,
+    reused_name,
+)
+from consensus.group.program.switch.entries import SWITCH, LabelledCommand, read_entry, read_section
+from consensus.group.program.versions.activation import RELEASE, ActiveRelease
+from consensus.group.snapshots import CALLS, EVENTS, VERSIONS, read_lines
+from consensus.group.time.schedule import TIME, Schedule
+from consensus.machines.calls.encoding import decode_call
+from consensus.machines.commands.versions import PREFIX, missing_version
+from consensus.machines.labels import label_of
+from consensus.machines.method_adapter import MethodAdapter
+from consensus.machines.router import PROGRAM, Router, SectionReader, missing_machine
+from consensus.machines.state.attributes import renamed_attributes
+from consensus.machines.state.frames import read_sections
+from consensus.machines.state.progress import with_progress
+from consensus.machines.state.stored_rows import as_texts, classes_to_decode, replace_groups
+from consensus.runtime.releases import RELEASE_0_3
+from consensus.statemachine import GroupTime, run_steps
+from consensus.storage.program_record import Digests, is_same_program
+from consensus.types import Entry
+
+
+@attrs.frozen(kw_only=True)
+class StoredData:
+    """What a member would load and apply.
+
+    Args:
+        snapshot: the chunks of its snapshot or checkpoint, if it has one.
+        entries: the commands after the snapshot that the member would run.
+        last_program: the program of the member's last run, as far as it is known.
+        last_label: the label of that program; None if only the snapshot tells it.
+        last_skipped: the ``skip_calls`` of that run.
+        peer_programs: the programs of the other members, as far as that run knew them.
+        has_peers: the snapshot stands for a group of several members, which all run its program.
+        is_paused: the member stops before some command, so it runs no timer.
+        index: the index of the snapshot.
+        all_programs: every program that the group has run; empty if some may be unknown.
+    """
+
+    snapshot: Iterable[bytes] | None = None
+    entries: Sequence[Entry] = ()
+    last_program: Program = attrs.Factory(dict)
+    last_label: str | None = None
+    last_skipped: Collection[str] = ()
+    peer_programs: Sequence[Program] = ()
+    has_peers: bool = False
+    is_paused: bool = False
+    index: int = 0
+    all_programs: Sequence[Digests] = ()
+
+
+class CompatibilityCheck:
+    """One check of the machines of an open router against stored data."""
+
+    def __init__(self, router: Router, stored: StoredData) -> None:
+        self._router = router
+        self._stored = stored
+        self._program = describe_program(router)
+        self._adapters = router.with_methods
+        self._last = self._by_current_names(stored.last_program)
+        self._described: Program = {}
+        """The description in the snapshot."""
+        self._inspectors: list[tuple[str, Inspector]] = []
+        self._is_new = self._last != self._program or not router.skipped >= {*stored.last_skipped}
+        self._records = CallRecords(router)
+        self._events = EventHistory(router)
+        self._schedule = Schedule(router, GroupTime())
+        self._label = label_of(router.adapters.values())
+        self._snapshot_label = ""
+        self.findings = Findings()
+
+    @property
+    def changes_label(self) -> bool:
+        """Whether the program needs a switch, so that it never runs beside the former program."""
+        last_label = self._stored.last_label
+        return self._label != (self._snapshot_label if last_label is None else last_label)
+
+    @cached_property
+    def _may_be_rollback(self) -> bool:
+        # After a migration, or with a further default, a rollback equals no earlier program.
+        for name, adapter in self._adapters.items():
+            former = self._former(name)
+            if former and former.get("version", 1) < adapter.versions.declared:
+                return True
+        present = digests_of(self._program, None)  # a rollback can have a new label
+        earlier = self._stored.all_programs
+        return not earlier or any(is_same_program(present, program) for program in earlier)
+
+    def run(self) -> Findings:
+        """Return the findings; raise ``IncompatibleProgram`` for an unknown version."""
+        if self._stored.snapshot is not None:
+            self._check_snapshot(self._stored.snapshot)
+        self._check_log()
+        for name in self._adapters:
+            self._check_timers(name)
+            if not self.changes_label:
+                self._check_calls_of_peers(name)
+        if self._is_new or self._described != self._program:
+            self._check_events()
+            self._check_results()
+        for name, adapter in self._adapters.items():
+            if not adapter.has_json_state and name in self._last:
+                for _, change in changed_classes({name: self._last[name]}, self._program):
+                    self.findings.add(change, "")
+        self.findings.notes += self._notes_on_lost_fields()
+        return self.findings
+
+    def _notes_on_lost_fields(self) -> Iterator[str]:
+        lost: dict[str, bool] = {}
+        for _, values in self._inspectors:
+            lost |= values.lost_fields
+        if lost:
+            yield (
+                f"this program drops {', '.join(sorted(lost))}. Once it has taken commands, a "
+                "switch back may not return these values, so keep a backup"
+            )
+        if required := sorted(field for field, was_required in lost.items() if was_required):
+            yield (
+                f"the former program has no default for {', '.join(required)}, so it cannot read "
+                "new records. Its clients and a rollback need a default there"
+            )
+
+    def obstacles(self) -> list[Change]:
+        """Return the obstacles to a rolling restart. Call it after ``run``."""
+        found: list[Change] = []
+        for name, adapter in self._adapters.items():
+            former = self._last.get(name) or self._described.get(name)
+            if former and adapter.takes_only_calls:
+                inspectors = [values for machine, values in self._inspectors if machine == name]
+                stored = {kind for values in inspectors for kind in values.changed_classes}
+                found += Obstacles(adapter.table, former, self._program[name], stored)
+        return list(dict.fromkeys(found))
+
+    def check_types(self) -> None:
+        """Note whether a state keeps values of a former type for good. Call it after ``run``."""
+        changes: list[Change] = []
+        for name, adapter in self._adapters.items():
+            former = self._former(name)
+            if former is None or adapter.own.load_state:  # that method can convert the values
+                continue
+            if former.get("version", 1) >= adapter.versions.declared:
+                for change in _retyped_attributes(name, former, self._program[name]):
+                    self.findings.add(change, "")
+                    changes.append(change)
+                changes += self.findings.changes_in(f"the state of {name}")
+        self.findings.lacks_migration = any(change.needs_migration for change in changes)
+
+    def _by_current_names(self, program: Program) -> Program:
+        return {self._router.current_name(name): each for name, each in program.items()}
+
+    def _former(self, name: str) -> MachineDescription | None:
+        """Return the description of the machine that has written the snapshot."""
+        return self._described.get(name) or self._last.get(name)
+
+    def _add(
+        self, place: str, is_described: bool, change: Change, impact: Impact = Impact.HARMFUL
+    ) -> None:
+        if impact is Impact.UNLESS_ROLLBACK and not self._may_be_rollback:
+            impact = Impact.HARMFUL
+        is_harmful = impact is Impact.HARMFUL and is_described and self._is_new
+        self.findings.add(change, place, refuses=is_harmful or impact is Impact.FATAL)
+
+    def _inspector(
+        self, name: str, place: str, if_undecodable: Impact, *, in_log: bool = False
+    ) -> _Place:
+        former = (self._last.get(name) if in_log else None) or self._former(name)
+        is_described = bool(former and "release" in former) if in_log else name in self._described
+        add = partial(self._add, place, is_described)
+        checked = _Place(self._adapters[name], former, self._program[name], add, if_undecodable)
+        self._inspectors.append((name, checked.values))
+        return checked
+
+    def _check_snapshot(self, chunks: Iterable[bytes]) -> None:
+        active = ActiveRelease(GroupTime(release=RELEASE_0_3))
+        readers: dict[str, SectionReader] = {
+            RELEASE: active.load_steps,
+            CALLS: self._records.load_steps,
+            EVENTS: self._events.load_steps,
+            TIME: self._schedule.load_steps,
+            VERSIONS: lambda lines: read_lines(lines, self._check_version),
+        }
+        for section in read_sections(chunks):
+            name = self._router.current_name(section.name)
+            if name == PROGRAM:
+                self._described = self._by_current_names(json.loads(b"".join(section.chunks)))
+            elif name == SWITCH:
+                self._snapshot_label = read_section(section.chunks).label
+            elif name in readers:
+                run_steps(readers[name](section.chunks))
+            elif name in self._adapters and self._adapters[name].has_json_state:
+                with reading_snapshot(active.time):
+                    self._check_state(name, section.chunks)
+            elif section.used and name not in {*self._router.adapters, *self._router.skipped}:
+                self._add("the snapshot", True, _lacks_machine(name), Impact.FATAL)
+
+    def _check_version(self, stored_name: str, version: int) -> None:
+        if adapter := self._adapters.get(self._router.current_name(stored_name)):
+            try:
+                adapter.versions.check(version)
+            except StorageError as error:
+                raise IncompatibleProgram(str(error)) from None
+
+    def _check_state(self, name: str, chunks: Iterable[bytes]) -> None:
+        adapter, former, present = self._adapters[name], self._former(name), self._program[name]
+        classes = classes_to_decode(self._described.get(name), present)
+        has_same_attributes = former is not None and all(
+            former.get(key) == present.get(key) for key in ("attributes", "item_types")
+        )
+        if classes == set() and has_same_attributes and not adapter.own.load_state:
+            return
+        place = self._inspector(name, f"the state of {name}", Impact.FATAL)
+        codec = place.values.for_state_of(adapter.machine)
+        chunks = replace_groups(with_progress(chunks, name), classes, as_texts)
+        with no_garbage_collection():
+            state = run_steps(read_steps(chunks, codec))
+        self.findings.states[adapter] = state
+        if former and not (adapter.own.dump_state or adapter.own.load_state):
+            self._check_attributes(name, former, state, place)
+            if isinstance(state, dict) and not self.findings.refusals():
+                kind = type(adapter.machine)
+                for change in changed_items(
+                    name, kind, state, former, present, adapter.table.codec
+                ):
+                    place.add(change, Impact.WARNING)
+
+    def _check_attributes(
+        self, name: str, former: MachineDescription, state: Any, place: _Place
+    ) -> None:
+        adapter = self._adapters[name]
+        present = self._program[name]
+        before = former.get("attributes") or list(former.get("initial", ()))
+        kind, unused = type(adapter.machine), renamed_attributes(adapter.machine, state)[0]
+        # A declared rename may lead to a name that the class has given up since.
+        stored_names = stored_names_of(kind)
+        unused = [stored_names.get(each, each) for each in unused if each not in present["dropped"]]
+        removed = [each for each in unused if each in before and each not in present["dropped"]]
+        known = {*before, *former.get("dropped", ()), *(state or ())}
+        added = [each for each in present["attributes"] if each not in known]
+        for attribute in present["attributes"]:
+            was_dropped = attribute in former.get("dropped", ()) and attribute not in before
+            if was_dropped and attribute in (state or ()):
+                place.add(reused_name(f"{kind.__name__}.{attribute}"), Impact.UNLESS_ROLLBACK)
+        if removed and added:
+            # A new version may delete the attributes that an earlier migration has converted.
+            is_same_version = former.get("version") == present["version"]
+            change = replacement(kind.__name__, removed, added, kind, is_machine=True)
+            place.add(change, Impact.HARMFUL if is_same_version else Impact.WARNING)
+
+    def _check_log(self) -> None:
+        # A machine on disk does not run the commands again that it has stored already.
+        places = {
+            name: self._inspector(
+                name,
+                "the log",
+                Impact.HARMFUL if adapter.is_durable else Impact.FATAL,
+                in_log=True,
+            )
+            for name, adapter in self._adapters.items()
+        }
+        for entry, name, command in self._logged_commands():
+            if name == CONSUMERS:  # it may pass events of the snapshot
+                self._events.apply(entry._replace(command=command), self._schedule.time.group_id)
+            elif name in places:
+                places[name].check_call(command, self._router.skipped)
+
+    def _logged_commands(self) -> Iterator[tuple[Entry, str, bytes]]:
+        for entry in self._stored.entries:
+            content = read_entry(entry.command)
+            if not (isinstance(content, LabelledCommand) and content.has_label(self._label)):
+                continue  # the member runs no command of another label
+            try:
+                command = headers.split(content.command)[1]
+            except InvalidCommand:  # an entry of the framework
+                continue
+            yield entry, *self._router.route_logged(command)
+
+    def _check_calls_of_peers(self, name: str) -> None:
+        """Refuse to be the first member that gives the arguments of a command another meaning.
+
+        If the members differ already, both the upgrade and its rollback must be able to finish.
+        """
+        peers = [self._by_current_names(each) for each in self._stored.peer_programs]
+        former = self._last if peers else self._described
+        if not (peers or self._stored.has_peers) or "release" not in former.get(name, ()):
+            return
+        present = {name: self._program[name]}
+        changes = dict(changed_classes(former, present))
+        misread = set(changes)
+        for program in peers:
+            misread &= {changed for changed, _ in changed_classes(program, present)}
+        if not misread:
+            return
+        table = self._adapters[name].table
+        commands = [method.function for method in table if method.mark.kind == "command"]
+        for changed in sorted(misread & table.codec.classes.in_arguments_of(commands)):
+            text, remedy, _ = changes[changed]
+            reason = f"other members can log calls with {changed} during the upgrade"
+            if not self.findings.is_refused(changes[changed]):
+                self._add("", True, Change(f"{text} ({reason})", remedy))
+
+    def _check_timers(self, name: str) -> None:
+        former, present = self._former(name), self._program[name]
+        impact = Impact.WARNING if self._stored.is_paused else Impact.HARMFUL
+        place = self._inspector(name, PENDING_TIMERS, impact)
+        for machine, call in self._schedule.pending_calls():
+            if machine == name:
+                place.check_call(call, self._router.skipped)
+        if former and name in self._schedule.timers:
+            keys = ChangedKeys(former["classes"], present["classes"], present["dropped"])
+            for timer in self._schedule.timers[name].pending.values():
+                for change in keys.changes_of(timer):
+                    self._add("keys of timers", name in self._described, change)
+
+    def _check_events(self) -> None:
+        places: dict[tuple[str, ...], _Place] = {}
+        for name, consumers, (_, text) in self._events.unhandled():
+            if name in self._adapters and TAG.search(text):
+                if (key := (name, *consumers)) not in places:
+                    place = f"events that wait for {' and '.join(map(repr, consumers))}"
+                    places[key] = self._inspector(name, place, Impact.HARMFUL)
+                places[key].values.loads(text)
+
+    def _check_results(self) -> None:
+        """A record does not name its machine, so a result is of the first that had its classes."""
+        place = "results of calls with an idempotency key"
+        places = {name: self._inspector(name, place, Impact.WARNING) for name in self._adapters}
+        for text in self._records.keyed_results():
+            classes = {tag.partition(" ")[2] for tag in TAG.findall(text)} - {""}
+            for name in places if classes and not text.startswith("!") else ():
+                if (former := self._former(name)) and classes <= former["classes"].keys():
+                    places[name].values.loads(text)
+                    break
+
+
+def _retyped_attributes(
+    machine: str, former: MachineDescription, present: MachineDescription
+) -> Iterator[Change]:
+    """Yield a change for each attribute to which ``__init__`` gives another type."""
+    before = former.get("initial", {})
+    after = present.get("initial", {})
+    for name in sorted(before.keys() & after.keys()):
+        old = before[name].split()[0]
+        new = after[name].split()[0]
+        # None says nothing about later values, and a class may only have been renamed.
+        is_unknown = "NoneType" in (old, new) or "alias_of" in present["classes"].get(old, {})
+        if old != new and not is_unknown and (old, new) != ("int", "float"):
+            yield Change(
+                f"{machine}.{name} begins as a {new} now, but the stored value stays a {old}",
+                "Declare a version, and convert the value in its @migration",
+                needs_migration=True,
+            )
+
+
+def _lacks_machine(name: str) -> Change:
+    text, _, remedy = missing_machine(name).partition(". ")
+    return Change(text, remedy)
+
+
+class _Place:
+    """Checks the values and calls of one machine in one place.
+
+    Args:
+        add: receives each change with its impact.
+        if_unusable: the impact of a value or call that the program cannot use.
+    """
+
+    def __init__(
+        self,
+        adapter: MethodAdapter,
+        former: MachineDescription | None,
+        present: MachineDescription,
+        add: Callable[[Change, Impact], None],
+        if_unusable: Impact,
+    ) -> None:
+        self._adapter = adapter
+        self._former_commands = (former and former["commands"]) or {}
+        self._commands = present["commands"] or {}
+        self._add = add
+        self._if_unusable = if_unusable
+        self.values = Inspector(adapter.table.codec.classes, former, present, self.add)
+
+    def add(self, change: Change, impact: Impact) -> None:
+        self._add(change, self._if_unusable if impact is Impact.FATAL else impact)
+
+    def check_call(self, command: bytes, skipped: Collection[str]) -> None:
+        """Check a call as it is logged."""
+        table, call = self._adapter.table, None
+        with contextlib.suppress(InvalidCommand):
+            call = decode_call(command)
+        if not (call and call.checked and self._adapter.takes_only_calls):
+            return
+        if call.method.startswith(PREFIX) and not table.get(call.method):
+            version = call.method.removeprefix(PREFIX)
+            raise IncompatibleProgram(missing_version(table.machine.__name__, version))
+        change = unresolved_call(self._adapter, call, skipped)
+        if not change and (call.method in skipped or call.method in table.dropped):
+            return
+        failures, arguments = self.values.failures, call.arguments
+        if call.tagged_text:
+            arguments = self.values.loads(call.tagged_text)["values"]
+        if self.values.failures > failures:  # which explains the change better
+            return
+        if change:
+            self.add(change, Impact.FATAL)
+        elif former := self._former_commands.get(call.method):
+            before, after = (
+                former.get("annotations", {}),
+                self._commands[call.method]["annotations"],
+            )
+            for name, value in arguments.items() if before != after else ():
+                subject = f"the argument {name!r} of {call.method}"
+                if change := changed_type(subject, value, before.get(name), after.get(name)):
+                    self.add(change, Impact.WARNING)

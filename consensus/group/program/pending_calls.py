@@ -1,0 +1,136 @@
+"""Reports stored data that a running member receives, and that some member's program cannot use.
+
+The check at a start cannot see the timers that are set afterwards, or a snapshot of another member.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Collection
+from typing import Final
+
+import attrs
+
+from consensus.errors import InvalidCommand
+from consensus.group.checks.monitor import Monitor
+from consensus.group.descriptions.findings import Change, Findings, or_drop
+from consensus.group.descriptions.programs import Program, changed_classes, missing_part
+from consensus.group.service import AppliedState
+from consensus.group.time.schedule import Schedule
+from consensus.machines.calls.encoding import Call, decode_call
+from consensus.machines.method_adapter import MethodAdapter
+from consensus.machines.router import Router
+from consensus.types import NodeId
+
+PENDING_TIMERS: Final = "pending timers"
+"""Their name as a place of stored data, in ``Findings``."""
+INTERVAL_S: Final = 0.5
+STEP_CALLS: Final = 50
+PAUSE_S: Final = 0.01
+"""A search pauses after each step, so that many timers take a small share of the time."""
+
+_REMEDY: Final = (
+    "That program cannot run these timers. Before they are due, give all members one program that "
+    "accepts the former and the new calls"
+)
+
+
+def unresolved_call(adapter: MethodAdapter, call: Call, skipped: Collection[str]) -> Change | None:
+    """Return why a machine would halt at a logged call, or None."""
+    table = adapter.table
+    try:
+        table.resolve(call, "command")
+    except InvalidCommand as error:
+        if call.method in skipped or call.method in table.dropped or not call.checked:
+            return None
+        reason = str(error)
+    else:
+        return None
+    machine, method = table.machine.__name__, table.get(call.method)
+    if method is None or method.mark.kind != "command":
+        return Change(
+            f"{machine} has no command {call.method!r}",
+            f'Keep it, declare @command(renamed_from="{call.method}"), {or_drop(call.method)}',
+        )
+    unknown = [name for name in call.arguments if name not in method.all_arguments]
+    if unknown := [name for name in unknown if name not in method.dropped_arguments]:
+        return Change(
+            f"{machine}.{method.name} has no argument {unknown[0]!r}",
+            f'Declare @command(renamed_arguments={{"{unknown[0]}": "new_name"}}), '
+            f"{or_drop(f'{method.name}.{unknown[0]}')}",
+        )
+    return Change(
+        reason, "Give a new argument a default, and let an annotation accept the former type too"
+    )
+
+
+class PendingCallWatch:
+    """Resolves the calls of pending timers with the program of each member."""
+
+    def __init__(
+        self, router: Router, schedule: Schedule, machine: AppliedState, monitor: Monitor
+    ) -> None:
+        self._router = router
+        self._schedule = schedule
+        self._machine = machine
+        self._monitor = monitor
+        self._table = monitor.exchange.table
+
+    async def run(self) -> None:
+        """Keep the warnings up to date, until cancelled.
+
+        A member's own commands set only timers that it can run. So with equal programs, a search
+        is needed only for timers from before the start, or from a snapshot.
+        """
+        machine, problems = self._machine, self._monitor.reported
+        restored_index, searched_index, others = machine.restored_index, -1, dict[str, Program]()
+        warnings: dict[Change, str] = {}
+        while True:
+            own = self._table.own["program"]
+            if machine.restored_index != restored_index:
+                restored_index, searched_index = machine.restored_index, -1
+                changes = changed_classes(self._router.restored_program, own)
+                texts = {each: f"in a snapshot of another member, {each}" for _, each in changes}
+                problems.warn("snapshot", texts)
+            differing = {
+                member: report["program"]
+                for member, report in self._table.with_own_label().items()
+                if report["program"] != own
+            }
+            may_change = warnings or others or searched_index < self._monitor.replay.log_index
+            if differing != others or (may_change and machine.applied_index != searched_index):
+                searched_index, others = machine.applied_index, differing
+                warnings = await self._search(others)
+                problems.warn("pending calls", warnings)
+            await asyncio.sleep(INTERVAL_S)
+
+    async def _search(self, others: dict[NodeId, Program]) -> dict[Change, str]:
+        findings, adapters = Findings(), self._router.with_methods
+        for number, (name, command) in enumerate(list(self._schedule.pending_calls()), 1):
+            if not number % STEP_CALLS:
+                await asyncio.sleep(PAUSE_S)
+            adapter, call = adapters.get(name), decode_call(command)
+            if adapter is None:
+                continue
+            if change := unresolved_call(adapter, call, self._router.skipped):
+                findings.add(change, PENDING_TIMERS)
+            elif others:
+                with contextlib.suppress(InvalidCommand):  # of a command that is skipped
+                    if call.tagged_text:
+                        call.arguments = call.decode_values(adapter.table.codec)
+                for member, program in others.items():
+                    if lack := self._lack(member, program, name, call):
+                        text = f"the program of member {member} {lack}"
+                        findings.add(Change(text, _REMEDY), PENDING_TIMERS)
+        return findings.warnings()
+
+    def _lack(self, member: NodeId, program: Program, name: str, call: Call) -> str:
+        report = self._table.others.get(member)
+        if name not in program or report is None:  # it may know the machine by another name
+            return ""
+        dropped = {*report.get("skipped", ()), *program[name].get("dropped", ())}
+        if call.method in dropped:
+            return ""
+        kept = {k: v for k, v in call.arguments.items() if f"{call.method}.{k}" not in dropped}
+        return missing_part(program, name, attrs.evolve(call, arguments=kept))

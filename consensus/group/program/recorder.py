@@ -1,0 +1,131 @@
+"""Records each change of a member's program, so that a replay can avoid crossing it."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+from collections import defaultdict
+from collections.abc import Callable, Iterable
+
+import attrs
+
+from consensus.engine import Engine
+from consensus.group.checks.monitor import Monitor
+from consensus.group.descriptions.programs import Program
+from consensus.group.program.switch.entries import digest_of
+from consensus.group.program.switch.gate import ProgramGate
+from consensus.group.service import AppliedState, Service
+from consensus.runtime.logs import get_logger
+from consensus.storage.program_record import FILE, Digests, ProgramRecord
+
+log = get_logger("consensus.group.recorder")
+
+
+def digests_of(program: Program, label: str | None) -> Digests:
+    """Return the hashes of a program's label, if it is known, and of its code.
+
+    The names of machines and modules do not count, because a replay may use other names.
+    """
+    names = []
+    fingerprints = []
+    parts: list[str] = []
+    for machine in program.values():
+        fingerprints.append(machine["code"])
+        parts += machine.get("parts", {}).values()
+        for name, command in (machine["commands"] or {}).items():
+            names.append(name)
+            fingerprints.append(f"{command['code']}:{name}")
+    # Fingerprints of source code and of bytecode cannot be compared with each other.
+    kinds = sorted({fingerprint.partition(":")[0] for fingerprint in fingerprints} - {""})
+    digests = {"commands": _digest(names), " ".join(["code", *kinds]): _digest(fingerprints)}
+    if parts:
+        digests["parts"] = _digest(parts)
+    if label is not None:
+        digests["label"] = digest_of(label).hex()
+    return digests | _value_digests(program)
+
+
+def _value_digests(program: Program) -> Digests:
+    """Return the hashes of the values that reach the state although no command names them.
+
+    Each value is an aspect of its own, so a new field or class does not make another program.
+    """
+    values: defaultdict[str, set[str]] = defaultdict(set)
+    for machine in program.values():
+        for attribute, value in machine.get("initial", {}).items():
+            values[f"self.{attribute}"].add(value)
+        for name, shape in machine["classes"].items():
+            defaults = shape.get("defaults", {}) | shape.get("private", {})
+            for field, constant in [*defaults.items(), *shape.get("members", {}).items()]:
+                values[f"{name}.{field}"].add(str(constant))
+    return {aspect: _digest(texts) for aspect, texts in values.items()}
+
+
+def _digest(texts: Iterable[str]) -> str:
+    return hashlib.sha256(ascii(sorted(texts)).encode()).hexdigest()[:16]
+
+
+class ProgramRecorder(Service):
+    """Writes the member's ``ProgramRecord``.
+
+    A program runs no command until the member is current. Its period therefore begins at the last
+    state that the member has loaded by then: its own state, or a snapshot of the leader.
+    """
+
+    def __init__(
+        self,
+        engine: Engine,
+        gate: ProgramGate,
+        monitor: Monitor,
+        applied: Callable[[], AppliedState],
+    ) -> None:
+        self._engine = engine
+        self._gate = gate
+        self._monitor = monitor
+        self._applied = applied
+        self._record = ProgramRecord()
+        self._program: Digests = {}
+        self._is_closed = False
+
+    def start(self) -> None:
+        if self._engine.data_directory is None:
+            return
+        self._record = ProgramRecord.read(self._engine.data_directory)
+        self._program = digests_of(self._monitor.exchange.table.own["program"], self._gate.label)
+        self._gate.listeners.append(self._update_soon)
+        self._update()
+
+    def close(self) -> None:
+        self._is_closed = True
+
+    def _update_soon(self) -> None:
+        # The gate receives the state of a snapshot before the machine has the snapshot's index.
+        if not self._is_closed:
+            asyncio.get_running_loop().call_soon(self._update)
+
+    def _update(self) -> None:
+        if self._is_closed:
+            return
+        progress = self._gate.progress
+        record = self._record.with_switch(progress.state, progress.state.step_index)
+        if progress.is_blocked:
+            record = record.with_switch(None, self._applied().applied_index + 1)
+        elif self._gate.is_current:
+            record = self._with_own_program(record)
+        if record == self._record:
+            return
+        self._record = record
+        try:
+            # This rare write blocks, so that it precedes the next removal of snapshots.
+            record.write(self._engine.data_directory)
+        except OSError as error:
+            log.warning(f"cannot write {FILE.name}", error=repr(error))
+
+    def _with_own_program(self, record: ProgramRecord) -> ProgramRecord:
+        index = self._applied().restored_index
+        if not (index or self._engine.has_state):  # the leader's state will cover its former log
+            index = int(self._monitor.replay.log_index)
+        if self._monitor.previous and not record.periods:  # the last run has left no record
+            record = record.with_program(digests_of(self._monitor.previous, None), 0)
+            record = attrs.evolve(record, complete_after=index)
+        return record.with_program(self._program, index)

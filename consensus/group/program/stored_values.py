@@ -1,0 +1,261 @@
+"""Decodes stored values as a member would, and notes what a new program does to them."""
+
+from __future__ import annotations
+
+import enum
+import functools
+from collections.abc import Callable, Iterator, Mapping
+from typing import Any, Final
+
+from consensus.codec import ClassTable, InvalidValue, Table, ValueCodec
+from consensus.codec.kinds.models import PRIVATE
+from consensus.codec.kinds.records import UNSET
+from consensus.codec.reading.decoding import CLASS_FAMILIES
+from consensus.codec.references import ReadObjects
+from consensus.codec.table.rows import RowGroup
+from consensus.group.descriptions.findings import Change, Impact, or_drop
+from consensus.group.descriptions.item_types import (
+    has_type,
+    is_one_of,
+    item_hints_of,
+    stored_items,
+    type_text,
+)
+from consensus.group.descriptions.programs import MachineDescription
+from consensus.group.descriptions.shapes import (
+    Shape,
+    fields_in,
+    member_value,
+    moved_members,
+    oldest_name,
+    replaced_fields,
+    replacement,
+)
+
+_NO_SHAPE: Final = Shape(allowed=None, required=[])
+
+
+def changed_type(
+    subject: str, value: Any, former: list[str] | None, present: list[str] | None
+) -> Change | None:
+    """Return the change of an annotation that a stored value no longer matches."""
+    if not former or not present or former == present or is_one_of(value, present):
+        return None
+    return _retyped(subject, value, present)
+
+
+def _retyped(subject: str, value: Any, present: list[str]) -> Change:
+    return Change(
+        f"{subject} is declared as {' | '.join(present)} now, but a stored value stays a "
+        f"{type_text(value)}",
+        "Accept both types, or declare a version and convert the values in its @migration",
+        needs_migration=True,
+    )
+
+
+def changed_items(
+    machine: str,
+    kind: type,
+    state: Mapping[str, Any],
+    former: MachineDescription,
+    present: MachineDescription,
+    codec: ValueCodec,
+) -> Iterator[Change]:
+    """Yield a change for each key or item of an attribute that has lost its declared type."""
+    for attribute, roles in present.get("item_types", {}).items():
+        former_types = former.get("item_types", {}).get(attribute, {}).values()
+        for before, (role, after) in zip(former_types, roles.items(), strict=False):
+            if before and after and not set(before) <= set(after):
+                subject = f"{role} of {machine}.{attribute}"
+                hint = item_hints_of(kind)[attribute][role]
+                for item in stored_items(state.get(attribute), role, codec):
+                    if not has_type(item, hint):
+                        yield _retyped(subject, item, after)
+
+
+def reused_name(name: str) -> Change:
+    """Return the change of a program that declares a field or attribute that it had dropped."""
+    return Change(
+        f"{name} was dropped, and now gets its old values back",
+        "Choose another name, unless this is a rollback. A rollback with changed code must declare "
+        "a higher version",
+    )
+
+
+class Inspector(ValueCodec):
+    """A codec that reports to ``found``, and reads a value that it cannot decode as None.
+
+    Unless it has ``failures``, its values are those of any codec, so a member can load them.
+
+    Args:
+        classes: the classes of the machine.
+        former, present: the descriptions of the program that wrote the values, and of this one.
+        found: receives each change. A value that cannot be decoded is ``Impact.FATAL``.
+    """
+
+    def __init__(
+        self,
+        classes: ClassTable,
+        former: MachineDescription | None,
+        present: MachineDescription,
+        found: Callable[[Change, Impact], None],
+    ) -> None:
+        super().__init__(classes)
+        self._former: Mapping[str, Shape] = former["classes"] if former else {}
+        self._formerly_dropped = former.get("dropped", []) if former else []
+        self._present = present["classes"]
+        self._dropped = present.get("dropped", [])
+        self._changed = {k for k, shape in self._former.items() if shape != self._present.get(k)}
+        self._found = found
+        self._removed_field = ""
+        """The last field that a value had and its class has lost. It may have told keys apart."""
+        self._unaffected: dict[tuple[str, ...], str] = {}
+        """By tag and stored fields, the records that have no finding, whatever their values are.
+        Each has the result of ``_lost_field``."""
+        self.changed_classes: set[str] = set()
+        """The changed classes of which values were read."""
+        self.lost_fields: dict[str, bool] = {}
+        """Each field that values had and their class has lost, and whether it was required."""
+        self.failures = 0
+
+    @functools.cached_property
+    def _kinds(self) -> dict[str, type]:
+        return self.classes.by_name()
+
+    def object_of(self, pairs: list[tuple[str, Any]], shared: ReadObjects | None = None) -> Any:
+        if len(pairs) != 2 or not pairs[0][0] == pairs[1][0] == "$":
+            return dict(pairs)
+        (_, tag), (_, content) = pairs
+        if self.failures and tag in ("rows", "table"):  # no member loads these values
+            return Table()
+        if type(content) is dict and (layout := (tag, *content)) in self._unaffected:
+            self._removed_field = self._unaffected[layout] or self._removed_field
+            try:
+                return super().object_of([pairs[0], ("$", dict(content))], shared)
+            except InvalidValue:
+                pass  # it is reported below
+        family, _, name = tag.partition(" ")
+        name = name if name in self._former else name.partition("[")[0]
+        stored = dict(content) if type(content) is dict else content  # decoding may change it
+        try:
+            value = super().object_of(pairs, shared)
+        except InvalidValue as error:
+            self.failures += 1
+            self._found(self._undecodable(family, name, stored, error), Impact.FATAL)
+            return None
+        if family in CLASS_FAMILIES and name in self._changed:
+            self.changed_classes.add(name)
+        if tag == "table":
+            sizes = (len(part.orders) if type(part) is RowGroup else 1 for part in content)
+            self._check_keys(sum(sizes), len(value))
+        elif tag in ("dict", "set", "frozenset"):
+            self._check_keys(len(content[0] if tag == "dict" else content), len(value))
+        elif family in CLASS_FAMILIES and name in self._changed and name in self._present:
+            if isinstance(value, enum.Enum):
+                self._check_member(name, value, stored)
+            elif value is None:  # the codec reads every lost value so, if one member is dropped
+                if change := self._lost_member(name, stored):
+                    self._found(change, Impact.HARMFUL)
+            elif type(stored) is dict and self._check_record(name, stored):
+                self._unaffected[tag, *stored] = self._lost_field(name, stored)
+        return value
+
+    def _undecodable(self, family: str, name: str, content: Any, error: InvalidValue) -> Change:
+        present = self._present.get(name)
+        if present is None and family in CLASS_FAMILIES:
+            return Change(
+                f"the class {name} is missing",
+                f"Keep it, declare a rename with `{name} = NewName` in the machine's module, "
+                f"{or_drop(name)}",
+            )
+        if present and (change := self._lost_member(name, content)):
+            return change
+        if present and type(content) is dict and (change := self._replacement(name, content)):
+            return Change(change.text, f"{change.remedy}. A field that is new needs a default")
+        return Change(str(error), "Let the class accept its stored values")
+
+    def _lost_member(self, name: str, content: Any) -> Change | None:
+        """Return the change for a value that an enumeration has lost, unless it is dropped."""
+        present = self._present[name]
+        if "members" not in present:
+            return None
+        value = member_value(content, self)
+        former = self._former.get(name, _NO_SHAPE).get("members", {})
+        members = [member for member, each in former.items() if each == value]
+        owners = name, present.get("alias_of", name)
+        if not members or any(f"{k}.{each}" in self._dropped for k in owners for each in members):
+            return None
+        return Change(
+            f"{name} has no member with the value {value!r}, which {members[0]} had",
+            f"Keep that value, map it in {name}._missing_, {or_drop(f'{name}.{members[0]}')}",
+        )
+
+    def _replacement(self, name: str, content: dict[str, Any]) -> Change | None:
+        """Return the change if a record has a field that is gone, and lacks a new one."""
+        former, stored = self._former.get(name, _NO_SHAPE), {*content, *content.get(UNSET, ())}
+        dropped = [*self._dropped, *self._formerly_dropped]
+        removed, added = replaced_fields(name, former, self._present[name], dropped)
+        # A value that was stored before the declaration of a rename has a later name of its field.
+        kind = self._kinds.get(name)
+        oldest = {field: oldest_name(kind, field) for field in stored}
+        removed = [field for field in removed if field in content and oldest[field] not in added]
+        added = [field for field in added if field not in stored and field not in oldest.values()]
+        if not removed or not added:
+            return None
+        return replacement(name, removed, added, kind)
+
+    def _check_record(self, name: str, content: dict[str, Any]) -> bool:
+        """Report the changes of a record; return whether no record with its fields can have any."""
+        former = self._former[name]
+        present = self._present[name]
+        if replaced := self._replacement(name, content):
+            self._found(replaced, Impact.HARMFUL)
+        self._removed_field = self._lost_field(name, content) or self._removed_field
+        for field in {*fields_in(former)}.intersection(content):
+            if oldest_name(self._kinds.get(name), field) not in fields_in(present):
+                self.lost_fields[f"{name}.{field}"] = field in former["required"]
+        before = former.get("types", {})
+        after = present.get("types", {})
+        retyped = [field for field in after if before.get(field, after[field]) != after[field]]
+        for field in retyped:
+            if field in content and not self.failures:
+                subject = f"{name}.{field}"
+                if change := changed_type(subject, content[field], before[field], after[field]):
+                    self._found(change, Impact.WARNING)
+        computed = [field for field, default in present.get("private", {}).items() if not default]
+        for field in computed:
+            if field not in content.get(PRIVATE, ()) and field not in former.get("private", ()):
+                change = Change(
+                    f"a stored {name} lacks the new private attribute {field}",
+                    "Give it a constant default, or assign it in a @migration",
+                )
+                self._found(change, Impact.WARNING)
+        added = {*fields_in(present)}.intersection(content).difference(fields_in(former))
+        reused = {f"{name}.{field}" for field in added}.intersection(self._formerly_dropped)
+        for field in sorted(reused):
+            self._found(reused_name(field), Impact.UNLESS_ROLLBACK)
+        return not (replaced or reused or retyped or computed or UNSET in content)
+
+    def _lost_field(self, name: str, content: dict[str, Any]) -> str:
+        """Return the last field that a record has and its class has lost, or ""."""
+        present = fields_in(self._present[name])
+        stored = (field for field in reversed(fields_in(self._former[name])) if field in content)
+        return next((f"{name}.{field}" for field in stored if field not in present), "")
+
+    def _check_member(self, name: str, member: enum.Enum, content: Any) -> None:
+        stored = member_value(content, self)
+        moved = moved_members(name, self._former[name], self._present[name], self._dropped)
+        for value, change in moved.items():
+            is_part = isinstance(member, enum.Flag) and type(value) is int and content & value
+            if value == stored or is_part:
+                self._found(change, Impact.HARMFUL)
+
+    def _check_keys(self, stored: int, distinct: int) -> None:
+        field = self._removed_field
+        if distinct < stored and field and field not in self._dropped and not self.failures:
+            change = Change(
+                f"keys that differed only in the removed field {field} are equal now, so a "
+                "collection loses items",
+                f"Keep the field until a migration has changed the keys, {or_drop(field)}",
+            )
+            self._found(change, Impact.HARMFUL)

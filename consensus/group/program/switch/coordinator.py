@@ -1,0 +1,266 @@
+"""The background work of a member that is not settled.
+
+| the member | does |
+|---|---|
+| is current, and has applied Begin | saves its state |
+| is blocked, and has the group's label | requests the leader's state |
+| leads, and another voter is more suitable | transfers the leadership |
+| leads with the next label, like a majority, after its trial | proposes Migrate |
+| leads after Migrate | proposes the scripts and migrations, and then Finish |
+
+All of it follows from the applied state and the members' reports, so it continues after a crash or
+with another leader.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from collections.abc import Awaitable, Callable, Iterable
+from functools import partial
+from typing import Final
+
+from consensus.errors import ConsensusError, ReadFailed, StateUnavailable
+from consensus.group.program.switch import messages, rules
+from consensus.group.program.switch.entries import encode_migration, encode_step
+from consensus.group.program.switch.gate import ProgramGate
+from consensus.group.program.switch.rules import Action, SwitchState, SwitchStep, Trial
+from consensus.group.program.versions.admission import Admission
+from consensus.group.reports.exchange import Exchange
+from consensus.group.service import Service
+from consensus.node.parts import NodeParts
+from consensus.problems import Code, Problem
+from consensus.runtime.concurrency.supervisor import TaskSupervisor
+from consensus.runtime.logs import get_logger
+from consensus.runtime.timeouts import PROPOSE_TIMEOUT_S
+
+log = get_logger("consensus.group.switch.coordinator")
+
+POLL_S: Final = 0.05
+EXCHANGE_S: Final = 0.25
+TRANSFER_TIMEOUT_S: Final = 2.0
+CATCH_UP_TIMEOUT_S: Final = 2.0
+STALL_S: Final = 3.0
+"""A voter that lags for so long probably needs a snapshot."""
+
+_TAKE_STATE: Final = "take the state of the next program"
+
+
+class Coordinator(Service):
+    """Moves a switch forward, as far as this member can.
+
+    Args:
+        admission: knows the pending scripts and migrations.
+        save_state: returns when a restart runs no command up to the given index.
+        is_skipped: returns whether an operator has skipped the entry at an index.
+        migrate_index: returns the index of the last Migrate, or 0.
+    """
+
+    def __init__(
+        self,
+        parts: NodeParts,
+        gate: ProgramGate,
+        exchange: Exchange,
+        admission: Admission,
+        tasks: TaskSupervisor,
+        save_state: Callable[[int], Awaitable[None]],
+        is_skipped: Callable[[int], bool],
+        migrate_index: Callable[[], int],
+    ) -> None:
+        self._parts = parts
+        self._engine = parts.engine
+        self._gate = gate
+        self._exchange = exchange
+        self._admission = admission
+        self._tasks = tasks
+        self._save_state = save_state
+        self._is_skipped = is_skipped
+        self._migrate_index = migrate_index
+        self._could_commit_s = time.monotonic()
+
+    def start(self) -> None:
+        self._gate.listeners.append(self._exchange.request)
+        if self._gate.is_enforced:
+            self._tasks.run_once("switch", self._run)
+
+    def founding_entries(self, release: tuple[int, int]) -> list[bytes]:
+        """Return the entries with which the leader of a new or restored group begins its log."""
+        if self._gate.is_settled:
+            return []
+        step = SwitchStep(Action.ADOPT, self._gate.label, self._parts.applier.applied.index)
+        return [encode_step(step, release)]
+
+    async def propose_step(self, action: Action, label: str) -> None:
+        """Propose the step after the applied one, and return when this member has applied it."""
+        layout = self._gate.stored_layout() if action is Action.MIGRATE else ""
+        step = SwitchStep(action, label, self._gate.state.value.step_index, layout)
+        await self._propose(encode_step(step))
+
+    def with_remedies(self, problems: Iterable[str]) -> list[str]:
+        """Return a member's problems. After Migrate, a failed migration has other remedies."""
+        state = self._gate.state.value
+        if not state.is_migrating or self._gate.trial is not Trial.NONE:
+            return list(problems)
+        others = []
+        causes = []
+        for problem in problems:
+            if Problem.of(problem).code is Code.MIGRATION_FAILED:
+                causes.append(messages.first_sentence(problem))
+            else:
+                others.append(problem)
+        if state.next_label is not None:  # the operator has followed the remedy
+            return others
+        if not causes and self._has_skipped_migration():
+            causes.append("an operator has skipped a migration")
+        members = self._gate.members()
+        return [*(messages.migration_failed(cause, members) for cause in causes), *others]
+
+    def _has_skipped_migration(self) -> bool:
+        """After Migrate, the only entries that an operator has a reason to skip are migrations."""
+        # The last step may be the Abort of a further Begin.
+        first_index = self._migrate_index() or self._gate.state.value.step_index
+        indexes = range(first_index, self._parts.applier.applied.index + 1)
+        is_pending = self._gate.is_current and self._admission.needs_migration()
+        return is_pending and any(map(self._is_skipped, indexes))
+
+    async def awaits_other_members(self, timeout_s: float) -> bool:
+        """Wait until the member can answer queries (False), or only others must restart (True).
+
+        The member counts as ready in both cases, because a supervisor may wait for that before it
+        restarts the next member. A trial that fails or outlasts ``timeout_s`` also gives True: a
+        program that ended with an error here could not take the Abort.
+
+        Raises:
+            ReadFailed: neither has happened in time.
+        """
+        gate = self._gate
+        applier = self._parts.applier
+        try:
+            async with asyncio.timeout(timeout_s):
+                while not gate.can_read and self._parts.state.is_running:
+                    await applier.wait_paused(await self._engine.read_index(timeout_s))
+                    await self._exchange.known.wait()
+                    members = gate.members()
+                    is_next = rules.latest_state(members).next_label == gate.label
+                    if is_next and rules.leading_label(members, gate.voters()) != gate.label:
+                        return True
+                    if gate.trial is Trial.FAILED:
+                        return True
+                    if not gate.can_read:
+                        await gate.wait_changed(POLL_S)
+        except TimeoutError:
+            if gate.progress.awaits_trial and self._engine.status().leader is not None:
+                return True
+            raise ReadFailed(gate.problem().text) from None
+        return False
+
+    async def _run(self) -> None:
+        gate = self._gate
+        exchanged_s = 0.0
+        while True:
+            gate.note_time()
+            progress = gate.progress
+            self._follow()
+            can_commit = self._check_voters()
+            if gate.is_settled:
+                await gate.wait_changed()
+                continue
+            if gate.state.value.is_open:
+                self._engine.elect_early()
+            if time.monotonic() >= exchanged_s + EXCHANGE_S:
+                exchanged_s = time.monotonic()
+                self._exchange.request()
+            if self._engine.status().leader == self._engine.node_id:
+                with contextlib.suppress(ConsensusError):  # the next round tries again
+                    await self._lead(can_commit=can_commit)
+            if gate.progress == progress:
+                await gate.wait_changed(POLL_S)
+
+    def _follow(self) -> None:
+        """Begin the work that does not depend on the member's role."""
+        progress = self._gate.progress
+        if rules.takes_state(progress, self._gate.members()):
+            self._tasks.run_once(_TAKE_STATE, self._take_state)
+        elif progress.is_blocked:  # otherwise the request ends with the restore
+            self._tasks.cancel(_TAKE_STATE)
+        if progress.must_save:
+            self._tasks.run_once("save the state of Begin", partial(self._save, progress.state))
+
+    def _check_voters(self) -> bool:
+        """Return False for a leader that needs lagging voters, and may not send them its state."""
+        gate = self._gate
+        name = self._engine.node_id
+        may_stall = not (gate.is_current or gate.progress.is_blocked)
+        matches = (self._engine.match_indexes() if may_stall else None) or {}
+        voters = gate.voters() if matches else []
+        lagging = rules.lagging_voters(name, matches, voters)
+        if not lagging:
+            self._could_commit_s = time.monotonic()
+            gate.stall = None
+        elif time.monotonic() > self._could_commit_s + self._engine.scaled_timeout_s(STALL_S):
+            absent = sorted(set(voters) - matches.keys())
+            gate.stall = messages.stalled(name, gate.state.value.label, lagging, absent)
+        return not lagging
+
+    async def _take_state(self) -> None:
+        with contextlib.suppress(ConsensusError):
+            await self._engine.request_state(rules.latest_state(self._gate.members()).step_index)
+
+    async def _save(self, begun: SwitchState) -> None:
+        try:
+            await self._parts.applier.wait_applied(begun.step_index)
+            await self._save_state(begun.step_index)
+        except StateUnavailable:
+            pass  # a query runs, for example; the next round tries again
+        except (ConsensusError, TypeError, OSError) as error:
+            self._gate.note_saved(begun, str(error) or type(error).__name__)
+        else:
+            self._gate.note_saved(begun)
+
+    async def _lead(self, *, can_commit: bool) -> None:
+        name = self._engine.node_id
+        members = self._gate.members()
+        voters = self._gate.voters()
+        reachable = self._engine.match_indexes() or {}
+        better = rules.better_leaders(name, members, voters)
+        state = self._gate.state.value
+        if target := next(filter(reachable.__contains__, better), None):
+            await self._transfer_leadership(target)
+        elif can_commit and rules.may_migrate(name, members, voters):
+            await self.propose_step(Action.MIGRATE, self._gate.label)
+        elif self._gate.is_current and state.is_migrating and state.next_label is None:
+            await self._migrate(state)
+
+    async def _transfer_leadership(self, target: str) -> None:
+        log.info("transferring the leadership because of this program's label", target=target)
+        # The transfer is then not an operator's, so priorities apply after the switch.
+        self._engine.set_machine_stalled(True)
+        asyncio.get_running_loop().call_soon(self._engine.set_machine_stalled, False)
+        timeout_s = self._engine.scaled_timeout_s(TRANSFER_TIMEOUT_S)
+        await self._engine.transfer_leadership(target, timeout_s)
+
+    async def _migrate(self, state: SwitchState) -> None:
+        """Propose the migrations until one has failed or has no effect; after the last, Finish."""
+        # The log may have a migration of an earlier leader, and the decision to skip it.
+        await self._parts.reads.wait(self._engine.scaled_timeout_s(CATCH_UP_TIMEOUT_S))
+        proposed = None
+        while True:
+            # A migration that is running looks like a migration that has succeeded.
+            await self._parts.applier.between_batches()
+            if self._gate.state.value != state or self._has_skipped_migration():
+                return
+            command = self._admission.next_migration()
+            if command is None and not self._admission.needs_migration():
+                await self.propose_step(Action.FINISH, state.label)
+            if command is None or command == proposed:
+                return
+            await self._propose(encode_migration(state.label, command))
+            proposed = command
+
+    async def _propose(self, command: bytes) -> None:
+        timeout_s = self._engine.scaled_timeout_s(PROPOSE_TIMEOUT_S)
+        loop = asyncio.get_running_loop()
+        (outcome,) = await self._parts.proposals.propose_all([command], timeout_s, loop)
+        if isinstance(outcome, ConsensusError):
+            raise outcome

@@ -1,0 +1,115 @@
+"""The formats of a switch, which a group uses after it has activated release 0.5.
+
+- A step is ``STEP_PREFIX`` and its fields as JSON. The header that activates 0.5 precedes it.
+  Release 0.5.0 ignores the field ``layout``.
+- A member with a label puts ``COMMAND_KIND`` and the label's digest in front of its commands,
+  behind the header of an activation. A command without that header has the empty label.
+- A migration during a switch has ``MIGRATION_KIND`` and the digest, also for the empty label.
+- The section ``$switch`` of a snapshot has one line with the fields of ``SwitchState``.
+"""
+
+from __future__ import annotations
+
+import functools
+import hashlib
+import json
+from collections.abc import Iterable
+from typing import Final, NamedTuple
+
+from consensus.errors import InvalidCommand
+from consensus.group.calls.headers import MAGIC
+from consensus.group.program.switch.rules import Action, Kind, SwitchState, SwitchStep
+from consensus.group.program.versions import activation
+from consensus.group.time.schedule import TIME
+from consensus.machines.calls.encoding import decode_call
+from consensus.machines.calls.prefixes import prefix_of
+from consensus.node.layer import VOTE_PREFIX
+from consensus.runtime.releases import RELEASE_0_5, RELEASE_0_6, Release
+
+SWITCH: Final = "$switch"
+STEP_PREFIX: Final = MAGIC + b"s raftyard switch 1 "
+_STEP_BY_RELEASE: Final = {
+    release: activation.HEADER.pack(activation.HEADER_KIND, *release) + STEP_PREFIX
+    for release in (RELEASE_0_5, RELEASE_0_6)
+}
+LOGGED_STEPS: Final = tuple(_STEP_BY_RELEASE.values())
+COMMAND_KIND: Final = MAGIC + b"l"
+MIGRATION_KIND: Final = MAGIC + b"m"
+DIGEST_BYTES: Final = 8
+HEADER_BYTES: Final = len(COMMAND_KIND) + DIGEST_BYTES
+
+_TIME_PREFIX: Final = prefix_of(TIME)
+
+
+class LabelledCommand(NamedTuple):
+    """A logged command without the headers of the activation and of the label."""
+
+    kind: Kind
+    digest: bytes
+    command: bytes
+
+    def has_label(self, label: str) -> bool:
+        """Return whether a member with this label has proposed the command."""
+        return self.digest == digest_of(label)
+
+
+@functools.lru_cache(maxsize=16)
+def digest_of(label: str) -> bytes:
+    """Return the bytes that stand for a label in the headers of commands."""
+    return hashlib.sha256(label.encode()).digest()[:DIGEST_BYTES]
+
+
+def command_header(label: str) -> bytes:
+    """Return the header for the commands of a member with this label."""
+    return COMMAND_KIND + digest_of(label) if label else b""
+
+
+def encode_migration(label: str, command: bytes) -> bytes:
+    """Return a script or a migration as it is logged between Migrate and Finish."""
+    return MIGRATION_KIND + digest_of(label) + command
+
+
+def encode_step(step: SwitchStep, release: Release = RELEASE_0_5) -> bytes:
+    """Return a step as it is logged. It activates ``release``, and at least 0.5."""
+    fields = step._asdict()
+    if not step.layout:
+        del fields["layout"]
+    return _STEP_BY_RELEASE[max(release, RELEASE_0_5)] + json.dumps(fields).encode()
+
+
+def read_entry(logged: bytes) -> SwitchStep | LabelledCommand:
+    """Return the content of any entry of a group's log."""
+    _, command = activation.split_header(logged)
+    if command.startswith(STEP_PREFIX):
+        fields = json.loads(command.removeprefix(STEP_PREFIX))
+        action = Action(fields["action"])
+        return SwitchStep(action, fields["label"], fields["after"], fields.get("layout", ""))
+    kind = Kind.MIGRATION if command.startswith(MIGRATION_KIND) else Kind.COMMAND
+    digest = digest_of("")
+    if command.startswith((COMMAND_KIND, MIGRATION_KIND)):
+        digest = command[len(COMMAND_KIND) : HEADER_BYTES]
+        command = command[HEADER_BYTES:]
+    if _sets_clock(command) or command.startswith(VOTE_PREFIX):
+        kind = Kind.FRAMEWORK
+    return LabelledCommand(kind, digest, command)
+
+
+def _sets_clock(command: bytes) -> bool:
+    """The service of the time also logs the runs of timers, which are commands of the program."""
+    if not command.startswith(_TIME_PREFIX):
+        return False
+    try:
+        return decode_call(command.removeprefix(_TIME_PREFIX)).method != "run"
+    except InvalidCommand:  # the bytes of a plain machine
+        return False
+
+
+def without_program_headers(logged: bytes) -> bytes:
+    """Return an entry without the headers of the activation and of the label."""
+    _, command = activation.split_header(logged)
+    return command[HEADER_BYTES:] if command.startswith((COMMAND_KIND, MIGRATION_KIND)) else command
+
+
+def read_section(chunks: Iterable[bytes]) -> SwitchState:
+    """Return the state in the section ``$switch``."""
+    return SwitchState(*json.loads(b"".join(chunks)))

@@ -1,0 +1,490 @@
+"""Applies the ``rules`` to one member: which entries it passes, and which calls it takes.
+
+An entry passes the gate twice. ``passable`` looks ahead, so that the member pauses before an entry
+of another program, between two commands. ``take`` then changes the state as the entries are
+applied.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable, Iterable, Sequence
+from itertools import repeat
+from operator import attrgetter
+from typing import Any, Final
+
+from consensus.errors import ReadFailed, StateUnavailable, SwitchUnderWay
+from consensus.group.program.switch import entries as formats
+from consensus.group.program.switch import messages, rules
+from consensus.group.program.switch.rules import (
+    Members,
+    SwitchProgress,
+    SwitchState,
+    SwitchStep,
+    Trial,
+)
+from consensus.group.program.versions.activation import HEADER_KIND
+from consensus.group.reports.table import ReportTable
+from consensus.group.service import Service
+from consensus.group.snapshots import LinesSnapshot
+from consensus.machines.outcomes.results import refusal_result
+from consensus.node.parts import NodeParts
+from consensus.problems import Code, Problem
+from consensus.runtime.logs import get_logger
+from consensus.runtime.releases import RELEASE_0_5
+from consensus.statemachine import GroupTime, StateSnapshot, Steps
+from consensus.types import Committed, Entry
+
+log = get_logger("consensus.group.switch.gate")
+
+DROPPED: Final = "the command was not applied, because the group switches its program"
+
+_new: Final = tuple.__new__
+_command_of: Final = attrgetter("command")
+_HEADER_KINDS: Final = repeat((HEADER_KIND, formats.COMMAND_KIND, formats.MIGRATION_KIND))
+_LOGGED_STEPS: Final = repeat(formats.LOGGED_STEPS)
+
+
+class OtherProgram(Exception):
+    """Ends the restore of a snapshot that a program with another label has written."""
+
+    def __init__(self, state: SwitchState) -> None:
+        self.state = state
+
+
+class SwitchSection:
+    """The section ``$switch``. It precedes all others, so ``check`` can end a restore early."""
+
+    def __init__(self, check: Callable[[SwitchState], None]) -> None:
+        self.value = SwitchState()
+        self._check = check
+
+    def __bool__(self) -> bool:
+        return self.value != SwitchState()
+
+    def snapshot(self) -> StateSnapshot:
+        value = self.value
+        return LinesSnapshot(lambda: [value])
+
+    def load_steps(self, chunks: Iterable[bytes]) -> Steps[None]:
+        self.value = formats.read_section(chunks)
+        self._check(self.value)
+        yield None
+
+
+class ProgramGate(Service):
+    """The label of one member's program, and the state of the switch that the member has applied.
+
+    Args:
+        parts: the node.
+        reports: has the progress of the other members.
+        group_time: has the active release.
+        program_label: returns the label that the machines declare.
+        needs_migration: returns whether a script or a migration of the program is pending.
+        stored_layout: returns the hash of the layout of the state that the member has loaded.
+
+    | the member | ``is_current`` | ``is_settled`` | ``can_read`` | ``is_blocked`` |
+    |---|---|---|---|---|
+    | has the group's label, and no switch is open | yes | yes | yes | no |
+    | has the former label after Begin | yes | no | yes | no |
+    | has the next label after Begin | no | no | without migrations | no |
+    | has passed Migrate | yes | no | after the migrations | no |
+    | has a label that the group does not name | no | no | no | no |
+    | has met an entry or a snapshot of another program | either | no | no | yes |
+
+    From Begin on, ``is_saved`` says that the member can restart with another program.
+    """
+
+    section = formats.SWITCH
+    state: SwitchSection
+
+    def __init__(
+        self,
+        parts: NodeParts,
+        reports: ReportTable,
+        group_time: GroupTime,
+        program_label: Callable[[], str],
+        needs_migration: Callable[[], bool],
+        stored_layout: Callable[[], str],
+    ) -> None:
+        self._parts = parts
+        self._reports = reports
+        self._time = group_time
+        self._program_label = program_label
+        self._needs_migration = needs_migration
+        self.stored_layout = stored_layout
+        self.state = self.new_state()
+        self.loaded = SwitchState()
+        """The state in the snapshot that was loaded last."""
+        self.migrate_index = 0
+        """The index of the last Migrate or Adopt since that snapshot, or 0."""
+        self.has_trials = False
+        """Whether the member's host tries migrations, and calls ``note_trial``."""
+        self.stall: Problem | None = None
+        """Why this member, as the leader, cannot commit."""
+        self._tried = SwitchState(), Trial.NONE
+        self._trial_cause = ""
+        self._opened_ms = 0
+        self._backup = "", "", False
+        self.label = ""
+        self._header = b""
+        self.is_enforced = False
+        """False for a plain machine, another engine and a replay, which ignore their labels."""
+        self.is_current = True
+        """Whether the member's state belongs to its program."""
+        self.is_settled = True
+        """Whether the member is current and no switch is open, so that it takes commands."""
+        self.listeners: list[Callable[[], None]] = []
+        """Called when ``progress`` has changed."""
+        self._changed = asyncio.Event()
+        self._is_blocked = False
+        self._needed_label = ""
+        self._has_machines = True
+        """False after a snapshot of another program, whose machines were not loaded."""
+        self._saved_begin = 0
+        self._save_error = ""
+        self._has_started = False
+
+    def open(self) -> None:
+        label = self._program_label()
+        self.is_enforced = self._parts.engine.capabilities.state_transfer
+        self.label = label if self.is_enforced else ""
+        self._header = formats.command_header(self.label)
+        self._reports.own["label"] = self.label
+        own_entries = (*formats.LOGGED_STEPS, formats.MIGRATION_KIND)
+        self._parts.proposals.use_gate(own_entries, self._certain_to_run)
+        self._update()
+
+    def start(self) -> None:
+        self._has_started = True
+
+    def close(self) -> None:
+        self._wake()
+
+    def _update(self) -> None:
+        state = self.state.value
+        if self.is_enforced:
+            self.is_current = self._has_machines and rules.may_save(self.label, state)
+            self.is_settled = self.is_current and not (state.is_open or self._is_blocked)
+        self._publish()
+        for listener in self.listeners.copy():
+            listener()
+        self._wake()
+
+    def _publish(self) -> None:
+        self._reports.own["switch"] = self.progress
+        self._reports.own["version"] += 1
+
+    def _wake(self) -> None:
+        self._changed.set()
+        self._changed = asyncio.Event()
+
+    @property
+    def is_switching(self) -> bool:
+        """Whether the member is in a switch, or has missed one."""
+        return self.state.value.is_open or self._is_blocked
+
+    async def wait_changed(self, timeout_s: float | None = None) -> None:
+        """Return when ``progress`` changes or the member stops, or after ``timeout_s``."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                await self._changed.wait()
+
+    # -- what the members know about each other ------------------------------------------------
+
+    @property
+    def progress(self) -> SwitchProgress:
+        """What this member tells the others."""
+        state = self.state.value
+        needed_label = self._needed_label if self._is_blocked else ""
+        backup_path, backup_label, needs_restore = self._backup
+        progress = SwitchProgress(
+            self.label,
+            state,
+            self._is_blocked,
+            needed_label=needed_label,
+            opened_ms=self._opened_ms,
+            backup_path=backup_path,
+            backup_label=backup_label,
+            needs_restore=needs_restore,
+        )
+        if state.next_label is None:
+            return progress
+        # A member that is not current has run no command since it has loaded its state.
+        is_saved = self._saved_begin == state.step_index or not self.is_current
+        return progress._replace(
+            is_saved=is_saved,
+            error=self._save_error,
+            trial=self.trial,
+            has_loaded_begin=self.label == state.next_label and self.loaded.next_label is not None,
+        )
+
+    @property
+    def trial(self) -> Trial:
+        """This member's trial for the open Begin. It counts as running until it has an outcome."""
+        state = self.state.value
+        is_next = self.label == state.next_label and not self._is_blocked
+        if not (self.has_trials and self.is_enforced and is_next and self._needs_migration()):
+            return Trial.NONE
+        begun, outcome = self._tried
+        return outcome if begun == state else Trial.RUNNING
+
+    def members(self) -> Members:
+        """Return the progress of this member, and of those that have told it since its start."""
+        members = {self._reports.node_id: self.progress}
+        for name, report in self._reports.others.copy().items():
+            if "switch" in report:
+                label, state, *details = report["switch"][: len(SwitchProgress._fields)]
+                members[name] = SwitchProgress(label, SwitchState(*state), *details)
+        return members
+
+    def note_saved(self, begun: SwitchState, error: str = "") -> None:
+        """Take the outcome of the attempt to save the state of a Begin."""
+        if begun == self.state.value:
+            self._saved_begin = 0 if error else begun.step_index
+            self._save_error = error
+            self._update()
+
+    def note_trial(self, begun: SwitchState, outcome: Trial, cause: str) -> None:
+        """Take the outcome of the trial for a Begin."""
+        self._tried = begun, outcome
+        self._trial_cause = cause
+        self._update()
+
+    def note_backup(self, path: str, label: str, *, needs_restore: bool) -> None:
+        """Tell the others about the kept backup; ``path`` is empty if there is none."""
+        self._backup = path, label, needs_restore
+        self._publish()  # a listener calls this
+
+    def note_time(self) -> None:
+        """Date a switch that was open in a snapshot, once the member has that snapshot's time."""
+        applier = self._parts.applier
+        if self.state.value.is_open and not (self._opened_ms or applier.is_restoring):
+            self._opened_ms = applier.applied.clock_ms
+            self._update()
+
+    def open_s(self) -> float:
+        """Return for how long the group's commands have waited; 0 without a switch."""
+        members = self.members()
+        state = rules.latest_state(members)
+        now_ms = self._parts.clock.now_ms()
+        times_ms = [each.opened_ms or now_ms for each in members.values() if each.state == state]
+        return max(0, now_ms - min(times_ms)) / 1000
+
+    def voters(self) -> list[str]:
+        """Return the names of the voters."""
+        return [member.id for member in self._parts.engine.status().members if not member.learner]
+
+    def problem(self) -> Problem:
+        """Return why a member that is not settled takes no commands."""
+        name = self._reports.node_id
+        is_running = self._parts.state.is_running and not self.is_founding
+        leads = is_running and self._parts.engine.status().leader == name
+        voters = self.voters() if is_running else []
+        problem = self.stall
+        if problem is None and not self.is_founding:
+            _, last_trial = self._tried
+            problem = messages.problem(
+                name,
+                self.members(),
+                voters,
+                leads=leads,
+                open_s=self.open_s(),
+                has_failed=last_trial is Trial.FAILED,
+            )
+        return problem or Problem(Code.SWITCH_OPEN, "this member waits for the label of its group")
+
+    @property
+    def is_founding(self) -> bool:
+        """Whether the member has applied nothing of its group, which may still take its label."""
+        applied = self._parts.applier.applied
+        is_new = not applied.index or applied.term < self._parts.engine.forced_term
+        return is_new and not self._is_blocked
+
+    def trial_failure(self) -> Problem:
+        """Return the problem of a member whose trial has failed."""
+        return messages.trial_failed(self._trial_cause, self.members())
+
+    def problems(self) -> Iterable[Problem]:
+        is_paused = self._is_blocked and self._parts.applier.paused.is_set()  # that has the problem
+        if self.is_settled or self.is_founding or is_paused:
+            return
+        if self.trial is Trial.FAILED:
+            yield self.trial_failure()
+        elif self.trial is Trial.OMITTED and self._trial_cause:
+            yield messages.trial_omitted(self._trial_cause)
+        yield self.problem()
+
+    # -- calls ---------------------------------------------------------------------------------
+
+    def header(self) -> bytes:
+        """Return the header for the commands that are proposed now.
+
+        Before the activation, a member with a label is not current and proposes no commands.
+        """
+        return self._header if self._header and self._time.release >= RELEASE_0_5 else b""
+
+    @property
+    def can_read(self) -> bool:
+        """Whether the member's program may answer queries from its state."""
+        if self.is_settled:
+            return True
+        state = self.state.value
+        if self._is_blocked or self.label not in (state.label, state.next_label):
+            return False
+        return (self.is_current and not state.is_migrating) or not self._needs_migration()
+
+    async def wait_readable(self, timeout_s: float) -> None:
+        """Wait for the migrations of a current member. Other members let the caller move on."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                while self._parts.state.is_running and self.is_current and not self.can_read:
+                    await self.wait_changed()
+
+    def check_readable(self) -> None:
+        """Raise ``ReadFailed`` unless the member ``can_read``."""
+        if not self.can_read:
+            raise ReadFailed(self.problem().text)
+
+    def check_can_catch_up(self) -> None:
+        """Raise ``ReadFailed`` if the member needs another program, so that the caller moves on."""
+        if self._is_blocked and self._parts.state.is_running:
+            problem = self.problem()
+            if problem.code is Code.LABEL_DIFFERS:
+                raise ReadFailed(problem.text)
+
+    def check_savable(self) -> None:
+        """Raise ``StateUnavailable`` unless the member may save or send its state."""
+        if not self.is_current:
+            raise StateUnavailable(f"this member saves no state: {self.problem().text}")
+
+    def _certain_to_run(self) -> Sequence[Committed]:
+        """Return the commands that wait to be applied, or none if a switch may drop some.
+
+        The holder of a lock counts a renewal once that is reported as committed.
+        """
+        waiting = self._parts.applier.unapplied()
+        has_step = any(_has_step(run.commands) for run in waiting)
+        return waiting if self.is_settled and not has_step else ()
+
+    # -- entries -------------------------------------------------------------------------------
+
+    def may_block(self, entries: Sequence[Entry]) -> bool:
+        """Return False if the member can certainly pass all entries."""
+        return not self.is_settled or _has_step(map(_command_of, entries))
+
+    def passable(self, entries: Sequence[Entry]) -> int:
+        """Return how many of the next entries the member can pass; 0 blocks the member."""
+        if not (self.is_enforced and self.may_block(entries)):
+            return len(entries)
+        count = self._count_passable(entries) if self._has_machines else 0
+        if not count and not self._is_blocked:
+            self._is_blocked = True
+            self._update()
+        return count
+
+    def _count_passable(self, entries: Sequence[Entry]) -> int:
+        state = self.state.value
+        for count, entry in enumerate(entries):
+            content = formats.read_entry(entry.command)
+            if isinstance(content, SwitchStep):
+                before = state
+                state = before.after(content, entry.index)
+                may_pass = rules.may_pass_step(self.label, before, state)
+                is_migrate = may_pass and state.label != before.label
+                if is_migrate and not rules.has_leaders_layout(self.stored_layout(), content):
+                    self._needed_label = before.label  # that program saves the state of Begin
+                    return count
+            else:
+                has_label = content.has_label(state.label)
+                may_pass = rules.may_apply(self.label, state, content.kind, has_label=has_label)
+            if not may_pass:
+                self._needed_label = state.label
+                return count
+        return len(entries)
+
+    def needs_take(self, entries: Sequence[Entry]) -> bool:
+        """Return False if no entry has the header of a label or an activation, and all run."""
+        state = self.state.value
+        if state.label or state.is_open:
+            return True
+        return any(map(bytes.startswith, map(_command_of, entries), _HEADER_KINDS))
+
+    def take(self, entries: Sequence[Entry]) -> list[Entry]:
+        """Return the first entries that the machines apply, without the header of the label.
+
+        If there are none, the first entry goes to ``apply``.
+        """
+        state = self.state.value
+        header = formats.command_header(state.label)
+        commands = map(_command_of, entries)
+        if header and not state.is_open and all(map(bytes.startswith, commands, repeat(header))):
+            size = len(header)
+            return [
+                _new(Entry, (term, index, clock_ms, command[size:]))
+                for term, index, clock_ms, command in entries
+            ]
+        taken = []
+        for entry in entries:
+            content = formats.read_entry(entry.command)
+            if isinstance(content, SwitchStep):
+                break
+            if state.drops(content.kind, has_label=content.has_label(state.label)):
+                break
+            taken.append(entry._replace(command=content.command))
+        return taken
+
+    def apply(self, entry: Entry) -> Any:
+        """Apply a step, or drop a command without a record of its call."""
+        step = formats.read_entry(entry.command)
+        if not isinstance(step, SwitchStep):
+            if self.is_enforced:
+                self._parts.proposals.void(entry.index, SwitchUnderWay(DROPPED))
+            return refusal_result(DROPPED)
+        state = self.state.value.after(step, entry.index)
+        if state != self.state.value:
+            log.info("switch", step=step.action.value, label=step.label, index=entry.index)
+            self.state.value = state
+            if step.action in (rules.Action.MIGRATE, rules.Action.ADOPT):
+                self.migrate_index = entry.index
+            self._opened_ms = (self._opened_ms or entry.clock_ms) if state.is_open else 0
+            self._save_error = ""
+            self._update()
+        return None
+
+    # -- snapshots -----------------------------------------------------------------------------
+
+    def new_state(self) -> SwitchSection:
+        return SwitchSection(self._check_snapshot)
+
+    def _check_snapshot(self, state: SwitchState) -> None:
+        """Load a snapshot of another program only at a start, which has checked the stored data.
+
+        The program may be unable to read a snapshot that arrives later, and must not halt then.
+        """
+        if self.is_enforced and self._has_started and state.label != self.label:
+            raise OtherProgram(state)
+
+    def replace_state(self, state: SwitchSection) -> None:
+        self._continue_with(state.value, has_machines=True)
+
+    def skip_snapshot(self, state: SwitchState) -> None:
+        """Block the member, because the log continues after a snapshot that was not loaded."""
+        self._continue_with(state, has_machines=False)
+
+    def _continue_with(self, state: SwitchState, *, has_machines: bool) -> None:
+        self.state.value = state
+        self.loaded = state
+        self.migrate_index = 0
+        self._opened_ms = 0
+        self._has_machines = has_machines
+        self._is_blocked = not has_machines
+        self._needed_label = state.label
+        self._saved_begin = 0
+        self._save_error = ""
+        self._update()
+
+
+def _has_step(commands: Iterable[bytes]) -> bool:
+    return any(map(bytes.startswith, commands, _LOGGED_STEPS))

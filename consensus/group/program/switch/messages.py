@@ -1,0 +1,205 @@
+"""What a member says during a switch, or if its program has another label than its group."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import Final
+
+from consensus.group.program.switch.rules import (
+    Members,
+    SwitchState,
+    Trial,
+    backup_holders,
+    latest_state,
+    leading_label,
+)
+from consensus.problems import Code, Problem
+
+OVERDUE_S: Final = 60.0
+"""A switch that has waited so long for restarts also names the way back."""
+
+_CORRECT: Final = "Switch to a corrected program with another label"
+_OPTION: Final = (
+    "Only for a correct migration whose trial lacks time or memory, "
+    "--trial-timeout 0 (trial_timeout_s=0) omits the trial"
+)
+
+
+def program(label: str) -> str:
+    """Return the words for the program with this label."""
+    return f"the program {label!r}" if label else "the program without a label"
+
+
+def first_sentence(text: str) -> str:
+    """Return the cause in a machine's problem, without the advice for a group without a switch."""
+    return text.partition(". ")[0]
+
+
+def problem(
+    name: str,
+    members: Members,
+    voters: Collection[str],
+    *,
+    leads: bool,
+    open_s: float,
+    has_failed: bool = False,
+) -> Problem | None:
+    """Return why a member takes no commands, and how to continue.
+
+    ``has_failed`` says that the last trial of the member's program has failed.
+    """
+    own = members[name]
+    state = latest_state(members)
+    if own.is_blocked and not any(other.has_reached(state) for other in members.values()):
+        return _no_state(state, members)
+    if leads and own.is_blocked and own.needed_label != own.label:
+        # It hands over if it can. A member behind its log is not blocked, but cannot take over.
+        return _needs_program(name, own.needed_label)
+    if own.is_blocked and own.state == state and own.needed_label != state.label:
+        state = SwitchState(own.needed_label)  # the member has stopped before that step
+    if own.label not in (state.label, state.next_label):
+        return _label_differs(own.label, state, has_failed=has_failed)
+    if state.next_label is not None:
+        return _begun(state, members, voters, open_s)
+    if state.is_migrating:
+        text = f"commands wait for the migrations of {program(state.label)}"
+        return Problem(Code.SWITCH_OPEN, text)
+    if not own.has_reached(state):
+        text = f"this member waits for the state of {program(state.label)} from the leader"
+        return Problem(Code.SWITCH_OPEN, text)
+    return None
+
+
+def _label_differs(own_label: str, state: SwitchState, *, has_failed: bool) -> Problem:
+    wanted = state.label if state.next_label is None else state.next_label
+    reason = "which the group runs" if state.next_label is None else "to which a switch has begun"
+    text = (
+        f"this member has {program(own_label)}, so it runs no commands. Its data are intact. "
+        f"Start it with {program(wanted)}, {reason}"
+    )
+    if not has_failed:
+        text += (
+            ". Only if this member has the program that the group should run next, deploy it with "
+            "`raftyard switch --machine`"
+        )
+    return Problem(Code.LABEL_DIFFERS, text)
+
+
+def _no_state(state: SwitchState, members: Members) -> Problem:
+    """Name the member with the newest state. Other members may need even earlier programs."""
+    name = min(name for name, progress in members.items() if progress.state == state)
+    return _needs_program(name, members[name].needed_label)
+
+
+def _needs_program(name: str, label: str) -> Problem:
+    """Return the problem of a group that continues only when a member has this label."""
+    return Problem(
+        Code.LABEL_DIFFERS,
+        f"no member that answers can apply the rest of the log. Nothing is lost. Start {name} "
+        f"with {program(label)}, and follow its status",
+    )
+
+
+def _begun(state: SwitchState, members: Members, voters: Collection[str], open_s: float) -> Problem:
+    target = program(state.next_label or "")
+    trials = {name: each.trial for name, each in members.items() if each.state == state}
+    failed = sorted(name for name in trials if trials[name] == Trial.FAILED)
+    if failed and Trial.PASSED not in trials.values():
+        text = f"commands wait, because the trial of {target} has failed on {', '.join(failed)}"
+        return Problem(Code.SWITCH_OPEN, text, failed)
+    has_majority = leading_label(members, voters) == state.next_label
+    if has_majority and Trial.RUNNING in trials.values():
+        return Problem(Code.SWITCH_OPEN, f"commands wait for the trial of {target}")
+    restarted = {name for name, each in members.items() if each.label == state.next_label}
+    waiting = sorted(members.keys() - restarted)
+    text = (
+        f"commands wait for the switch to {target}. Restart "
+        f"{', '.join(waiting) or 'a majority of the voters'} with that program"
+    )
+    if open_s >= OVERDUE_S and not state.is_migrating:
+        text += f", or {_abort(state.label)}"
+    if voters and (learners := sorted(restarted.difference(voters))):
+        text += f". Learners ({', '.join(learners)}) do not count, and are promoted only afterwards"
+    return Problem(Code.SWITCH_OPEN, text, waiting)
+
+
+def _abort(former_label: str) -> str:
+    return f"run `raftyard switch --abort` and start them with {program(former_label)}"
+
+
+def stalled(leader: str, label: str, lagging: Collection[str], absent: Collection[str]) -> Problem:
+    """Return the problem of a leader that needs voters to which it cannot send its state."""
+    start_absent = f"{', '.join(absent)}, or start " if absent else ""
+    return Problem(
+        Code.SWITCH_OPEN,
+        f"commands wait, because only {program(label)} can send the state to "
+        f"{', '.join(lagging)}. Start {start_absent}{leader} with {program(label)} and follow its "
+        "status",
+        lagging,
+    )
+
+
+def trial_failed(cause: str, members: Members) -> Problem:
+    """Return the problem of a member whose trial has failed."""
+    state = latest_state(members)
+    advice = f"{_CORRECT}{_way_back(members)}" if state.is_migrating else _after_trial(state.label)
+    text = f"the trial has failed, and has changed no data: {cause}. {advice}. {_OPTION}"
+    return Problem(Code.MIGRATION_FAILED, text)
+
+
+def _after_trial(former_label: str) -> str:
+    return f"Start the members with a corrected program, or {_abort(former_label)}"
+
+
+def without_abort(text: str, former_label: str) -> str:
+    """Return the text of a failed trial for a deployment, which decides about the abort itself."""
+    return text.replace(f". {_after_trial(former_label)}", "")
+
+
+def trial_omitted(cause: str) -> Problem:
+    """Return the warning of a member whose trial cannot begin."""
+    return Problem(Code.SWITCH_OPEN, f"the migrations are not tried, because {cause}")
+
+
+def migration_failed(cause: str, members: Members) -> Problem:
+    """Return the problem of a migration that has failed after Migrate."""
+    return Problem(Code.MIGRATION_FAILED, f"{cause}. {_CORRECT}{_way_back(members)}")
+
+
+def has_migrated(members: Members) -> str:
+    """Return why the group cannot simply return to its former program."""
+    label = latest_state(members).label
+    return (
+        f"the group has taken {program(label)}, which may have changed or dropped stored values. "
+        f"{_CORRECT}{_way_back(members)}"
+    )
+
+
+def _way_back(members: Members) -> str:
+    """Return a further sentence if a member has kept a backup."""
+    holders = backup_holders(members)
+    if not holders:
+        return ""
+    holder = members[holders[0]]
+    return (
+        f". To return to {program(holder.backup_label)} without loss, copy {holder.backup_path} "
+        f"from {holders[0]}, and restore all members from that copy"
+    )
+
+
+def has_label(state: SwitchState) -> str:
+    """Return why no switch to the group's own label begins."""
+    text = f"the group has {program(state.label)} already"
+    if state.next_label is not None:
+        return f"{text}. To keep it, run `raftyard switch --abort`"
+    if state.is_migrating:
+        text += ", and its migrations have not ended; see `raftyard status`"
+    return f"{text}. Give a changed program another label"
+
+
+def not_saved(voters: Collection[str], timeout_s: float) -> str:
+    """Return why Begin has not succeeded in time."""
+    return (
+        f"{', '.join(voters)} did not save the state within {round(timeout_s, 1):g} s. Start a "
+        "member that is down, or allow more time for a large state with --timeout"
+    )

@@ -1,0 +1,183 @@
+"""An operator's Begin and Abort. Any member takes them, also a blocked one; the leader decides."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable, Iterable
+from typing import Any, Final, NoReturn
+
+from consensus.errors import (
+    ConsensusError,
+    OutcomeUnknown,
+    ProposalDropped,
+    ReadFailed,
+    SwitchRefused,
+    Unsupported,
+)
+from consensus.group.program.switch import messages, rules
+from consensus.group.program.switch.coordinator import Coordinator
+from consensus.group.program.switch.gate import ProgramGate
+from consensus.group.program.switch.rules import Action
+from consensus.group.service import LeaderRequest, Service
+from consensus.machines.labels import check_label
+from consensus.node.parts import NodeParts
+from consensus.problems import Code, Problem
+
+REQUEST: Final = LeaderRequest(b"\xffRYs")
+ASK_TIMEOUT_S: Final = 2.0
+ABORT_TIMEOUT_S: Final = 5.0
+POLL_S: Final = 0.02
+
+
+class SwitchRequests(Service):
+    """Sends the requests of this member's operator, and answers all requests while it leads.
+
+    Each request can be repeated. ``known_problems`` returns what the member's checks have found.
+    """
+
+    request = REQUEST
+
+    def __init__(
+        self,
+        parts: NodeParts,
+        gate: ProgramGate,
+        coordinator: Coordinator,
+        known_problems: Callable[[], Iterable[Problem]],
+    ) -> None:
+        self._parts = parts
+        self._engine = parts.engine
+        self._gate = gate
+        self._coordinator = coordinator
+        self._known_problems = known_problems
+
+    async def begin(self, label: str, timeout_s: float) -> int:
+        """See ``Operations.begin_switch``."""
+        check_label(label)
+        ends_s = time.monotonic() + timeout_s
+        await self._ask("check", label, ends_s)
+        try:
+            index: int = await self._ask("begin", label, ends_s)
+        except ReadFailed as error:
+            await self._withdraw(label, error)
+        try:
+            while voters := await self._ask("unsaved", label, ends_s):
+                if time.monotonic() >= ends_s:
+                    raise SwitchRefused(messages.not_saved(voters, timeout_s))
+                await asyncio.sleep(POLL_S)
+        except (SwitchRefused, ReadFailed) as error:
+            await self._withdraw(label, error)
+        return index
+
+    async def _withdraw(self, label: str, cause: ConsensusError) -> NoReturn:
+        """Abort a Begin that has failed, and raise the error for the operator."""
+        try:
+            await self._ask("withdraw", label, time.monotonic() + ABORT_TIMEOUT_S)
+        except ReadFailed:
+            raise OutcomeUnknown(
+                f"{cause}. If the status shows a switch, run `raftyard switch --abort`"
+            ) from None
+        raise SwitchRefused(f"the switch was aborted: {cause}") from None
+
+    async def abort(self, timeout_s: float) -> str:
+        """See ``Operations.abort_switch``."""
+        return str(await self._ask("abort", "", time.monotonic() + timeout_s))
+
+    async def _ask(self, action: str, label: str, ends_s: float) -> Any:
+        """Return the leader's result. Ask at least once, and again until ``ends_s``."""
+        if not self._gate.is_enforced:
+            raise Unsupported("a switch needs the native engine, and a MethodMachine or a set")
+        timeout_s = self._engine.scaled_timeout_s(ASK_TIMEOUT_S)
+        while True:
+            if not self._parts.state.is_running:
+                raise self._parts.state.error()
+            try:
+                answer = await REQUEST.ask(self._engine, [action, label], timeout_s)
+            except (ProposalDropped, ReadFailed) as error:
+                answer = {"later": str(error)}
+            if "refused" in answer:
+                raise SwitchRefused(answer["refused"])
+            if "result" in answer:
+                return answer["result"]
+            if time.monotonic() >= ends_s:
+                raise ReadFailed(answer["later"])
+            await asyncio.sleep(POLL_S)
+
+    # -- as the leader -------------------------------------------------------------------------
+
+    async def answer(self, request: list[str]) -> dict[str, Any]:
+        action, label = request
+        if self._gate.progress.is_blocked:  # it hands over if another member is not
+            return {"later": self._gate.problem().text}
+        try:
+            await self._parts.reads.wait(self._engine.scaled_timeout_s(ASK_TIMEOUT_S) / 2)
+            return {"result": await self._decide(action, label)}
+        except SwitchRefused as error:
+            return {"refused": str(error)}
+        except ConsensusError as error:
+            return {"later": str(error)}
+
+    async def _decide(self, action: str, label: str) -> Any:
+        state = self._gate.state.value
+        match action:
+            case "check":
+                self._check_begin(label)
+            case "begin" if self._is_rollback(label):
+                await self._abort()
+            case "begin" if label not in (state.label, state.next_label):
+                self._check_way_back(label)  # Migrate may have followed the check
+                await self._coordinator.propose_step(Action.BEGIN, label)
+            case "unsaved":
+                return self._unsaved_voters(label)
+            case "withdraw" if label == state.next_label:
+                await self._coordinator.propose_step(Action.ABORT, label)
+            case "abort":
+                return await self._abort()
+        return self._gate.state.value.step_index
+
+    def _is_rollback(self, label: str) -> bool:
+        """Before Migrate, a switch to the former label is an Abort."""
+        state = self._gate.state.value
+        return label == state.label and state.is_open and not state.is_migrating
+
+    def _check_way_back(self, label: str) -> None:
+        members = self._gate.members()
+        for name in rules.backup_holders(members) if self._gate.state.value.is_migrating else ():
+            if members[name].backup_label == label and members[name].needs_restore:
+                raise SwitchRefused(messages.has_migrated(members))
+
+    def _check_begin(self, label: str) -> None:
+        if self._is_rollback(label):
+            return
+        if label == self._gate.state.value.label:
+            raise SwitchRefused(messages.has_label(self._gate.state.value))
+        self._check_way_back(label)
+        if any(problem.code is Code.STATE_DIFFERS for problem in self._known_problems()):
+            raise SwitchRefused(
+                "the states of the members differ, and a switch would keep that difference. "
+                "Follow the remedy in the status first"
+            )
+
+    def _unsaved_voters(self, label: str) -> list[str]:
+        state = self._gate.state.value
+        if state.label == label:  # it was a rollback, or a majority had that program before Begin
+            return []
+        if state.next_label != label:
+            raise SwitchRefused("another request has ended or replaced it")
+        members = self._gate.members()
+        voters = self._gate.voters()
+        for name, progress in members.items():
+            if name in voters and progress.state == state and progress.error:
+                raise SwitchRefused(f"{name} cannot save its state: {progress.error}")
+        return rules.unsaved_voters(state, members, voters, self._engine.match_indexes() or {})
+
+    async def _abort(self) -> str:
+        before = self._gate.state.value
+        if before.next_label is not None:
+            await self._coordinator.propose_step(Action.ABORT, before.next_label)
+        state = self._gate.state.value
+        if state.next_label is not None:
+            raise ProposalDropped("another switch has begun meanwhile")
+        if state.label != before.label or (before.next_label is None and before.is_migrating):
+            raise SwitchRefused(messages.has_migrated(self._gate.members()))
+        return state.label

@@ -1,0 +1,358 @@
+"""Decides whether a command may be logged now.
+
+A command is refused if the program of some member could not apply it, unless that program cannot
+load the group's state either. A command waits while a machine still needs setup commands, such as
+schema migrations, and during a switch.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from functools import partial
+from typing import Any, Final
+
+from consensus.engine import Engine
+from consensus.errors import (
+    ConsensusError,
+    InvalidCommand,
+    ProposalDropped,
+    ReadFailed,
+    SwitchUnderWay,
+)
+from consensus.group.calls import headers
+from consensus.group.descriptions.programs import (
+    Program,
+    misread_part,
+    missing_capabilities,
+    missing_part,
+)
+from consensus.group.events.consumers import CONSUMERS
+from consensus.group.gate import Gate
+from consensus.group.program.versions.activation import Activation
+from consensus.group.reports.exchange import Exchange
+from consensus.group.reports.table import MemberReport
+from consensus.machines.calls.encoding import Call, decode_call
+from consensus.machines.commands.versions import is_activation, is_migration
+from consensus.machines.durable import durable_adapters
+from consensus.machines.outcomes.large import LARGE_BYTES, outside_loop
+from consensus.machines.outcomes.results import ErrorResult
+from consensus.machines.router import Router
+from consensus.problems import Code, Problem
+
+RETRY_S: Final = 0.05
+SWITCH_S: Final = 0.25
+"""During a switch, a command returns to its caller after this time, who sends it again. A command
+that waited here for longer would make its connection look dead."""
+START_S: Final = 3.0
+"""For so long after its start, a member waits for the others' reports before it refuses a call."""
+REPORTS_S: Final = 1.0
+"""For so long after the first exchange, calls wait for setup commands that a member still lacks."""
+
+
+class Admission:
+    """The conditions for new commands of one member. Until ``open`` there are none."""
+
+    def __init__(
+        self,
+        engine: Engine,
+        router: Router,
+        exchange: Exchange,
+        activation: Activation,
+        gate: Gate,
+    ) -> None:
+        self._activation = activation
+        self._gate = gate
+        self._awaits_founders = False
+        self._engine = engine
+        self._router = router
+        self._exchange = exchange
+        self.admits_all = True
+        """False while commands must pass through ``admit``."""
+        self.needs_setup = False
+        """True while reads must pass through ``wait_for_setup``."""
+        self._known_at_s: float | None = None
+        self._setup_wanted = asyncio.Event()
+        self._setup_progress = asyncio.Event()
+        self._is_closed = False
+        self._switch_waits: set[asyncio.Timeout] = set()
+
+    def open(self) -> None:
+        """Follow the reports of the other members from now on."""
+        self._exchange.table.own["skipped"] = sorted(self._router.skipped)
+        self._exchange.listeners.append(self._update)
+        self._gate.listeners.append(self._update)
+        self._update()
+        self._awaits_founders = True
+
+    def end_switch_waits(self) -> None:
+        """Return the commands that wait for a switch to their callers, so that no stop waits."""
+        for wait in self._switch_waits:
+            if not wait.expired():
+                wait.reschedule(0)
+
+    def close(self) -> None:
+        """Let no call wait for setup commands any more."""
+        self._is_closed = True
+        self.update_setup()
+
+    def _update(self) -> None:
+        if self._awaits_founders and (self._router.used or not self._activation.lacks_releases()):
+            self._awaits_founders = False
+        must_wait = self.needs_setup or self._awaits_founders or not self._gate.is_settled
+        self.admits_all = self._exchange.uniform and not must_wait
+
+    async def _wait_for_founders(self) -> None:
+        """Let a new group activate its release with its first command, if all founders run."""
+        if self._awaits_founders and not self._router.used:
+            await self._activation.wait_for_founders()
+            self._awaits_founders = False
+        self._update()
+
+    async def admit(
+        self, commands: Sequence[bytes], timeout_s: float
+    ) -> tuple[dict[int, ConsensusError], float]:
+        """Return the errors of the refused commands by their places, and the time that is left."""
+        if not self._gate.is_settled:
+            timeout_s = await self._wait_for_switch(timeout_s)
+            if not self._gate.is_settled:
+                refusal = SwitchUnderWay(self._gate.problem().text)
+                return dict.fromkeys(range(len(commands)), refusal), timeout_s
+            timeout_s = max(timeout_s, RETRY_S)
+        is_large = sum(map(len, commands)) > LARGE_BYTES
+        refusals = partial(outside_loop, is_large, self._refusals, commands)
+        refused = await refusals()
+        exchange, began_s = self._exchange, time.monotonic()
+        if refused or not (exchange.known.is_set() or self._engine.status().leader is None):
+            # Reports may be out of date, so a command is refused only after a further exchange.
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(timeout_s / 2):
+                    await exchange.known.wait()
+                    is_current = False
+                    while not is_current and await refusals():
+                        await exchange.refresh()
+                        is_current = time.monotonic() > exchange.started_s + START_S
+                        await asyncio.sleep(0 if is_current else RETRY_S)
+            refused = await refusals()
+            timeout_s = max(timeout_s / 2, timeout_s - (time.monotonic() - began_s))
+        if self._awaits_founders and exchange.known.is_set():
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(timeout_s / 2):
+                    await self._wait_for_founders()
+        if self.needs_setup and len(refused) < len(commands):
+            try:
+                timeout_s = await self.wait_for_setup(timeout_s, ProposalDropped)
+            except ProposalDropped as error:
+                refused = {**dict.fromkeys(range(len(commands)), error), **refused}
+        return refused, timeout_s
+
+    async def _wait_for_switch(self, timeout_s: float) -> float:
+        """Wait briefly until the member is settled, and return the time that is left."""
+        began_s = time.monotonic()
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(min(timeout_s, SWITCH_S)) as wait:
+                self._switch_waits.add(wait)
+                try:
+                    while not (self._gate.is_settled or self._is_closed):
+                        await self._gate.wait_changed()
+                finally:
+                    self._switch_waits.remove(wait)
+        return max(0.0, timeout_s - (time.monotonic() - began_s))
+
+    def _refusals(self, commands: Sequence[bytes]) -> dict[int, ConsensusError]:
+        table, refused = self._exchange.table, dict[int, ConsensusError]()
+        programs = {
+            member: report["program"]
+            for member, report in table.with_own_label().items()
+            if report["program"] != table.own["program"] and not self._must_halt(report)
+        }
+        for place, command in enumerate(commands if programs else ()):
+            try:
+                name, call = self._decode(command)
+                for member, lack in self._lacks(programs, name, call) if name != CONSUMERS else ():
+                    raise InvalidCommand(
+                        f"the call was not logged, because the program of member {member} "
+                        f"{lack}. Call it when all members run the same release"
+                    )
+            except InvalidCommand as error:
+                refused[place] = error
+        return refused
+
+    def _must_halt(self, report: MemberReport) -> bool:
+        """Return whether a member lacks a machine or a version that the group's state needs.
+
+        No refusal keeps such a member running. A member that only lacks a command can load a
+        snapshot, whatever calls led to it.
+        """
+        router, program = self._router, report["program"]
+        for name in router.used.copy():
+            if name not in program:
+                if "skipped" in report and name not in report["skipped"]:
+                    return True
+            elif (
+                name in router.versions
+                and program[name].get("version", 1) < router.versions[name].active
+            ):
+                return True
+        return False
+
+    def _lacks(
+        self, programs: dict[str, Program], name: str, call: Call | None
+    ) -> Iterator[tuple[str, str]]:
+        """Yield the members that could not apply a call, with the reason."""
+        own = self._exchange.table.own["program"]
+        for member, program in programs.items():
+            if lack := missing_part(program, name, call) or misread_part(program, own, name, call):
+                yield member, lack
+        table, adapter = self._exchange.table, durable_adapters(self._router.adapters).get(name)
+        if call and adapter:
+            everyone = {**programs, table.node_id: table.own["program"]}
+            for member, capability in missing_capabilities(everyone, name):
+                if adapter.store.needs_capability(call.method, call.arguments, capability):
+                    yield member, f"has no {capability}"
+
+    def _decode(self, command: bytes) -> tuple[str, Call | None]:
+        name, inner = self._router.route_logged(headers.split(command)[1])
+        adapter, call = self._router.with_methods.get(name), None
+        if adapter is not None:
+            with contextlib.suppress(InvalidCommand):
+                call = decode_call(inner)
+            if call and call.tagged_text:
+                call.arguments = call.decode_values(adapter.table.codec)
+        return name, call
+
+    def update_setup(self) -> None:
+        """Ask the machines for setup commands, after their state was opened or replaced."""
+        needed = not self._is_closed and self._gate.is_settled and bool(self._setup_commands())
+        if needed != self.needs_setup:
+            self.needs_setup = needed
+            self._update()
+        self._setup_wanted.set()
+        self._setup_progress.set()
+        self._setup_progress = asyncio.Event()
+
+    async def propose_setup(
+        self, propose: Callable[[bytes], Awaitable[object]], catch_up: Callable[[], Awaitable[None]]
+    ) -> None:
+        """Propose setup commands until cancelled. Every member does; repetitions have no effect.
+
+        ``catch_up`` applies all committed commands, or raises ``ReadFailed``.
+        """
+        await self._exchange.known.wait()
+        await self._wait_for_founders()
+        self._known_at_s = time.monotonic()
+        while True:
+            self.update_setup()
+            self._setup_wanted.clear()
+            if not self.needs_setup:
+                await self._setup_wanted.wait()
+                continue
+            if command := self._next_setup_command():
+                with contextlib.suppress(ReadFailed):
+                    if is_activation(command):  # a former release could not replay a needless one
+                        await catch_up()
+                    if command == self._next_setup_command():
+                        await propose(command)
+            if command == self._next_setup_command():
+                await asyncio.sleep(RETRY_S)
+
+    async def wait_for_setup(self, timeout_s: float, error: type[ConsensusError]) -> float:
+        """Wait for the setup commands that can be applied now; return the time that is left.
+
+        Raises:
+            error: they were not applied in time.
+        """
+        began_s = time.monotonic()
+        try:
+            async with asyncio.timeout(timeout_s):
+                while self.needs_setup and (self._awaits_reports() or self._next_setup_command()):
+                    await self._setup_progress.wait()
+        except TimeoutError:
+            raise error(
+                f"the migrations were not applied within {timeout_s:g} s: they take longer, or "
+                "the group has no majority"
+            ) from None
+        return max(RETRY_S, timeout_s - round(time.monotonic() - began_s, 2))
+
+    def _awaits_reports(self) -> bool:
+        return self._known_at_s is None or time.monotonic() < self._known_at_s + REPORTS_S
+
+    def _setup_commands(self, *, on_request: bool = False) -> list[bytes]:
+        """Return the next setup command of each machine: its scripts first, then its versions."""
+        router, commands = self._router, []
+        stores = durable_adapters(router.adapters)
+        for name, versions in router.versions.items():
+            # Checkpoints of release 0.2.0 do not record the use of a machine on disk.
+            is_new = name not in router.used and not router.adapters[name].position().index
+            activation = versions.pending_command(is_new=is_new, on_request=on_request)
+            is_held = activation is None and versions.active < versions.declared
+            scripts = stores[name].store.setup_commands() if name in stores and not is_held else []
+            if not is_new and name in stores and stores[name].store.problems():
+                activation = None  # a script has failed, for example, and is no longer listed
+            pending = [activation, *scripts] if is_new else [*scripts, activation]
+            commands += [router.logged(name, each) for each in pending if each][:1]
+        return commands
+
+    def next_migration(self) -> bytes | None:
+        """Return the next setup command of a switch; None after the last, or after a failure."""
+        commands = [] if self._has_failed() else self._setup_commands(on_request=True)
+        return next(iter(commands), None)
+
+    def needs_migration(self) -> bool:
+        """Return whether the state lacks a script or a version of this member's program."""
+        lacks_version = any(
+            versions.active < versions.declared for versions in self._router.versions.values()
+        )
+        return lacks_version or self._has_failed() or bool(self._setup_commands(on_request=True))
+
+    def _has_failed(self) -> bool:
+        for adapter in durable_adapters(self._router.adapters).values():
+            codes = [Problem.of(text).code for text in adapter.store.problems()]
+            if Code.MIGRATION_FAILED in codes:
+                return True
+        return any(versions.problem() for versions in self._router.versions.values())
+
+    async def activate(self, propose: Callable[[bytes], Awaitable[Any]]) -> None:
+        """Propose all setup commands, also those that wait for an operator.
+
+        Raises:
+            InvalidCommand: a member lacks a version, or a migration or script has failed.
+        """
+        while commands := self._setup_commands(on_request=True):
+            if silent := self._silent_members():
+                raise InvalidCommand(f"the program of member {silent[0]} is not known: start it")
+            if type(result := await propose(commands[0])) is ErrorResult:
+                raise InvalidCommand(str(result.get("refused") or result["failed"]["error"]))
+        for name, adapter in durable_adapters(self._router.adapters).items():
+            versions = adapter.versions
+            if versions.active < versions.declared and (problems := adapter.store.problems()):
+                raise InvalidCommand(f"{name} stays at version {versions.active}: {problems[0]}")
+
+    def problem(self) -> Problem | None:
+        """Return a warning that names the members for which a migration waits."""
+        if not self.needs_setup or self._awaits_reports() or not (silent := self._silent_members()):
+            return None
+        if not any(map(is_migration, self._setup_commands())):
+            return None
+        return Problem(
+            Code.VERSION_WAITS,
+            f"the activation of a machine's version waits for {', '.join(silent)}, whose "
+            "program is not known. Start each such member, or remove it",
+            silent,
+        )
+
+    def _silent_members(self) -> list[str]:
+        """Return the members that have never reported their programs."""
+        programs = self._exchange.table.programs()
+        return [each.id for each in self._engine.status().members if each.id not in programs]
+
+    def _next_setup_command(self) -> bytes | None:
+        """Return the first setup command that all members can apply."""
+        for command in self._setup_commands():
+            if not (
+                self._refusals([command]) or (is_migration(command) and self._silent_members())
+            ):
+                return command
+        return None

@@ -1,0 +1,41 @@
+import pytest
+
+from consensus.group.program.switch import rules
+from consensus.group.program.switch.rules import Action, SwitchState, SwitchStep
+from tests.consensus.group.program.switch.model import search
+
+
+@pytest.mark.slow
+def test_no_state_of_three_members_breaks_an_invariant():
+    assert search(3) > 10_000
+
+
+@pytest.mark.slow_variants
+@pytest.mark.parametrize(
+    ("rule", "result", "violation"),
+    [
+        ("may_save", True, "wrong"),
+        ("may_apply", True, "wrong"),
+        ("may_pass_step", True, "wrong"),
+        ("unsaved_voters", [], "stuck"),
+        ("better_leaders", [], "stuck"),
+        ("takes_state", False, "stuck"),
+    ],
+)
+def test_the_search_finds_a_missing_rule(monkeypatch, rule, result, violation):
+    monkeypatch.setattr(rules, rule, lambda *_, **__: result)
+    with pytest.raises(AssertionError, match=violation):
+        search(4 if rule == "may_pass_step" else 3)
+
+
+def test_of_abort_and_migrate_the_first_wins():
+    begun = SwitchState("v1").after(SwitchStep(Action.BEGIN, "v2", 0), 5)
+    abort = SwitchStep(Action.ABORT, "v2", 5)
+    migrate = SwitchStep(Action.MIGRATE, "v2", 5)
+    assert begun.after(abort, 6).after(migrate, 7) == SwitchState("v1", None, False, 6)
+    assert begun.after(migrate, 6).after(abort, 7) == SwitchState("v2", None, True, 6)
+
+
+def test_a_delayed_migrate_has_no_effect_on_a_later_switch():
+    begun_again = SwitchState("v1", "v2", False, 9)
+    assert begun_again.after(SwitchStep(Action.MIGRATE, "v2", 5), 10) == begun_again
