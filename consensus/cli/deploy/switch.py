@@ -8,11 +8,11 @@ from typing import Any, Final
 
 import click
 
-from consensus.cli.check import check_options, load_label
-from consensus.cli.checker import Check
 from consensus.cli.common import client_options, client_settings, fail
-from consensus.cli.deployment import Deployment, begin
-from consensus.cli.rollout import STILL_OPEN, DeployCommand, DeploymentFailed, Exit, Rollout
+from consensus.cli.deploy.check import check_options, load_label
+from consensus.cli.deploy.checker import Check
+from consensus.cli.deploy.deployment import Deployment, begin
+from consensus.cli.deploy.rollout import STILL_OPEN, DeployCommand, DeploymentFailed, Exit, Rollout
 from consensus.group.program.switch.messages import program
 from consensus.remote.client import SyncClient
 

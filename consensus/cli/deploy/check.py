@@ -10,8 +10,8 @@ from typing import Any, Final
 
 import click
 
-from consensus.cli.checker import TIME_LIMIT_S, Check, CheckOutcome
 from consensus.cli.common import EXIT_FAILED, client_settings, fail
+from consensus.cli.deploy.checker import TIME_LIMIT_S, Check, CheckOutcome
 from consensus.errors import ConsensusError
 from consensus.hosting.program.compatibility import program_label
 from consensus.hosting.program.loading import load_machines

@@ -23,8 +23,8 @@ from urllib.parse import urlsplit
 import attrs
 import click
 
-from consensus.cli.checker import Check, CheckOutcome, CheckResult
-from consensus.cli.rollout import (
+from consensus.cli.deploy.checker import Check, CheckOutcome, CheckResult
+from consensus.cli.deploy.rollout import (
     POLL_S,
     START_GRACE_S,
     STILL_OPEN,

@@ -1,0 +1,1 @@
+"""``raftyard check``, ``label`` and ``switch``: the operator's side of a deployment."""
