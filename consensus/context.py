@@ -32,7 +32,7 @@ from consensus.machines.running import (
     running_call,
     running_command,
 )
-from consensus.machines.timers import pending as timers
+from consensus.machines.timers import pending
 from consensus.machines.timers.keys import Key, enumerations_of, key_text
 from consensus.machines.timers.local_times import LocalTime
 from consensus.runtime.releases import RELEASE_0_4
@@ -104,8 +104,8 @@ def schedule(
     /,
     *args: Any,
     at: datetime | None = None,
-    after: timers.Duration | None = None,
-    every: timers.Duration | LocalTime | None = None,
+    after: pending.Duration | None = None,
+    every: pending.Duration | LocalTime | None = None,
     key: Key | None = None,
     **named: Any,
 ) -> None:
@@ -140,7 +140,7 @@ def schedule(
     """
     running = _running_with_timers("context.schedule()")
     timer = _new_timer(running, at, after, every, key, (method, args, named))
-    running.add(timers.change_text(*timer.stored_fields()))
+    running.add(pending.change_text(*timer.stored_fields()))
 
 
 def schedule_unless_pending(
@@ -149,8 +149,8 @@ def schedule_unless_pending(
     *args: Any,
     key: Key,
     at: datetime | None = None,
-    after: timers.Duration | None = None,
-    every: timers.Duration | LocalTime | None = None,
+    after: pending.Duration | None = None,
+    every: pending.Duration | LocalTime | None = None,
     **named: Any,
 ) -> None:
     """Like ``schedule``, but leave a pending timer with this key as it is.
@@ -164,7 +164,7 @@ def schedule_unless_pending(
     if key is None:
         raise ValueError("context.schedule_unless_pending() needs a key=")
     timer = _new_timer(running, at, after, every, key, (method, args, named))
-    running.add(timers.change_text(*timer.stored_fields(), unless_pending=True))
+    running.add(pending.change_text(*timer.stored_fields(), unless_pending=True))
 
 
 def daily(at: datetime_time, zone: ZoneInfo) -> LocalTime:
@@ -190,17 +190,17 @@ def cancel(key: Key) -> None:
     running = _running_with_timers("context.cancel()")
     text, enumerations = key_text(key), _enumerations(running, key)
     fields = [text] if enumerations is None else [text, enumerations]
-    running.add(timers.change_text(*fields))
+    running.add(pending.change_text(*fields))
 
 
 def _new_timer(
     running: RunningCommand,
     at: datetime | None,
-    after: timers.Duration | None,
-    every: timers.Duration | LocalTime | None,
+    after: pending.Duration | None,
+    every: pending.Duration | LocalTime | None,
     key: Key | None,
     call: tuple[Callable[..., Any], tuple[Any, ...], dict[str, Any]],
-) -> timers.Timer:
+) -> pending.Timer:
     if at is not None and after is not None:
         raise ValueError("a timer has either at= or after=")
     local = ""
@@ -212,20 +212,20 @@ def _new_timer(
             )
         local, every_ms = every.text, every.period_ms
     else:
-        every_ms = 0 if every is None else timers.duration_ms("every=", every)
+        every_ms = 0 if every is None else pending.duration_ms("every=", every)
     if every is not None and (every_ms <= 0 or key is None):
         raise ValueError("a periodic timer needs a positive every=, and a key= to cancel it")
     if local:
         due_ms = running.date_ms()
     elif at is not None:
-        due_ms = timers.date_ms(at)
+        due_ms = pending.date_ms(at)
     elif after is not None:
-        due_ms = running.clock_ms() + timers.duration_ms("after=", after)
+        due_ms = running.clock_ms() + pending.duration_ms("after=", after)
     elif every_ms:
         due_ms = running.clock_ms() + every_ms
     else:
         raise ValueError("a timer needs at=, after= or every=")
-    return timers.Timer(
+    return pending.Timer(
         call=running.encode_call(*call),
         key="" if key is None else key_text(key),
         is_date=bool(local) or at is not None,

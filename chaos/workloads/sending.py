@@ -13,7 +13,7 @@ from chaos.history.values import MachineTypes
 from chaos.workloads.recording import Call
 from consensus import CommandFailed, InvalidCommand, OutcomeUnknown, ReadFailed
 from consensus.client import Client
-from consensus.machines.calls import encoding as calls
+from consensus.machines.calls import encoding
 from consensus.machines.outcomes.errors import EXCEPTION_KEY
 from consensus.machines.outcomes.results import decode_result, is_failure, raise_error
 from consensus.remote.wire import BadRequest
@@ -37,9 +37,9 @@ class CallSender:
         For example, a tuple becomes a list if the parameter is annotated as a list.
         """
         if table := self._types.table_of(call.method):
-            request = calls.Call(call.method.rpartition(".")[2], dict(call.arguments))
+            request = encoding.Call(call.method.rpartition(".")[2], dict(call.arguments))
             with contextlib.suppress(TypeError):
-                table.resolve(calls.decode_call(request.encode(table.codec)))
+                table.resolve(encoding.decode_call(request.encode(table.codec)))
                 return call
         with contextlib.suppress(TypeError, ValueError):
             return attrs.evolve(call, arguments=json.loads(json.dumps(dict(call.arguments))))
@@ -80,11 +80,11 @@ class CallSender:
         table = self._types.table_of(call.method)
         if table is None:
             with contextlib.suppress(TypeError, ValueError):
-                return calls.encode_call(call.method, call.arguments)
+                return encoding.encode_call(call.method, call.arguments)
         machine, _, method = call.method.rpartition(".")
-        request = calls.Call(method, dict(call.arguments))
+        request = encoding.Call(method, dict(call.arguments))
         request.encode_result = table is not None and call.method not in self._unsupported
-        prefix = calls.prefix_of(machine) if machine else b""
+        prefix = encoding.prefix_of(machine) if machine else b""
         return prefix + request.encode(self._types.codec_of(call.method))
 
     def _decode(self, call: Call, result: Any) -> Any:

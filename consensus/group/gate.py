@@ -29,7 +29,7 @@ class Gate(Protocol):
     def problem(self) -> Problem: ...
 
 
-class Setup(Protocol):
+class SetupCommands(Protocol):
     """The commands that must precede a machine's first call; see ``Admission``."""
 
     @property

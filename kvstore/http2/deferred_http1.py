@@ -21,7 +21,7 @@ HTTP1_MODULES: Final = (
 
 
 class DeferredHttp1:
-    """Like ``consensus.runtime.net.http1.Http1``. The first connections wait until that is imported."""
+    """Like ``http1.Http1``. The first connections wait until that is imported."""
 
     def __init__(self, app: http1.App, *, websockets: bool = False) -> None:
         self._app = app

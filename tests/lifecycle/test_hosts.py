@@ -8,7 +8,7 @@ import pytest
 
 from consensus import Replica, SnapshotFailed, context
 from consensus.group.program.versions.activation import Activation
-from consensus.machines.commands import runner as commands
+from consensus.machines.commands import runner
 from consensus.machines.outcomes.exceptions import Origin
 from consensus.testing.lifecycle import History, Lifecycle, Result, Setup, Step
 from consensus.testing.lifecycle.run import Run
@@ -64,7 +64,7 @@ def test_the_model_follows_the_vote(
 
 
 def test_an_error_without_a_vote_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(commands, "origin_of", lambda *arguments: Origin.COMMAND)
+    monkeypatch.setattr(runner, "origin_of", lambda *arguments: Origin.COMMAND)
     violation = run("Vault", Step("break_hosts", members=(1,)), TRANSFER).violation
     assert violation and violation.kind in ("wrong answer", "wrong state")
 

@@ -1,1 +1,15 @@
-"""The change of a group's program."""
+"""The change of a group's program: its check, its deployment, and the record of it.
+
+| module | role |
+|---|---|
+| ``compatibility`` | checks that a program can use everything that is stored for it |
+| ``stored_values``, ``stored_keys``, ``pending_calls`` | the parts of that check |
+| ``obstacles`` | the changes that a rolling restart cannot make |
+| ``switch`` | replaces the program of all members at one log index |
+| ``versions`` | activates a machine's version, or a release of Raftyard |
+| ``recorder`` | records each change, so that no replay crosses it |
+
+Three packages of other layers take part. ``group.descriptions`` describes the programs that are
+compared here. ``hosting.program`` runs a check or a trial, which needs a second node.
+``cli.deploy`` has the operator's commands.
+"""

@@ -18,7 +18,7 @@ from typing import Final
 
 from consensus.errors import ConsensusError, ProposalDropped
 from consensus.group.checks.problems import Problems
-from consensus.group.gate import Gate, Setup
+from consensus.group.gate import Gate, SetupCommands
 from consensus.group.service import AppliedState
 from consensus.group.time.schedule import Schedule
 from consensus.machines.adapter import Adapter
@@ -50,7 +50,7 @@ class TimerRunner:
         parts: NodeParts,
         adapter: Adapter,
         schedule: Schedule,
-        admission: Setup,
+        admission: SetupCommands,
         gate: Gate,
         *,
         applied: Callable[[], AppliedState],
