@@ -22,6 +22,7 @@ from consensus.codec.kinds.models import generic_origin, is_model, is_struct
 from consensus.codec.kinds.modules import imported_modules
 from consensus.codec.kinds.records import is_value_class
 
+_MISSING_MAX: Final = 100
 _FRAMEWORK_PACKAGES: Final = ("consensus", "builtins", "typing")
 _HARMLESS_BASES: Final = (
     *(object, abc.ABC, typing.Generic, typing.Protocol, int, float, str, bytes, tuple, list, dict),
@@ -67,6 +68,8 @@ class ClassTable:
         self.of_modules: dict[type, str] = {}
         """The classes that the machine knows only through a module, as ``models.Change``."""
         self._forms: dict[type, Form | None] = {}
+        self._missing: dict[str, list[int]] = {}
+        """The names that a search has not found, each with the ``_namespace_sizes`` of then."""
 
     def by_name(self) -> dict[str, type]:
         """Search the classes again, because one may be defined after its machine."""
@@ -128,9 +131,28 @@ class ClassTable:
             TypeError: the machine does not know such a class.
         """
         kind = self._classes.get(name) or self._ordinary.get(name) or _BUILT_IN.get(name)
-        if (kind := kind or self.by_name().get(name)) is None:
+        if (kind := kind or self._search(name)) is None:
             raise self.unknown_class(name)
         return kind
+
+    def _search(self, name: str) -> type | None:
+        """Search a class, unless that has failed and nothing was defined or imported since.
+
+        A search takes milliseconds, and a state can have a million values of a removed class.
+        """
+        sizes = self._namespace_sizes()
+        if self._missing.get(name) == sizes:
+            return None
+        if (kind := self.by_name().get(name)) is None:
+            if len(self._missing) >= _MISSING_MAX:  # a caller can send any name
+                self._missing.clear()
+            self._missing[name] = sizes
+        return kind
+
+    def _namespace_sizes(self) -> list[int]:
+        bases = own_bases(self.machine)
+        owners = [*bases, *(sys.modules.get(base.__module__) for base in bases)]
+        return [len(sys.modules), *(len(getattr(owner, "__dict__", ())) for owner in owners)]
 
     def unknown_class(self, name: str) -> TypeError:
         """Return the error for a class that the machine does not know."""

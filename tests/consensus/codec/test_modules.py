@@ -8,6 +8,7 @@ import pytest
 from consensus.machines.adapter import adapter_of
 from consensus.runtime.releases import RELEASE_0_4
 from consensus.types import Entry
+from tests.counting import lines_of
 
 MODELS = "from dataclasses import dataclass\n@dataclass\nclass Change:\n    text: str\n"
 MACHINE = """
@@ -77,3 +78,18 @@ def test_the_command_fails_as_on_other_members_until_the_activation(audit):
     machine = audit("from . import models")()
     adapter_of(machine).time.release = RELEASE_0_4
     assert "does not know the class Change" in str(note(machine))
+
+
+def test_a_missing_class_is_searched_again_only_after_a_definition(audit):
+    kind = audit("from . import models")
+    classes = kind._raftyard_methods.codec.classes
+
+    def miss():
+        with pytest.raises(TypeError):
+            classes.find("Former")
+
+    first = lines_of(miss)
+    assert lines_of(miss) < first / 3
+    module = sys.modules[kind.__module__]
+    module.Former = module.models.Change
+    assert classes.find("Former") is module.models.Change
