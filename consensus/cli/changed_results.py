@@ -7,12 +7,10 @@ of its own, because a command may be skipped for the very reason that it hangs o
 from __future__ import annotations
 
 import json
-import os
 import re
 import subprocess
-import sys
-import tempfile
 from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -20,6 +18,7 @@ from consensus.backup.entries import LoggedCommand
 from consensus.backup.replay import Replay
 from consensus.backup.untagged import loads_untagged
 from consensus.errors import ConsensusError, Halted
+from consensus.hosting.program.child import run_in_child
 from consensus.hosting.program.loading import load_machines
 from consensus.machines.outcomes.errors import EXCEPTION_KEY
 from consensus.machines.outcomes.results import ErrorResult, dump_result
@@ -90,39 +89,24 @@ def results_without_skip(
     # Both replays begin with the same stored state.
     rerun_from = min({*options["skip"], options["rerun_from"]} - {None})
     request = {**options, "skip": [], "rerun_from": rerun_from}
-    with tempfile.TemporaryDirectory(prefix="raftyard-") as directory:
-        path = Path(directory, "results.json")
-        try:
-            subprocess.run(
-                [sys.executable, "-m", __name__, path, *machines],
-                input=json.dumps(request, default=str).encode(),
-                stdout=subprocess.DEVNULL,
-                stderr=subprocess.DEVNULL,
-                env={**os.environ, "PYTHONPATH": os.pathsep.join(sys.path), "TMPDIR": directory},
-                timeout=timeout_s,
-                check=False,
-            )
-        except subprocess.TimeoutExpired:
-            raise Halted(f"the replay does not end within {timeout_s:.0f} s") from None
-        if not path.exists():
-            raise Halted("the process of the replay ends early")
-        answer = json.loads(path.read_bytes())
-    if "error" in answer:
-        raise Halted(answer["error"])
-    return dict(answer["results"])
-
-
-def _write_results(path: Path, machines: Sequence[str]) -> None:
-    answer: dict[str, Any]
+    start = partial(subprocess.Popen, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     try:
-        machine = load_machines(machines, path.parent / "machines")
-        with RecordingReplay(machine, **json.load(sys.stdin)) as replay:
-            answer = {"results": list(replay.results.items())}
+        results = run_in_child(partial(_replay, machines, request), timeout_s, start)
+    except subprocess.TimeoutExpired:
+        raise Halted(f"the replay does not end within {timeout_s:.0f} s") from None
+    except subprocess.CalledProcessError:
+        raise Halted("the process of the replay ends early") from None
+    if isinstance(results, str):
+        raise Halted(results)
+    return results
+
+
+def _replay(
+    machines: Sequence[str], options: dict[str, Any], directory: Path
+) -> dict[int, str] | str:
+    """Return the results, or why the replay has failed."""
+    try:
+        with RecordingReplay(load_machines(machines, directory / "machines"), **options) as replay:
+            return replay.results
     except ConsensusError as error:
-        answer = {"error": str(error).partition(". ")[0]}  # the rest advises the skip
-    path.write_text(json.dumps(answer))
-
-
-if __name__ == "__main__":
-    _write_results(Path(sys.argv[1]), sys.argv[2:])
-    os._exit(0)  # the program may have started threads
+        return str(error).partition(". ")[0]  # the rest advises the skip

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import json
 import shutil
 import signal
 import subprocess
 import sys
 import tempfile
 from collections.abc import Callable, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -19,10 +19,11 @@ import attrs
 from consensus.backup.restore import restore_backup
 from consensus.console.journal import JournalReader
 from consensus.console.processes import Children
-from consensus.console.release import BACKUP_FILE, RESULT_FILE
+from consensus.console.release import check_source
 from consensus.console.sources import Stamp, stamp_of
 from consensus.errors import ConfigError, ConsensusError, UnknownMember
 from consensus.hosting.localgroup import NAMES
+from consensus.hosting.program.child import run_in_child
 from consensus.launcher.cluster import READY_TIMEOUT_S, Cluster, MemberProcess, Program, healthy
 from consensus.launcher.guardian import guarded
 from consensus.launcher.ports import HOST, is_in_use
@@ -37,6 +38,7 @@ REQUEST_TIMEOUT_S: Final = 3.0
 SAVE_TIMEOUT_S: Final = 10.0
 OUTPUT_BYTES: Final = 32_000
 ERROR_BYTES: Final = 1500
+BACKUP_FILE: Final = "state.backup"
 
 _MIGRATION_CODES: Final = (Code.MIGRATION_FAILED, Code.MIGRATION_EDITED, Code.MIGRATION_UNKNOWN)
 _REMEDY: Final = "Correct the source, or press Reset data in the console."
@@ -242,7 +244,7 @@ class DevelopmentGroup:
         self._announce("The group cannot switch, so it is restored from the data of one member.")
         await self._stop_members()
         scratch = self._new_directory()
-        if refusal := await self._check_source(scratch, "extract"):
+        if refusal := await self._check_source(scratch, extracts=True):
             return refusal
         self._delete_data()
         peers = {member.name: member.peer for member in self._members}
@@ -267,30 +269,26 @@ class DevelopmentGroup:
             shutil.rmtree(member.data, ignore_errors=True)
         self._journal = JournalReader(self._journal.path)
 
-    async def _check_source(self, scratch: Path, action: str = "check") -> str:
-        """Return why the members cannot take the present source, and note its files.
-
-        ``consensus.console.release`` describes the arguments.
-        """
+    async def _check_source(self, scratch: Path, *, extracts: bool = False) -> str:
+        """Return why the members cannot take the present source, and note its files."""
         self._runs_checked_source = False
         self._sources = {path: stamp_of(path) for path in self._sources}
-        command = [sys.executable, "-m", "consensus.console.release", action, self._machine]
-        directories = [str(member.data) for member in self._members if self._engine == "native"]
-        with (scratch / "output").open("wb") as output:
-            process = self._children.spawn([*command, str(scratch), *directories], output)
-        with contextlib.suppress(subprocess.TimeoutExpired):
-            await in_thread(process.wait, READY_TIMEOUT_S)
-        process.kill()
-        if not (scratch / RESULT_FILE).exists():
-            suspects = "Its import or a migration" if action == "check" else "A command"
+        data = [member.data for member in self._members if self._engine == "native"]
+        check = partial(check_source, self._machine, scratch / BACKUP_FILE, data, extracts=extracts)
+        try:
+            with (scratch / "output").open("wb") as output:
+                start = partial(self._children.spawn, output=output)
+                result = await in_thread(run_in_child, check, READY_TIMEOUT_S, start, scratch)
+        except subprocess.SubprocessError:
+            suspects = "A command" if extracts else "Its import or a migration"
             return f"{suspects} hangs, or ends the process.\n{log_tail(scratch / 'output')}"
-        result = json.loads((scratch / RESULT_FILE).read_bytes())
+        refusal, note, sources = result
         # After an error, the files that the import has not reached remain of interest.
-        self._sources = (self._sources if result["refusal"] else {}) | result["sources"]
-        self._runs_checked_source = not result["refusal"]
-        if result["note"]:
-            self._announce(result["note"])
-        return str(result["refusal"])
+        self._sources = (self._sources if refusal else {}) | sources
+        self._runs_checked_source = not refusal
+        if note:
+            self._announce(note)
+        return refusal
 
     async def _start_members(self, members: Sequence[MemberProcess], path: str) -> str:
         """Start members, and wait until they answer ``path``; return why one of them does not.

@@ -22,11 +22,13 @@ class Children:
         self._processes: list[subprocess.Popen[bytes]] = []
         self._cleanup = contextlib.ExitStack()
 
-    def spawn(self, command: Sequence[str], output: IO[bytes]) -> subprocess.Popen[bytes]:
+    def spawn(
+        self, command: Sequence[str], output: IO[bytes], stdin: int = subprocess.DEVNULL
+    ) -> subprocess.Popen[bytes]:
         """Start a process without a terminal."""
         process = self._guardian.start(
             command,
-            stdin=subprocess.DEVNULL,
+            stdin=stdin,
             stdout=output,
             stderr=output,
             env=_environment() | {"PYTHONIOENCODING": "utf-8:backslashreplace"},

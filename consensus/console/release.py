@@ -1,22 +1,12 @@
-"""Checks the present source of a machine, in a process of its own, before a member runs it.
-
-``python -m consensus.console.release ACTION MODULE:MACHINE SCRATCH DATA_DIRECTORY...`` writes
-``SCRATCH/result.json``: why the members cannot take the source, and the files that were imported.
-
-The action "check" uses ``SCRATCH/state.backup`` if it exists, and else the newest data directory.
-"extract" writes that backup from the newest directory, whose member must have stopped.
-"""
+"""Checks the present source of a machine, in a process of its own, before a member runs it."""
 
 from __future__ import annotations
 
 import contextlib
-import json
 import os
-import sys
 import traceback
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Final
 
 from consensus.backup.history import StoredHistory, read_history
 from consensus.backup.replay import Replay
@@ -28,19 +18,22 @@ from consensus.hosting.program.loading import load_machine
 from consensus.machines.labels import override_label
 from consensus.statemachine import StateMachine
 
-RESULT_FILE: Final = "result.json"
-BACKUP_FILE: Final = "state.backup"
 
+def check_source(
+    name: str, backup: Path, directories: Sequence[Path], scratch: Path, *, extracts: bool
+) -> tuple[str, str, dict[str, Stamp]]:
+    """Return why the members cannot take the source, a note for the user, and the imported files.
 
-def _check(action: str, name: str, scratch: str, *directories: str) -> None:
+    The check uses ``backup`` if it exists, and else the newest data directory. ``extracts`` writes
+    that backup from the newest directory, whose member must have stopped.
+    """
     sources: dict[str, Stamp] = {}
     record_sources(sources.setdefault)
     override_label("next")  # no member has it, so the rules of a switch apply
-    backup = Path(scratch, BACKUP_FILE)
     refusal = note = ""
     try:
-        machine = load_machine(name, Path(scratch, "machine"))
-        if action == "extract":
+        machine = load_machine(name, scratch / "machine")
+        if extracts:
             note = _extract(machine, _newest(directories), backup)
         elif backup.exists():
             check_against(machine, backup, ())
@@ -50,11 +43,10 @@ def _check(action: str, name: str, scratch: str, *directories: str) -> None:
         refusal = _describe(error, sources)
         # The remedy may be a module that does not exist yet.
         sources |= {each: stamp_of(each) for each in map(os.path.dirname, [*sources])}
-    result = {"refusal": refusal, "note": note, "sources": sources}
-    Path(scratch, RESULT_FILE).write_text(json.dumps(result))
+    return refusal, note, sources
 
 
-def _newest(directories: Sequence[str]) -> StoredHistory | None:
+def _newest(directories: Sequence[Path]) -> StoredHistory | None:
     """Return the most up-to-date log, as Raft compares logs. It has all acknowledged commands."""
     histories = []
     for directory in directories:
@@ -98,8 +90,3 @@ def _describe(error: BaseException, sources: dict[str, Stamp]) -> str:
         return str(error)
     lines = [*traceback.format_list(frames), *traceback.format_exception_only(cause)]
     return "".join(lines).rstrip()
-
-
-if __name__ == "__main__":
-    _check(*sys.argv[1:])
-    os._exit(0)  # the program may have started threads

@@ -14,9 +14,9 @@ import copy
 import importlib
 import os
 import subprocess
-import sys
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 from unittest import mock
@@ -26,6 +26,7 @@ import pytest
 from consensus.engines.local import LocalEngine, LocalLog
 from consensus.errors import InvalidCommand
 from consensus.group.node import Node
+from consensus.hosting.program.child import run_in_child
 from consensus.machines.adapter import Adapter, adapter_of
 from consensus.machines.state.attributes import get_state
 from consensus.runtime.system.processes import KILLED_STATUS, SIGKILL
@@ -393,23 +394,15 @@ class StateMachineContract(abc.ABC):
     def _run_child(
         self, directory: Path, host: Mapping[str, str] = ONE_HOST, kill_at: int | None = None
     ) -> str:
-        """Call ``run_child`` in another process and return what it prints, or "killed"."""
+        """Return the result of ``_apply_or_restore`` in another process, or "killed"."""
         suite = type(self)
-        arguments = (suite.__module__, suite.__qualname__, str(directory), kill_at)
-        code = f"from consensus.testing.statemachines import run_child; run_child{arguments!r}"
-        path = os.pathsep.join(path or os.getcwd() for path in sys.path)
-        done = subprocess.run(
-            [sys.executable, "-c", code],
-            env={**os.environ, **host, "PYTHONPATH": path},
-            capture_output=True,
-            text=True,
-            timeout=CHILD_TIMEOUT_S,
-            check=False,
-        )
-        if done.returncode == KILLED_STATUS:
+        work = partial(_apply_or_restore, suite.__module__, suite.__qualname__, directory, kill_at)
+        start = partial(subprocess.Popen, env={**os.environ, **host})
+        try:
+            return run_in_child(work, CHILD_TIMEOUT_S, start)
+        except subprocess.CalledProcessError as ended:
+            assert ended.returncode == KILLED_STATUS, "a child process has failed; see its stderr"
             return "killed"
-        assert done.returncode == 0, done.stderr
-        return done.stdout.strip().splitlines()[-1]
 
 
 def _directory(tmp_path: Path, name: str) -> Path:
@@ -471,19 +464,18 @@ def _plain_attributes(adapter: Adapter) -> dict[str, Any]:
     return {name: value for name, value in attributes.items() if isinstance(value, plain)}
 
 
-def run_child(module: str, qualname: str, directory: str, kill_at: int | None) -> None:
-    """Apply all commands and print the hash; or restore a snapshot, and be killed at a step."""
+def _apply_or_restore(module: str, qualname: str, path: Path, kill_at: int | None, _: Path) -> str:
+    """Apply all commands and return the hash; or restore a snapshot, and be killed at a step."""
     # Before the import of the machine's module. Only root can change a process's host name.
     mock.patch("socket.gethostname", return_value=os.environ["HOSTNAME"]).start()
     kind: Any = importlib.import_module(module)
     for part in qualname.split("."):
         kind = getattr(kind, part)
     suite: StateMachineContract = kind()
-    parent, name = Path(directory).parent, Path(directory).name
+    parent, name = path.parent, path.name
     if kill_at is None:
         with suite._machine(parent, name) as machine:
-            print(machine.state_hash().hex())
-        return
+            return machine.state_hash().hex()
     with suite._machine(parent, f"source-of-{name}") as source:
         chunks = chunks_of(source)
     with suite._machine(parent, name, 1):
@@ -494,4 +486,4 @@ def run_child(module: str, qualname: str, directory: str, kill_at: int | None) -
             if number == kill_at:
                 os.kill(os.getpid(), SIGKILL)
             run_steps([step])
-    print("done")
+    return "done"

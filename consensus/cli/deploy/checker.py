@@ -3,14 +3,8 @@
 from __future__ import annotations
 
 import enum
-import multiprocessing
-import os
-import signal
-import sys
-import tempfile
-import threading
+import subprocess
 from collections.abc import Mapping, Sequence
-from multiprocessing.connection import Connection
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -18,6 +12,7 @@ import click
 
 from consensus.errors import ConsensusError, IncompatibleProgram
 from consensus.group.descriptions.findings import Findings
+from consensus.hosting.program.child import run_in_child
 from consensus.hosting.program.compatibility import check_against
 from consensus.hosting.program.loading import load_machines
 
@@ -66,46 +61,23 @@ class Check(NamedTuple):
 
     def run(self) -> CheckResult:
         """Return the result, and leave neither a process nor a copy of the data."""
-        spawning = multiprocessing.get_context("spawn")
-        receiver, sender = spawning.Pipe(duplex=False)
-        with receiver, tempfile.TemporaryDirectory(prefix="raftyard-") as directory:
-            child = spawning.Process(target=_run_child, args=(self, directory, sender))
-            with sender:  # only the child keeps it, so the pipe ends with the child
-                child.start()
-            try:
-                if receiver.poll(self.time_limit_s):
-                    result: CheckResult = receiver.recv()
-                    return result
-                error = f"the check takes longer than --check-timeout, {self.time_limit_s:g} s"
-            except EOFError:
-                child.join()
-                error = f"the program has ended the check with the exit code {child.exitcode}"
-            finally:
-                child.kill()
-                child.join()
+        try:
+            return run_in_child(self._run_here, self.time_limit_s)
+        except subprocess.TimeoutExpired:
+            error = f"the check takes longer than --check-timeout, {self.time_limit_s:g} s"
+        except subprocess.CalledProcessError as ended:
+            error = f"the program has ended the check with the exit code {ended.returncode}"
         return CheckResult(CheckOutcome.NOT_CHECKED, error)
 
-
-def _run_child(check: Check, directory: str, sender: Connection) -> None:
-    signal.signal(signal.SIGINT, signal.SIG_IGN)  # the parent handles Ctrl-C
-    threading.Thread(target=_end_with_parent, daemon=True).start()
-    tempfile.tempdir = directory
-    try:
-        machine = load_machines(check.machines, Path(directory, "machine"))
-        findings = check_against(machine, check.against, check.skip_calls, **check.client_options)
-        result = _result_of(findings)
-    except IncompatibleProgram as error:
-        result = CheckResult(CheckOutcome.CANNOT_START, str(error))
-    except ConsensusError as error:
-        result = CheckResult(CheckOutcome.NOT_CHECKED, str(error))
-    sys.stdout.flush()  # the parent kills this process at once
-    sender.send(result)
-
-
-def _end_with_parent() -> None:
-    if parent := multiprocessing.parent_process():
-        parent.join()
-        os._exit(1)
+    def _run_here(self, directory: Path) -> CheckResult:
+        try:
+            machine = load_machines(self.machines, directory / "machine")
+            findings = check_against(machine, self.against, self.skip_calls, **self.client_options)
+        except IncompatibleProgram as error:
+            return CheckResult(CheckOutcome.CANNOT_START, str(error))
+        except ConsensusError as error:
+            return CheckResult(CheckOutcome.NOT_CHECKED, str(error))
+        return _result_of(findings)
 
 
 def _result_of(findings: Findings) -> CheckResult:
