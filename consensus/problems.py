@@ -1,7 +1,9 @@
 """What needs an operator's attention: each problem has a stable code, a severity and a text.
 
 ``Code`` is the catalogue. A code never changes its meaning, because alerts and programs test for
-it; a text may change with each release.
+it; a text may change with each release. The docstring of a code is its entry in the manual, in
+Markdown: ``python -m docs.tools.troubleshooting`` writes that page. The first paragraph says what
+has happened, and the page puts the remedy after it.
 """
 
 from __future__ import annotations
@@ -38,187 +40,481 @@ class Code(enum.StrEnum):
         code._value_, code.severity, code.remedy = value, severity, remedy
         return code
 
-    # -- the group and its members
+    # -- The group and its members
     NO_LEADER = (
         "no-leader",
         _ERROR,
         "Start a majority of the voters, and check their network. If their data are lost, see "
         '"Recover from a lost majority" in the manual.',
     )
+    """The member that was asked reaches no majority, so the group answers no calls there. The
+    members' logs name each peer that cannot be reached, and the reason.
+
+    See [Recover from a lost majority](BACKUP.md#recover-from-a-lost-majority).
+    """
     NOT_READY = "not-ready", _ERROR, "Wait, or resolve the other problems of the member."
+    """The member knows a leader, but has not confirmed a read in time: it catches up, is paused or
+    is overloaded.
+    """
     MEMBER_UNREACHABLE = "member-unreachable", _WARNING, "Start the member, or replace it."
+    """The named member is stopped, has halted, or is cut off. Its own endpoint or its log tells
+    which.
+
+    See [A member without its data](BACKUP.md#a-member-without-its-data).
+    """
     MEMBER_REFUSED = (
         "member-refused",
         _WARNING,
         "Correct the cause that the text names, and restart the member.",
     )
+    """A process answers at the member's address, but it and its peers refuse each other, for
+    example because of another secret, an earlier release or another data directory.
+    """
     MEMBER_REPLACED = (
         "member-replaced",
         _WARNING,
         "Check that the member's volume is mounted. The warning ends after a day.",
     )
+    """A member has started with an empty directory, and has
+    [replaced](MEMBERS.md#automatic-replacement) the member that had its address. No data are lost.
+
+    Stop a rollout that has a wrong mount. While the warning lasts, a further replacement needs
+    `raftyard member remove`.
+    """
     OTHER_GROUP = (
         "other-group",
         _ERROR,
         "Correct a wrong address. Otherwise stop the members of one group, empty their "
         "directories, which loses their writes, and let them join the other.",
     )
+    """Another group answers at the address of a member, or the endpoints of a client belong to
+    different groups. It is a warning on a member to which another group only tries to connect.
+
+    See [Two groups](MEMBERS.md#two-groups).
+    """
     MEMBER_HALTED = "member-halted", _ERROR, "Remove the cause, and start the member again."
+    """The member applies no commands any more, and the text says why. See
+    [Commands that stop members](FAILURES.md).
+    """
     REDUNDANCY_LOST = (
         "redundancy-lost",
         _WARNING,
         "Repair or replace the voters that are missing before you stop another one.",
     )
+    """The named voters are unreachable, paused, or without a state, so the group tolerates fewer
+    failures than its size allows.
+    """
     NOT_JOINED = "not-joined", _ERROR, "Start or remove the members that are down, and wait."
+    """The group cannot add or promote this member, and the text says why.
+
+    - If a peer refuses the member, see [the errors at the start](#a-member-does-not-start).
+    - If all members that it knew were removed, restart it with the address of a current member in
+      `join`. To join another group instead, delete the new member's directory first.
+    - If it `waits for the state of the leader`, a large state may be under way. If the problem
+      stays, read the leader's status and log.
+    - If the leader is [paused](#paused-members), apply the remedy in the leader's status.
+    """
     ADDRESSES_NOT_STORED = "addresses-not-stored", _ERROR, "Start a majority of the voters."
+    """A change of addresses needs a majority. Members that have moved too need
+    [the new addresses](BACKUP.md#change-addresses).
+    """
     ADDRESS_UNUSED = (
         "address-unused",
         _ERROR,
         "Start that member at its new address, or correct the arguments.",
     )
-    STATE_DISCARDED = "state-discarded", _ERROR, "Start a member whose state is intact, and wait."
-    TASK_FAILING = "task-failing", _ERROR, "Read the task's error in the member's log."
+    """This member's arguments have a new address for another member, but no member has started
+    there.
+    """
+    STATE_DISCARDED = (
+        "state-discarded",
+        _ERROR,
+        "If all members report this, stop them, copy their directories, and start one with "
+        "--force-new-cluster or restore a backup.",
+    )
+    """The member is being [rebuilt](BACKUP.md#rebuild-a-member), and waits for the state of an
+    intact member. The text names the cause and the directories with the member's earlier files.
 
-    # -- secrets and certificates
+    Otherwise wait, or start a member whose state is intact.
+
+    A member that [continues alone](BACKUP.md#recover-from-a-lost-majority) rebuilds the state from
+    its own snapshot and log. If they are incomplete, only a backup helps.
+    """
+    TASK_FAILING = "task-failing", _ERROR, "Read the task's error in the member's log."
+    """The named background task, such as the renewal of certificates, has raised an exception. The
+    member restarts the task, and the problem ends when the task has recovered.
+    """
+
+    # -- Secrets and certificates
     SECRET_CHANGING = (
         "secret-changing",
         _WARNING,
         "Give each member the new secret as its own, and accept the former. Once all clients use "
         "the new secret too, restart each member with only that one.",
     )
+    """The member accepts a second secret, so the former secret is not revoked yet. The text says
+    how many connections use that secret or its credentials, or when the last connection ended.
+
+    See [Change the secret](HOSTING.md#change-the-secret).
+    """
     CERTIFICATE_EXPIRING = "certificate-expiring", _WARNING, "Renew the file. No restart is needed."
+    """The certificate or CA of the named flag is in the last tenth of its life, and has less than
+    30 days left. For a CA, the warning stays until the new authority has signed the member's
+    certificate.
+
+    See [Renew certificates](HOSTING.md#renew-certificates).
+    """
     CERTIFICATE_EXPIRED = "certificate-expired", _ERROR, "Renew the file. No restart is needed."
+    """Open connections continue, but new connections fail, also those of `raftyard status`. The
+    member's log and its metrics port show the problem.
+
+    See [Renew certificates](HOSTING.md#renew-certificates).
+    """
     CERTIFICATE_UNUSABLE = (
         "certificate-unusable",
         _WARNING,
         "Correct the file. No restart is needed.",
     )
+    """A certificate, key or CA file has changed, and cannot be loaded. The member keeps all former
+    files of that port in use, but could not start again. A certificate that is not valid yet is
+    loaded when its validity begins.
+    """
 
-    # -- paused members
+    # -- Paused members
+    # A paused member answers no calls. [Commands that stop members](FAILURES.md) explains the vote
+    # and the skipping of a command. Skipping can lose an acknowledged command, so try the other
+    # remedies first.
     VOTE_PENDING = (
         "vote-pending",
         _ERROR,
         "Start the members that have not voted. If they are lost, run `raftyard skip`.",
     )
+    """A command has failed on this member with an error that may come from the host or from the
+    argument, so the member asks the others. That usually ends by itself.
+
+    A member that has never run can be removed instead.
+    """
     VOTE_UNDECIDABLE = (
         "vote-undecidable",
         _ERROR,
         "Remove the cause of the error and restart the member, or run `raftyard skip`.",
     )
-    STATE_NEEDED = "state-needed", _ERROR, "Start a voter that has applied the command."
+    """Another member may have applied and acknowledged the failed command, and cannot say so. If
+    that member was removed, only a skip helps. If it was restarted, the command may have succeeded
+    earlier, for example with more memory.
+
+    Before a skip, start any member that the text names as not answering, because its vote can still
+    keep the command. The PySyncObj engine does not count a member that was removed before the vote
+    began.
+    """
+    STATE_NEEDED = (
+        "state-needed",
+        _ERROR,
+        "Start a voter that has applied the command, or remove the cause and restart this member.",
+    )
+    """The command has failed here and succeeded on another member.
+
+    Only the restart works on the PySyncObj engine, or if only a learner has applied the command,
+    because a learner cannot send its state.
+
+    The problem also occurs if the command has failed on all members, at different places. This
+    member then needs the state of the member whose result the group has chosen. If that member was
+    removed during the vote, or you have since skipped an earlier command, no member has that state:
+    skip this command too.
+    """
     SKIPPED_COMMAND_APPLIED = (
         "skipped-command-applied",
         _ERROR,
         "Start the member that has skipped the command.",
     )
-    SKIP_PENDING = "skip-pending", _ERROR, "Skip the command on each voter that it has stopped."
-    PAUSED_ON_REQUEST = "paused-on-request", _ERROR, "Start the member without pause_at."
+    """This member has applied a command that was skipped on another member.
 
-    # -- states that differ
+    If that member is lost, skip the index in the text: the group then keeps the command.
+    """
+    SKIP_PENDING = (
+        "skip-pending",
+        _ERROR,
+        "A majority must run: skip the command on each member that it has stopped.",
+    )
+    """The group has not agreed yet to skip a command. A learner cannot skip a command for the
+    group, and waits for the leader's state instead.
+    """
+    PAUSED_ON_REQUEST = "paused-on-request", _ERROR, "To continue, start it without pause_at."
+    """The member was started with `pause_at`."""
+
+    # -- States that differ
+    # The members keep running after these problems, and each answers from its own state. Do not
+    # rebuild a member before you know which state is right, because a rebuild discards that
+    # member's state.
     STATE_DIFFERS = (
         "state-differs",
         _ERROR,
-        "Back up each member, correct the command, and rebuild the members that are wrong.",
+        "`raftyard diff` shows the values. The majority is not always right: before a rebuild, "
+        "back up every member.",
     )
+    """The named attribute has different values on the members. Usually a command has used the
+    clock, random numbers, a file or the order of a set, or a query has changed the state. Or the
+    program was changed [without a switch](PRODUCTION.md#deploy-a-release).
+
+    1. Run `raftyard diff` with the endpoints of all members. It shows the first values that differ,
+       such as `orders[217].total`. Find the call with `checking=True` in a test, and correct it.
+       See the [rules](WRITING.md#rules-for-commands).
+    2. Save the state of each member:
+       `raftyard backup save a.backup --serializable --endpoints ADDRESS_OF_A`.
+    3. Make a member with the right state the leader, and [rebuild](BACKUP.md#rebuild-a-member) the
+       members that differ.
+    """
     STATE_CHANGED_OUTSIDE = (
         "state-changed-outside",
         _ERROR,
-        "Make the change in a command, and rebuild the member.",
+        "Make the change in a method with @command, and rebuild the member. checking=True names "
+        "such a query.",
     )
+    """A query, or code that uses the machine's object instead of its proxy, has changed an
+    attribute on this member. The other members lack the change, and a crash loses it.
+    """
     REPLAY_DIFFERS = (
         "replay-differs",
         _ERROR,
-        "Use the former program, or correct the command. If commands have run since, rebuild.",
+        "If the program has changed, restart this member with the former program. If commands "
+        "have run since, also rebuild it. Otherwise find the code that is not deterministic with "
+        "checking=True.",
     )
-    RULE_BROKEN = "rule-broken", _ERROR, "Correct the method that the checking mode has found."
+    """After a crash, the member has applied its log again, and has reached another state than
+    before. Code or a constant has changed, `__init__` or a command is not deterministic, or the
+    state was changed outside a command.
 
-    # -- programs that differ
+    A [rebuild](BACKUP.md#rebuild-a-member) needs a leader without this problem. Afterwards, deploy
+    the change with a [switch](PRODUCTION.md#deploy-a-release).
+    """
+    RULE_BROKEN = "rule-broken", _ERROR, "Correct the method that the checking mode has found."
+    """It appears only with `checking=True` and in the test fixture.
+
+    - `is not deterministic`: the command has read the clock or random numbers, or two runs had
+      different effects. Use `context.now()` and `context.random()`, and sort sets.
+    - `raised after it had changed`: the changes of the failed command remain. Raise before the
+      first change, or use `@command(atomic=True)`.
+    - `is a query, but changed`: a query runs on one member only. Make the method a command, or let
+      it change nothing.
+    """
+
+    # -- Programs that differ
     CODE_DIFFERS = (
         "code-differs",
         _WARNING,
-        "Finish the upgrade. Deploy another effect with a new label and a switch.",
+        "If an effect has changed, a call makes the states differ: give the program a new label, "
+        "and deploy it with `raftyard switch`.",
     )
+    """Two members run different code for one command. That is expected during an upgrade, and ends
+    with the upgrade.
+
+    See [Deploy a release](PRODUCTION.md#deploy-a-release).
+    """
     REPLAYED_WITH_NEW_CODE = (
         "replayed-with-new-code",
         _ERROR,
-        "If the command's effect is the same, restart the member. Otherwise use the former code.",
+        "If its effect is the same, restart the member. Otherwise restart it with the former "
+        "program. If commands have run since, also rebuild it.",
     )
+    """The member was not stopped cleanly before an upgrade, so it has applied old calls of a
+    command with changed code. See also [`replay-differs`](#replay-differs).
+    """
     ENVIRONMENT_DIFFERS = (
         "environment-differs",
         _ERROR,
         "Give all members the same libraries and settings.",
     )
-    SWITCH_OPEN = ("switch-open", _WARNING, "Wait for the end of the switch, or follow the text.")
-    LABEL_DIFFERS = ("label-differs", _ERROR, "Follow the remedy in the text.")
-    RELEASE_WAITS = "release-waits", _WARNING, "Start each member with this release, or remove it."
-    VERSION_WAITS = "version-waits", _WARNING, "Start each member with this program, or remove it."
+    """The members have different [versions of SQLite](SQLITE.md#versions-of-sqlite), different
+    settings of the database, or different SQL functions. The text names both values.
+    """
+    SWITCH_OPEN = "switch-open", _WARNING, "Wait for the end of the switch."
+    """Commands wait for a [switch](CHANGING.md#what-happens-during-a-switch).
 
-    # -- stored data
-    PROGRAM_CHANGED = "program-changed", _WARNING, "Follow the remedy at the end of the text."
+    If the switch waits for you, the status names the members to restart. After a minute, it also
+    offers `raftyard switch --abort`.
+    """
+    LABEL_DIFFERS = "label-differs", _ERROR, "Start the member with the group's program."
+    """The member's program has another label than the group, so the member answers no calls, and
+    its log grows in memory.
+
+    If the group should run the member's program next,
+    [deploy that program](PRODUCTION.md#deploy-a-release).
+    """
+    RELEASE_WAITS = "release-waits", _WARNING, "Start each with this release, or remove it."
+    """The named members run an earlier release of Raftyard, or have not connected since this member
+    started. The group [keeps its former behaviour](../project/UPGRADING.md#the-activation) until
+    all members have this release and a command has run.
+    """
+    VERSION_WAITS = "version-waits", _WARNING, "Start each such member, or remove it."
+    """The named members have never run, so their programs may lack a machine's
+    [version](CHANGING.md#migrations).
+    """
+
+    # -- Stored data
+    PROGRAM_CHANGED = (
+        "program-changed",
+        _WARNING,
+        "Declare the change, or start the former program.",
+    )
+    """The [check of a release](CHANGING.md#check-a-program) has found a change of the program, for
+    example a field that "would not get the stored values". The status names the declaration that
+    the change needs.
+
+    - `the program of member`: that member could not run a pending timer. Before the timer is due,
+      give all members a program that accepts both forms of the call.
+    - `in a snapshot of another member`: that member's classes give stored values another meaning
+      than this member's. Declare the rename, and [rebuild](BACKUP.md#rebuild-a-member) this member.
+    """
     ATTRIBUTES_RENAMED = (
         "attributes-renamed",
         _WARNING,
-        "If an attribute was renamed, declare it in __renamed_fields__, and rebuild the member.",
+        "If an attribute was renamed, declare it in __renamed_fields__, and rebuild this member.",
     )
+    """The snapshot has an attribute that the machine does not use, and lacks another. Commands may
+    have changed the new attribute meanwhile.
+
+    The [rebuild](BACKUP.md#rebuild-a-member) needs a leader without this problem.
+    """
     SLOTS_MISSING = "slots-missing", _ERROR, "If the attributes are not new, restore their data."
+    """A snapshot from before release 0.4 lacks attributes that the class declares as slots. See
+    [Upgrading](../project/UPGRADING.md).
+
+    If the attributes are new, a restart after the next command ends the problem.
+    """
     TYPE_NOT_RESTORED = "type-not-restored", _ERROR, "Convert the value in load_state."
+    """Your `load_state` has left a plain `dict` or `list` where `__init__` creates a subclass, such
+    as a `defaultdict`.
+    """
     STATE_UNSTORABLE = (
         "state-unstorable",
         _ERROR,
         "Remove the value with a command, or register its type.",
     )
+    """The state contains a value of an unsupported type, such as a lock or an open file. The text
+    names the path to the value. The member writes no snapshots, so its log grows; no data are lost.
+
+    After you have [registered a type](TYPES.md#other-types), restart the members one by one.
+    """
     ATTRIBUTE_NOT_STORED = (
         "attribute-not-stored",
         _ERROR,
         "Keep the value in the machine's state, and restart the members.",
     )
+    """A command has changed an object that snapshots do not contain.
 
-    # -- migrations
-    MIGRATION_FAILED = ("migration-failed", _ERROR, "Follow the remedy in the text.")
+    - An object in the body of the class belongs in `__init__`. A clean stop writes no snapshot
+      meanwhile, so that the corrected program can apply the log again. A second restart ends the
+      problem `replayed-with-new-code` that follows.
+    - A Python attribute of a `SqliteMachine` belongs in a table. A restart loses the change.
+    """
+
+    # -- Migrations
+    MIGRATION_FAILED = "migration-failed", _ERROR, "Deploy a program with a corrected migration."
+    """A migration or a SQL script has failed. The text says when.
+
+    - After a failed trial, no data have changed, so you can also
+      [deploy the former release](PRODUCTION.md#when-a-switch-goes-wrong).
+    - In a switch after the trial, you can also
+      [restore the kept backup](TRIAL.md#the-way-back-after-migrate), which loses no command.
+    - Outside a switch, the former version stays active, and you can also
+      [correct the data](SWITCH.md#a-migration-without-a-switch).
+    """
     MIGRATION_EDITED = "migration-edited", _ERROR, "Undo the edit, and append a new migration."
-    MIGRATION_UNKNOWN = "migration-unknown", _ERROR, "Upgrade this member's program."
+    """A SQL script runs once, so a later edit has no effect."""
+    MIGRATION_UNKNOWN = "migration-unknown", _ERROR, "Upgrade this member."
+    """The database has more migrations than this member's program."""
 
-    # -- clocks and timers
-    CLOCK_DIFFERS = "clock-differs", _WARNING, "Check the time synchronization of the host."
-    GROUP_TIME_AHEAD = (
-        "group-time-ahead",
-        _WARNING,
-        "If the clocks are wrong, set them. Otherwise run `raftyard correct-time`.",
-    )
+    # -- Clocks and timers
+    # The clocks concern the dates of `context.now()`, and not the order of commands.
+    CLOCK_DIFFERS = "clock-differs", _WARNING, "Check the time synchronization of its host."
+    """The clock of this member differs from the group's time by more than 3 s."""
+    GROUP_TIME_AHEAD = "group-time-ahead", _WARNING, "If those clocks are wrong, set them."
+    """The group's time is ahead of the clocks of a majority: wrong clocks have set it forward, or
+    the clocks were set back. The group's time never steps back by itself.
+
+    If the clocks are right, [correct the group's time](TIME.md#correct-a-wrong-time).
+    """
     TIMER_FAILING = (
         "timer-failing",
         _WARNING,
         "Correct the command or its data, and set the timer again. A member's log has the error.",
     )
+    """The command of a timer has raised another exception than `Refused`, or has
+    [failed by a vote](FAILURES.md). `raftyard timers` names the timer and its arguments.
+
+    A periodic timer keeps running, unless a vote has ended it. The warning
+    [ends with the next successful run](MONITORING.md#timers-and-consumers), or after a day.
+    """
     TIMERS_DIFFER = (
         "timers-differ",
         _WARNING,
-        "Finish the upgrade, and let a command cancel or set these timers again.",
+        "Once all members run one release, let a command cancel or set them again, or rebuild the "
+        "member whose timers are wrong.",
     )
-    TIME_ZONE_UNKNOWN = "time-zone-unknown", _WARNING, "Install tzdata, and restart the member."
+    """A command has set other timers on another member, because its code differs or is not
+    deterministic.
+    """
+    TIME_ZONE_UNKNOWN = (
+        "time-zone-unknown",
+        _WARNING,
+        "Install or update the package tzdata, and restart this member.",
+    )
+    """The leader's host lacks the zone of a [daily or weekly timer](TIME.md#at-a-local-time), so
+    the timer waits.
+    """
 
-    # -- consumers, queries and backups
+    # -- Consumers, queries and backups
     CONSUMER_STUCK = (
         "consumer-stuck",
         _WARNING,
         "Start the consumer, or read its log. `raftyard consumer` can skip an event or remove it.",
     )
-    CONSUMER_BEHIND = "consumer-behind", _WARNING, "Run the consumer, or remove it."
+    """A named consumer has had events for 30 s, and has handled none. It does not run, or fails at
+    one event again and again.
+
+    `raftyard consumer move` passes over an event, and `raftyard consumer remove` removes a
+    consumer.
+    """
+    CONSUMER_BEHIND = (
+        "consumer-behind",
+        _WARNING,
+        "Run the consumer, or remove it with unsubscribe().",
+    )
+    """A named consumer is behind by half of the events that the group keeps for it."""
     CONSUMER_MISSED_EVENTS = (
         "consumer-missed-events",
         _WARNING,
-        "Repair the effects of the missed events, then subscribe with skip_missed=True.",
+        "Repair their effects from the state, then subscribe with skip_missed=True.",
     )
+    """A named consumer was so far behind that the group has dropped events before the consumer had
+    handled them.
+    """
     QUERY_STUCK = "query-stuck", _ERROR, "Wait or restart the member. Then shorten the query."
+    """A [slow query](CALLS.md#slow-calls) holds this member's state, and clients take their calls
+    to other members.
+    """
     BACKUP_FAILED = "backup-failed", _WARNING, "Check the directory of the backups and its disk."
+    """A [scheduled backup](BACKUP.md#scheduled-backups) has failed for the reason in the text, such
+    as a full disk. The member keeps the earlier backups, and tries again.
+    """
     BACKUP_MISPLACED = "backup-misplaced", _WARNING, "Mount the volume, and give its absolute path."
+    """The directory looks like `s3://bucket` or `host:/path`, so the backups are in a local folder
+    of that name.
+    """
     BACKUP_OVERDUE = (
         "backup-overdue",
         _WARNING,
         "Check the member that saves backups and its log. Run `raftyard backup save` meanwhile.",
     )
+    """A scheduled backup is late by half of its interval. A backup needs a majority, and a
+    directory that accepts it.
+    """
 
+    # -- Other problems
     OTHER = "other", _ERROR, "Follow the text, which is from a machine or from another release."
+    """The method `problems` of your own machine on disk has returned the text, or a member of a
+    later release has an unknown code. It can also be a warning.
+    """
 
 
 COMMANDS_WAIT_CODES = (Code.SWITCH_OPEN, Code.LABEL_DIFFERS)
@@ -233,12 +529,17 @@ class Problem(str):
         text: what has happened. It quotes no stored values and no arguments.
         subjects: the names of what it concerns, such as members or an attribute.
         severity: by default that of the code.
+
+    Attributes:
+        cause: the text without the remedy, with which some texts end.
     """
 
     code: Code
     text: str
     subjects: tuple[str, ...]
     severity: Severity
+    cause: str
+    _remedy: str
 
     def __new__(
         cls, code: Code, text: str, subjects: Iterable[str] = (), severity: Severity | None = None
@@ -247,6 +548,7 @@ class Problem(str):
         problem = super().__new__(cls, _WARNING_PREFIX + text if severity is _WARNING else text)
         problem.code, problem.text, problem.severity = code, text, severity
         problem.subjects = tuple(subjects)
+        problem.cause, problem._remedy = text, code.remedy
         return problem
 
     def __getnewargs__(self) -> tuple[Any, ...]:
@@ -254,7 +556,7 @@ class Problem(str):
 
     @classmethod
     def of(cls, text: str) -> Problem:
-        """Return a problem unchanged, or read a plain text, as of release 0.3.0 or of a machine."""
+        """Return a problem unchanged, or read a plain text, such as that of a machine."""
         if isinstance(text, Problem):
             return text
         severity = _WARNING if text.startswith(_WARNING_PREFIX) else _ERROR
@@ -267,20 +569,21 @@ class Problem(str):
 
     @property
     def remedy(self) -> str:
-        """What to do about problems with this code."""
-        return self.code.remedy
+        """What to do: the advice for this situation, or else the remedy of the code."""
+        return self._remedy
 
     def as_warning(self) -> Problem:
         """Return this problem with the severity of a warning."""
-        return Problem(self.code, self.text, self.subjects, _WARNING)
+        return Problem.from_json(self.to_json() | {"severity": _WARNING})
 
     def to_json(self) -> dict[str, Any]:
-        """Return the code, the severity, the text, the subjects and the remedy as JSON values."""
+        """Return the fields as JSON values."""
         return {
             "code": self.code.value,
             "severity": self.severity.value,
             "text": self.text,
             "subjects": list(self.subjects),
+            "cause": self.cause,
             "remedy": self.remedy,
         }
 
@@ -288,7 +591,21 @@ class Problem(str):
     def from_json(cls, fields: Mapping[str, Any]) -> Problem:
         """Read the result of ``to_json``. A code of a later release becomes ``OTHER``."""
         code = next((each for each in Code if each == fields["code"]), Code.OTHER)
-        return cls(code, fields["text"], fields["subjects"], Severity(fields["severity"]))
+        problem = cls(code, fields["text"], fields["subjects"], Severity(fields["severity"]))
+        problem.cause = fields.get("cause", problem.text)
+        problem._remedy = fields.get("remedy", code.remedy)
+        return problem
+
+
+def advised(code: Code, cause: str, subjects: Iterable[str] = (), *, remedy: str = "") -> Problem:
+    """Return a problem whose text ends with its remedy, as a log line or an exception needs it.
+
+    A ``remedy`` that depends on the situation replaces that of the code. It has no full stop.
+    """
+    advice = remedy or code.remedy.removesuffix(".")
+    problem = Problem(code, f"{cause}. {advice}", subjects)
+    problem.cause, problem._remedy = cause, f"{advice}."
+    return problem
 
 
 def problem_fields(problems: Sequence[str]) -> dict[str, Any]:

@@ -70,7 +70,7 @@ def _print_report(report: GroupReport) -> None:
     for problem, members in report.problems.items():
         place = f" on {', '.join(members)}" if members else ""
         print_wrapped(f"{problem.severity} {problem.code}{place}")
-        print_wrapped(problem.text, "  ")
+        print_wrapped(problem.cause, "  ")
         print_wrapped(problem.remedy, "  remedy: ")
         click.echo()
     for label, text in _facts(report):

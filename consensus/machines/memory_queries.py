@@ -26,7 +26,7 @@ from consensus.machines.calls.signatures import Method
 from consensus.machines.calls.slow_calls import SLOW_CALL_S
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.outcomes.results import copy_result, encoded_result
-from consensus.problems import Code, Problem
+from consensus.problems import Code, Problem, advised
 from consensus.runtime.concurrency.state_guard import PATIENCE_S, StateGuard
 from consensus.runtime.logs import get_logger
 from consensus.statemachine import PendingAnswer
@@ -181,10 +181,9 @@ class MemoryQueries:
         query = self.long_query()
         if query is None or not (query.is_abandoned or query.seconds > UNREADY_S):
             return None
-        return Problem(
+        return advised(
             Code.QUERY_STUCK,
-            f"the query {query.name} has not ended, and the other calls of this member wait for "
-            "it. If it never ends, restart the member",
+            f"the query {query.name} has not ended, and the other calls of this member wait for it",
             [query.name],
         )
 

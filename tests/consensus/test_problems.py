@@ -10,10 +10,11 @@ from pathlib import Path
 
 import pytest
 
-from consensus.problems import Code, Problem, Severity
+from consensus.problems import Code, Problem, Severity, advised
 
 WARNING = Problem(Code.CLOCK_DIFFERS, "the clock is wrong", ["a"])
 ERROR = Problem(Code.STATE_DIFFERS, "the state differs")
+ADVISED = advised(Code.SWITCH_OPEN, "commands wait", ["b"], remedy="Restart b")
 
 
 def test_a_problem_equals_its_released_text() -> None:
@@ -23,7 +24,7 @@ def test_a_problem_equals_its_released_text() -> None:
     assert WARNING.as_warning() == WARNING
 
 
-@pytest.mark.parametrize("problem", [WARNING, ERROR, ERROR.as_warning()], ids=str)
+@pytest.mark.parametrize("problem", [WARNING, ERROR, ERROR.as_warning(), ADVISED], ids=str)
 def test_a_problem_keeps_its_fields_in_copies(problem: Problem) -> None:
     sent = json.loads(json.dumps(problem.to_json()))
     for each in (
@@ -32,6 +33,21 @@ def test_a_problem_keeps_its_fields_in_copies(problem: Problem) -> None:
         Problem.from_json(sent),
     ):
         assert (each, vars(each)) == (problem, vars(problem))
+
+
+def test_the_cause_and_the_remedy_of_a_text_are_fields() -> None:
+    assert ADVISED.text == "commands wait. Restart b"
+    assert (ADVISED.cause, ADVISED.remedy) == ("commands wait", "Restart b.")
+    usual = advised(Code.MIGRATION_UNKNOWN, "it is old").as_warning()
+    assert usual == "warning: it is old. Upgrade this member"
+    assert (usual.cause, usual.remedy) == ("it is old", Code.MIGRATION_UNKNOWN.remedy)
+
+
+def test_a_problem_of_release_0_6_keeps_its_text_and_its_remedy() -> None:
+    sent = {**ADVISED.to_json(), "remedy": "Follow the text."}
+    del sent["cause"]
+    problem = Problem.from_json(sent)
+    assert (problem.cause, problem.remedy) == (ADVISED.text, "Follow the text.")
 
 
 def test_a_plain_text_keeps_its_severity() -> None:

@@ -223,13 +223,13 @@ def test_a_script_is_edited_and_a_member_is_rolled_back(drill):
     first = drill.release(source=ON_DISK)
     drill.found(first)
     drill.restart("abc", drill.release(("items (name)", "items (name, size)"), source=ON_DISK))
-    drill.advice("migration-edited", "undo the edit, and append a new migration")
+    drill.advice("migration-edited", "Undo the edit, and append a new migration")
     appended = drill.release(('"]', '", "ALTER TABLE items ADD size"]'), source=ON_DISK)
     drill.restart("abc", appended)
     drill.ends_well()
     assert drill.shop().query("SELECT count(size) FROM items") == [(0,)]
     drill.restart("a", first)
-    drill.advice("migration-unknown", "upgrade this member")
+    drill.advice("migration-unknown", "Upgrade this member")
     drill.restart("a", appended)
     drill.ends_well()
 

@@ -48,13 +48,13 @@ const withCode = (text) => text.split("`").map((part, at) => (at % 2 ? h("code",
 
 export function problemList(problems) {
   if (!problems.length) return h("p.empty", "Nothing needs attention.");
-  const item = ({ code, severity, text, remedy, members }) =>
+  const item = ({ code, severity, text, cause = text, remedy, members }) =>
     h(
       "li",
       badge(severity, { error: "bad", warning: "warn" }[severity]),
       h(
         "div",
-        h("strong", /^[a-z\d]+ /.test(text) ? sentence({ message: text }) : text),
+        h("strong", /^[a-z\d]+ /.test(cause) ? sentence({ message: cause }) : cause),
         h("p.note", withCode(remedy), members.length > 0 && ` Reported by ${members.join(", ")}.`),
       ),
       h("code.note", code),

@@ -19,7 +19,7 @@ from consensus.group.checks.observer import (
     unstorable_problem,
 )
 from consensus.group.checks.problems import Problems
-from consensus.group.checks.replay import UNDO_REPLAY, ReplayCheck
+from consensus.group.checks.replay import ReplayCheck
 from consensus.group.descriptions.programs import (
     Program,
     changed_attributes,
@@ -45,7 +45,7 @@ from consensus.machines.durable import durable_adapters
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.router import Router
 from consensus.node.parts import NodeParts
-from consensus.problems import Code, Problem
+from consensus.problems import Code, advised
 from consensus.runtime.concurrency.supervisor import TaskSupervisor
 from consensus.runtime.concurrency.threadpool import ThreadPool
 from consensus.runtime.logs import get_logger
@@ -203,11 +203,10 @@ class Monitor(Service):
                     self.changed_commands.remove((machine, method))
                     self._table.original = self.previous
                     self._save_table()
-                    problem = Problem(
+                    problem = advised(
                         Code.REPLAYED_WITH_NEW_CODE,
                         f"the code of {machine}.{method} has changed, and its calls from index "
-                        f"{entry.index} on were applied again with the new code. If its effect has "
-                        f"changed, {UNDO_REPLAY}",
+                        f"{entry.index} on were applied again with the new code",
                     )
                     self._report(machine, f"replay: {method}", problem)
 
@@ -298,11 +297,11 @@ class Monitor(Service):
         """Report the differences between two hashes at the same index."""
         for machine in before.keys() & after.keys() & self._router.in_memory.keys():
             for part in {part for part, _ in before[machine].items() ^ after[machine].items()}:
-                problem = Problem(
+                problem = advised(
                     Code.STATE_CHANGED_OUTSIDE,
                     f"{machine}{part and '.'}{part} has changed without a command, so the change "
                     "is not replicated and a crash loses it. A query or the program has changed "
-                    "it: use a method with @command. checking=True names such a query",
+                    "it",
                 )
                 self._report(machine, f"change: {part}", problem)
 

@@ -17,7 +17,7 @@ from consensus.machines.calls.signatures import Method
 from consensus.machines.method_adapter import AdapterObserver, MethodAdapter
 from consensus.machines.outcomes.results import ErrorResult, failure_result
 from consensus.machines.state.attributes import lost_slots, renamed_attributes
-from consensus.problems import Code, Problem
+from consensus.problems import Code, Problem, advised
 from consensus.runtime.logs import get_logger
 from consensus.runtime.releases import RELEASE_0_3
 from consensus.statemachine import Hashes, StateSnapshot, Step, Steps, digest_steps, snapshot_error
@@ -189,11 +189,10 @@ class MachineObserver(AdapterObserver):
         self.unused, missing = renamed_attributes(self._adapter.machine, state)
         unused = ", ".join(name for name in self.unused if name not in self._adapter.table.dropped)
         new = ", ".join(missing)
-        problem = Problem(
+        problem = advised(
             Code.ATTRIBUTES_RENAMED,
             f"the snapshot of {self._name} has {unused}, which the class does not use, "
-            f"and lacks {new}, which now have their initial values. If an attribute was renamed, "
-            "declare it in __renamed_fields__, and rebuild this member",
+            f"and lacks {new}, which now have their initial values",
         )
         self._report("renamed attributes", problem if unused and new else "")
 
@@ -204,11 +203,12 @@ class MachineObserver(AdapterObserver):
                 self.needs_log = True
                 self._report(
                     f"class attribute {variable.name}",
-                    Problem(
+                    advised(
                         Code.ATTRIBUTE_NOT_STORED,
                         f"{variable.label} has changed, but this class attribute is not stored, so "
-                        "the next snapshot loses the change. Create it in __init__ and use it "
-                        "through self. Then restart each member twice",
+                        "the next snapshot loses the change",
+                        remedy="Create it in __init__ and use it through self. Then restart each "
+                        "member twice",
                     ),
                 )
             elif variable.place == "instance":

@@ -14,15 +14,10 @@ from consensus.group.checks.problems import Problems
 from consensus.group.descriptions.programs import Program
 from consensus.group.reports.differences import hash_equally, layouts_of
 from consensus.group.reports.table import StateHashes
-from consensus.problems import Code, Problem
+from consensus.problems import Code, advised
 from consensus.storage.json_file import JsonFile
 
 FILE: Final = JsonFile("hashes.json", is_synced=False)
-
-UNDO_REPLAY: Final = (
-    "restart this member with the former program. If commands have run since, also rebuild it"
-)
-"""A later command may have been acknowledged with the wrong state, so a clean stop saves that."""
 
 
 class ReplayCheck:
@@ -83,10 +78,9 @@ class ReplayCheck:
             self._has_differed = True
             text = (
                 f"the log was applied again, and at index {self.index} {', '.join(names)} is not "
-                f"as before the restart. If the program has changed, {UNDO_REPLAY}. Otherwise find "
-                "the code that is not deterministic with checking=True"
+                "as before the restart"
             )
-            self._problems.report("replay", Problem(Code.REPLAY_DIFFERS, text, names))
+            self._problems.report("replay", advised(Code.REPLAY_DIFFERS, text, names))
         self.cancel()
 
     def can_be_undone(self, applied_index: int) -> bool:

@@ -20,7 +20,7 @@ from consensus.group.snapshots import LINE_ITEMS, LinesSnapshot, read_lines
 from consensus.machines.outcomes.results import refusal_result
 from consensus.machines.router import Router
 from consensus.machines.running import COMMAND_EVENTS_MAX
-from consensus.problems import Code, Problem
+from consensus.problems import Code, Problem, advised
 from consensus.runtime.logs import get_logger
 from consensus.statemachine import StateSnapshot, Steps
 from consensus.types import Entry
@@ -42,12 +42,13 @@ def position_after(index: int) -> int:
     return (index + 1) * COMMAND_EVENTS_MAX - 1
 
 
-def describe_missed(machine: str, name: str, missed: int) -> str:
-    """Return the message for a consumer whose next events were dropped."""
-    return (
+def describe_missed(machine: str, name: str, missed: int) -> Problem:
+    """Return the problem of a consumer whose next events were dropped."""
+    return advised(
+        Code.CONSUMER_MISSED_EVENTS,
         f"the consumer {name!r} of {machine} has missed {missed} events, because it was more than "
-        f"{UNCONSUMED_MAX} events or {UNCONSUMED_BYTES_MAX} bytes behind. Repair their effects "
-        "from the state, then subscribe with skip_missed=True"
+        f"{UNCONSUMED_MAX} events or {UNCONSUMED_BYTES_MAX} bytes behind",
+        [name],
     )
 
 
@@ -196,14 +197,13 @@ class EventHistory:
         for machine, history in self._machines.items():
             for name, state in history.consumers.items():
                 if state.missed:
-                    text = describe_missed(machine, name, state.missed)
-                    yield Problem(Code.CONSUMER_MISSED_EVENTS, text, [name])
+                    yield describe_missed(machine, name, state.missed)
             for name in history.behind() if history.exceeds(0.5) else ():
-                yield Problem(
+                yield advised(
                     Code.CONSUMER_BEHIND,
                     f"the consumer {name!r} of {machine} is {len(history.events)} events "
                     f"behind, and misses events beyond {UNCONSUMED_MAX} or {UNCONSUMED_BYTES_MAX} "
-                    "bytes. Run it, or remove it with unsubscribe()",
+                    "bytes",
                     [name],
                 )
 

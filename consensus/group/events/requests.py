@@ -107,7 +107,7 @@ async def next_events(
         if state is None or (state.owner, state.group) != (owner, group.machine.time.group_id):
             return []
         if state.missed:
-            raise EventsCompacted(describe_missed(machine, name, state.missed))
+            raise EventsCompacted(describe_missed(machine, name, state.missed).text)
         found, size = [], 0
         for position, text in history.read(machine, max(after, state.position), EVENTS_PER_POLL):
             found.append((position, text, history.event_id(machine, position)))

@@ -6,7 +6,7 @@ from collections.abc import Collection
 from pathlib import Path
 
 from consensus.group.failures.votes import Ballot
-from consensus.problems import Code, Problem
+from consensus.problems import Code, Problem, advised
 
 
 def undecided(
@@ -23,11 +23,12 @@ def undecided(
         reasons.append(f"{', '.join(ballot.unsure)} may have applied it before a restart")
         remedies.append("Check the host, such as its memory.")
     reason = "; ".join(reasons) or obstacle or "the members have not voted yet"
-    return Problem(
+    return advised(
         Code.VOTE_UNDECIDABLE if removed or ballot.unsure else Code.VOTE_PENDING,
         f"this member is paused at index {index}: the command has failed here with {cause}, and "
-        f"{reason}. {' '.join([*remedies, how_to_skip(index)])}",
-        subjects=ballot.silent,
+        f"{reason}",
+        ballot.silent,
+        remedy=" ".join([*remedies, how_to_skip(index)]),
     )
 
 
@@ -39,43 +40,43 @@ def unsettled(index: int) -> str:
 def needs_state(index: int, cause: str, obstacle: str) -> Problem:
     """Return the problem of a member whose state is not that of its group."""
     remedy = f"It cannot take it: {obstacle}" if obstacle else "Start a voter that has it"
-    return Problem(
+    return advised(
         Code.STATE_NEEDED,
-        f"this member is paused at index {index} after {cause}, and needs the state of the others. "
-        f"{remedy}. Or remove the cause and restart this member. {how_to_skip(index)}",
+        f"this member is paused at index {index} after {cause}, and needs the state of the others",
+        remedy=f"{remedy}. Or remove the cause and restart this member. {how_to_skip(index)}",
     )
 
 
 def has_applied_skipped(index: int, skipped_index: int, obstacle: str) -> Problem:
     """Return the problem of a member that has applied a command before the group skipped it."""
     remedy = f"It cannot take it: {obstacle}" if obstacle else "Start a member that has it"
-    return Problem(
+    return advised(
         Code.SKIPPED_COMMAND_APPLIED,
         f"this member is paused at index {index}: it may have applied the skipped command "
-        f"{skipped_index}, and needs the state of the others. {remedy}. If none has, `raftyard "
-        f"skip {index}` continues with this member's state, including the command",
+        f"{skipped_index}, and needs the state of the others",
+        remedy=f"{remedy}. If none has, `raftyard skip {index}` continues with this member's "
+        "state, including the command",
     )
 
 
 def learner_skipping(index: int, obstacle: str) -> Problem:
     """Return the problem of a learner that an operator has asked to skip a command."""
-    attempt = f"{obstacle}. " if obstacle else ""
-    return Problem(
+    attempt = f". {obstacle}" if obstacle else ""
+    return advised(
         Code.SKIP_PENDING,
         f"this member is paused at index {index} until it has the leader's state, because a "
-        f"learner cannot skip a command for the group. {attempt}If the "
-        "command has stopped the voters too, skip it there",
+        f"learner cannot skip a command for the group{attempt}",
+        remedy="If the command has stopped the voters too, skip it there",
     )
 
 
 def awaits_repair(damage: str, kept: Collection[Path]) -> Problem:
     """Return the problem of a member that has discarded its state and has no other yet."""
-    files = f" Its earlier files are kept in {', '.join(map(str, kept))}." if kept else ""
-    return Problem(
+    files = f". Its earlier files are kept in {', '.join(map(str, kept))}" if kept else ""
+    return advised(
         Code.STATE_DISCARDED,
         "this member has discarded its state, and waits for that of an intact member: "
-        f"{damage.rstrip('.')}.{files} If all members report this, stop them, copy their "
-        "directories, and start one with --force-new-cluster or restore a backup",
+        f"{damage.rstrip('.')}{files}",
     )
 
 
@@ -89,22 +90,21 @@ def leader_is_paused(index: int) -> str:
 
 def paused_on_request(index: int) -> Problem:
     """Return the problem of a member with ``pause_at``."""
-    return Problem(
+    return advised(
         Code.PAUSED_ON_REQUEST,
         f"this member is paused at index {index} on request. It answers serializable queries and "
-        f"backups with the state before that command. To continue, start it without pause_at. "
-        f"{how_to_skip(index)}",
+        "backups with the state before that command",
+        remedy=f"{Code.PAUSED_ON_REQUEST.remedy} {how_to_skip(index)}",
     )
 
 
 def skipping(index: int, obstacle: str) -> Problem:
     """Return the problem of a member whose request to skip a command is not committed yet."""
-    attempt = f"The last attempt failed: {obstacle}. " if obstacle else ""
-    return Problem(
+    attempt = f". The last attempt failed: {obstacle}" if obstacle else ""
+    return advised(
         Code.SKIP_PENDING,
-        f"this member is paused at index {index} until the group has agreed to skip that command. "
-        f"{attempt}A majority must run: skip the "
-        "command on each member that it has stopped",
+        f"this member is paused at index {index} until the group has agreed to skip that command"
+        f"{attempt}",
     )
 
 

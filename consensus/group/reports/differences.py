@@ -8,7 +8,7 @@ from typing import Final
 
 from consensus.group.descriptions.programs import Program, changed_commands
 from consensus.group.reports.table import REPORTED_HASHES, ReportTable, StateHashes
-from consensus.problems import Code, Problem
+from consensus.problems import Code, Problem, advised
 from consensus.types import NodeId
 
 _CHANGED_PROGRAM: Final = "The likely cause is a changed program that was deployed without a switch"
@@ -97,11 +97,10 @@ def _describe(
         if machine in hashes[member]:
             by_hash[hashes[member][machine].get(part)].append(member)
     fewest, *others = (", ".join(each) for each in sorted(by_hash.values(), key=len))
-    return Problem(
+    return advised(
         Code.STATE_DIFFERS,
         f"the state differs between members at index {index}: {machine}{part and '.'}{part} on "
-        f"{fewest} is not as on {' or '.join(others)}. {cause}. `raftyard diff` shows the "
-        "values. The majority is not always right: before a rebuild, back up every member",
+        f"{fewest} is not as on {' or '.join(others)}. {cause}",
         [f"{machine}.{part}"],
     )
 
@@ -114,11 +113,9 @@ def code_differences(table: ReportTable) -> dict[str, Problem]:
         if changed:
             machine, method = changed[0]
             more = f" and {len(changed) - 1} more" if len(changed) > 1 else ""
-            problems[member] = Problem(
+            problems[member] = advised(
                 Code.CODE_DIFFERS,
-                f"member {member} has other code for the command {machine}.{method}{more}. If an "
-                "effect has changed, a call makes the states differ: give the program a new label, "
-                "and deploy it with `raftyard switch`",
+                f"member {member} has other code for the command {machine}.{method}{more}",
             )
     return problems
 

@@ -25,7 +25,7 @@ from consensus.group.reports.table import REPORTED_HASHES
 from consensus.machines.calls.encoding import decode_call
 from consensus.machines.router import Router
 from consensus.machines.timers.pending import Timer
-from consensus.problems import Code, Problem
+from consensus.problems import Code, advised
 
 SLICE_TIMERS: Final = 200
 _RECORD_TAGS: Final = ("class ", "record ", "object ")
@@ -127,12 +127,10 @@ class TimerComparison:
                 programs = table.own["program"], report["program"]
                 is_common = all(machine in program for program in programs)
                 if is_common and hash_equally(*(layouts_of(one, machine) for one in programs)):
-                    problems[command] = Problem(
+                    problems[command] = advised(
                         Code.TIMERS_DIFFER,
                         f"the pending timers of {command} differ from those of member "
-                        f"{member} at index {index}, so the states may differ when they run. "
-                        "Once all members run one release, let a command cancel or set them "
-                        "again, or rebuild the member whose timers are wrong",
+                        f"{member} at index {index}, so the states may differ when they run",
                         [command],
                     )
         self._monitor.reported.replace("pending timers", problems)

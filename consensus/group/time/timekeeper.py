@@ -58,7 +58,7 @@ from consensus.group.time.readings import (
 from consensus.group.time.schedule import encode_command
 from consensus.group.time.timers import TimerRunner
 from consensus.node.parts import NodeParts
-from consensus.problems import Code, Problem
+from consensus.problems import Code, advised
 from consensus.runtime.clock import UNSET_BEFORE_MS
 from consensus.runtime.concurrency.supervisor import TaskSupervisor
 from consensus.runtime.concurrency.threadpool import ThreadPool
@@ -261,17 +261,18 @@ class Timekeeper(Service):
         if self._ahead_ms > DEVIATION_MS:
             text = (
                 f"the time of the group is {self._ahead_ms / 1000:.0f} s ahead of the wall clocks "
-                "of a majority. If those clocks are wrong, set them."
+                "of a majority"
             )
+            remedy = ""
             if self._can_log():
-                text += " Otherwise call correct_time() or run `raftyard correct-time`"
-            problem = Problem(Code.GROUP_TIME_AHEAD, text)
+                correction = "Otherwise call correct_time() or run `raftyard correct-time`"
+                remedy = f"{Code.GROUP_TIME_AHEAD.remedy} {correction}"
+            problem = advised(Code.GROUP_TIME_AHEAD, text, remedy=remedy)
         elif abs(deviation_ms) > DEVIATION_MS + uncertain_ms:
-            problem = Problem(
+            problem = advised(
                 Code.CLOCK_DIFFERS,
                 f"the wall clock of this member is {abs(deviation_ms) / 1000:.0f} s "
-                f"{'ahead of' if deviation_ms > 0 else 'behind'} the time of the group. Check the "
-                "time synchronization of its host",
+                f"{'ahead of' if deviation_ms > 0 else 'behind'} the time of the group",
             )
         self._deviating_rounds = self._deviating_rounds + 1 if problem else 0
         is_lasting = self._deviating_rounds >= DEVIATION_ROUNDS

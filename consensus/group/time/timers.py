@@ -23,7 +23,7 @@ from consensus.group.service import AppliedState
 from consensus.group.time.schedule import Schedule
 from consensus.machines.adapter import Adapter
 from consensus.node.parts import NodeParts
-from consensus.problems import Code, Problem
+from consensus.problems import Code, advised
 from consensus.runtime.clock import SLEW
 
 SLEEP_MAX_S: Final = 1.0
@@ -142,10 +142,10 @@ class TimerRunner:
     def _report_unknown_zones(self) -> None:
         machines = self._schedule.timers.values()
         zone = next((zone for each in machines for zone in each.unknown_zones.values()), "")
-        problem = Problem(
+        problem = advised(
             Code.TIME_ZONE_UNKNOWN,
             f"timers in the time zone {zone} wait, because the leader's host does not "
-            "know that zone. Install or update the package tzdata, and restart this member",
+            "know that zone",
             [zone],
         )
         self._reported.report("time zones", problem if zone else "")

@@ -20,7 +20,7 @@ from consensus.machines.calls.encoding import Call
 from consensus.machines.outcomes.exceptions import Origin, origin_of
 from consensus.machines.outcomes.tracebacks import announce_failure, last_own_line
 from consensus.machines.source.fingerprints import fingerprint, has_changed
-from consensus.problems import Code, Problem
+from consensus.problems import Code, Problem, advised
 from consensus.runtime.logs import get_logger, without_message
 from consensus.types import Entry, MachineVersion
 
@@ -255,10 +255,10 @@ class Versions:
         version, place = self._failure
         if version != self.active + 1:
             return None
-        return Problem(
+        return advised(
             Code.MIGRATION_FAILED,
-            f"the migration of {self._kind.__name__} to version {version} has failed with {place}. "
-            f"It has changed nothing, and version {self.active} stays active. Correct the "
+            f"the migration of {self._kind.__name__} to version {version} has failed with {place}",
+            remedy=f"It has changed nothing, and version {self.active} stays active. Correct the "
             "migration and start all members with it, or correct the data and run `raftyard "
             "activate`",
         )

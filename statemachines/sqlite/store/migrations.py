@@ -13,7 +13,7 @@ from typing import Any
 
 from consensus.errors import UncertainError
 from consensus.plugins import encode_call, logged_migration
-from consensus.problems import Code, Problem
+from consensus.problems import Code, Problem, advised
 from statemachines.sqlite.store import tables
 from statemachines.sqlite.store.connection import Connection
 from statemachines.sqlite.store.writer import Writer
@@ -74,20 +74,21 @@ class Migrations:
 
     def problems(self, applied: Sequence[str]) -> Iterator[Problem]:
         if len(applied) + 1 in self._failures:
-            yield Problem(
+            yield advised(
                 Code.MIGRATION_FAILED,
-                f"{self.why_pending(applied)}. Correct the script or the data, and restart",
+                self.why_pending(applied),
+                remedy="Correct the script or the data, and restart",
             )
         if len(applied) > len(self._scripts):
-            yield Problem(
+            yield advised(
                 Code.MIGRATION_UNKNOWN,
                 f"the database has {len(applied)} migrations, but this release of {self._machine} "
-                f"has {len(self._scripts)}: upgrade this member",
+                f"has {len(self._scripts)}",
             )
         for number, (old, new) in enumerate(zip(applied, self._scripts, strict=False), 1):
             if old != new and old.split() != new.split():
-                yield Problem(
+                yield advised(
                     Code.MIGRATION_EDITED,
                     f"migration {number} of {self._machine} was edited after it was applied, which "
-                    "has no effect: undo the edit, and append a new migration",
+                    "has no effect",
                 )

@@ -35,7 +35,7 @@ from consensus.group.calls.headers import MAGIC
 from consensus.group.reports.table import ReportTable
 from consensus.group.service import Service
 from consensus.group.snapshots import LinesSnapshot, read_lines
-from consensus.problems import Code, Problem
+from consensus.problems import Code, Problem, advised
 from consensus.runtime.logs import get_logger
 from consensus.runtime.releases import (
     NEWEST_RELEASE,
@@ -203,11 +203,11 @@ class Activation(Service):
             for name, release in awaited.items()
         )
         if awaited:
-            yield Problem(
+            yield advised(
                 Code.RELEASE_WAITS,
                 f"the activation of Raftyard {release_name(NEWEST_RELEASE)} waits for "
-                f"{members}. Start each with this release, or remove it. Until then the group "
-                f"keeps the behaviour of {release_name(self.next_release())}",
+                f"{members}. Until then the group keeps the behaviour of "
+                f"{release_name(self.next_release())}",
                 awaited,
             )
 

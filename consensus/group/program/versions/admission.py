@@ -40,7 +40,7 @@ from consensus.machines.durable import durable_adapters
 from consensus.machines.outcomes.large import LARGE_BYTES, outside_loop
 from consensus.machines.outcomes.results import ErrorResult
 from consensus.machines.router import Router
-from consensus.problems import Code, Problem
+from consensus.problems import Code, Problem, advised
 
 RETRY_S: Final = 0.05
 SWITCH_S: Final = 0.25
@@ -336,10 +336,10 @@ class Admission:
             return None
         if not any(map(is_migration, self._setup_commands())):
             return None
-        return Problem(
+        return advised(
             Code.VERSION_WAITS,
             f"the activation of a machine's version waits for {', '.join(silent)}, whose "
-            "program is not known. Start each such member, or remove it",
+            "program is not known",
             silent,
         )
 

@@ -1,0 +1,72 @@
+"""Writes the entries of TROUBLESHOOTING.md from the catalogue of problems.
+
+Run ``python -m docs.tools.troubleshooting`` after a change of ``consensus/problems.py``.
+"""
+
+from __future__ import annotations
+
+import ast
+import inspect
+import itertools
+import re
+import textwrap
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final
+
+from consensus.problems import Code
+
+PAGE: Final = Path(__file__).resolve().parents[1] / "library/TROUBLESHOOTING.md"
+MARKER: Final = (
+    "<!-- `python -m docs.tools.troubleshooting` writes the rest of this page from "
+    "consensus/problems.py. -->"
+)
+COLUMNS: Final = 120
+
+_SECTION: Final = re.compile(r"^    # -- (.*)\n((?:    # .*\n)*)    (\w+) =", re.MULTILINE)
+"""A title, the lines of its introduction, and the name of its first code."""
+_CODE_WORD: Final = re.compile(r"`[^`]*`|((?:--[\w-]+|@\w+|\w+(?:=\w+|\(\))|\w*_\w+))")
+"""Words that Markdown must show as code, such as ``pause_at``, unless they are marked already."""
+
+
+def page() -> str:
+    """Return the page with its handwritten beginning and the current entries."""
+    beginning, _ = PAGE.read_text(encoding="utf-8").split(MARKER)
+    return "\n\n".join([beginning + MARKER, *_blocks(inspect.getsource(Code))]) + "\n"
+
+
+def _blocks(source: str) -> Iterator[str]:
+    sections = {first: (title, lines) for title, lines, first in _SECTION.findall(source)}
+    docstrings = _docstrings(source)
+    for code in Code:
+        if code.name in sections:
+            title, comment = sections[code.name]
+            yield f"## {title}"
+            if comment:
+                yield comment.replace("    # ", "").strip()
+        meaning, *details = docstrings[code.name].split("\n\n")
+        yield f"### `{code.value}`"
+        yield f"{code.severity.title()}. {meaning}"
+        yield _remedy(code)
+        yield from details
+
+
+def _docstrings(source: str) -> dict[str, str]:
+    """Return the string after each assignment. Python does not keep these strings."""
+    (catalogue,) = ast.parse(source).body
+    assert isinstance(catalogue, ast.ClassDef)
+    found = {}
+    for pair in itertools.pairwise(catalogue.body):
+        match pair:
+            case ast.Assign(targets=[ast.Name(name)]), ast.Expr(ast.Constant(str(text))):
+                found[name] = inspect.cleandoc(text).strip()
+    return found
+
+
+def _remedy(code: Code) -> str:
+    text = _CODE_WORD.sub(lambda word: f"`{word[1]}`" if word[1] else word[0], code.remedy)
+    return textwrap.fill(f"**Remedy:** {text}", COLUMNS, break_on_hyphens=False)
+
+
+if __name__ == "__main__":
+    PAGE.write_text(page(), encoding="utf-8")
