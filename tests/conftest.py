@@ -6,6 +6,7 @@ Text from ``record_property("counted", "one or more lines")`` is printed at the 
 from __future__ import annotations
 
 import ast
+import contextlib
 import fcntl
 import gc
 import inspect
@@ -14,6 +15,7 @@ import signal
 from collections.abc import AsyncIterator, Generator, Iterator
 from functools import partialmethod
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import pytest
 import structlog
@@ -24,6 +26,9 @@ from consensus.machines.source.fingerprints import repeating
 from consensus.runtime.system import IS_LINUX
 from tests.leftovers import nothing_left
 
+if TYPE_CHECKING:
+    from tests.forking.popen import Forking
+
 # Many classes inherit these from `consensus.testing`, which cannot use this project's markers.
 SLOW_CONTRACT_TESTS = {
     "test_another_process_changes_nothing",
@@ -31,6 +36,11 @@ SLOW_CONTRACT_TESTS = {
 }
 collect_ignore = [] if IS_LINUX else ["chaos"]
 SLOW_MODULE = re.compile(rb"^pytestmark = \[?pytest\.mark\.(slow|interop)\b", re.MULTILINE)
+_FORKING = pytest.StashKey["Forking"]()
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--new-interpreters", action="store_true", help="fork no program of a test")
 
 
 def pytest_configure() -> None:
@@ -106,6 +116,25 @@ def group_by_module(items: list[pytest.Item]) -> None:
     for item in items:
         if not item.get_closest_marker("xdist_group"):
             item.add_marker(pytest.mark.xdist_group(item.nodeid.partition("::")[0]))
+
+
+@pytest.fixture(scope="session", autouse=True)
+def forking(pytestconfig: pytest.Config) -> Iterator[Forking | None]:
+    """Fork the programs that tests start; see ``tests/forking``."""
+    if not IS_LINUX or pytestconfig.getoption("new_interpreters", True):
+        yield None
+        return
+    from tests.forking.popen import Forking
+
+    with contextlib.closing(Forking()) as pytestconfig.stash[_FORKING]:
+        yield pytestconfig.stash[_FORKING]
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    """Decide about forks before the first fixture, which may belong to the module."""
+    if forking := item.config.stash.get(_FORKING, None):
+        forking.enabled = not item.get_closest_marker("new_interpreter")
 
 
 @pytest.fixture
