@@ -3,10 +3,10 @@
 import pytest
 
 from tests.upgrade.make_samples import STORED
-from tests.upgrade.releases import COMMITS, FIFTH_COMMIT, PREVIOUS_COMMIT, released
+from tests.upgrade.releases import COMMITS, FIFTH_COMMIT, PREVIOUS_COMMIT, SIXTH_COMMIT, released
 
 
-@pytest.fixture(params=[*COMMITS, FIFTH_COMMIT, PREVIOUS_COMMIT])
+@pytest.fixture(params=[*COMMITS, FIFTH_COMMIT, SIXTH_COMMIT, PREVIOUS_COMMIT])
 def old(request):
     """The programs of the release."""
     return released(request.param)
@@ -18,7 +18,7 @@ def previous():
     return released(PREVIOUS_COMMIT)
 
 
-@pytest.fixture(params=[*COMMITS, FIFTH_COMMIT, PREVIOUS_COMMIT])
+@pytest.fixture(params=[*COMMITS, FIFTH_COMMIT, SIXTH_COMMIT, PREVIOUS_COMMIT])
 def samples(request):
     """The directory with the data of the release."""
     return STORED / request.param

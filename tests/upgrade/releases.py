@@ -33,9 +33,18 @@ FOURTH_COMMIT: Final = "40be719"
 """Release 0.3.0."""
 FIFTH_COMMIT: Final = "33497a1"
 """Release 0.4.0."""
-PREVIOUS_COMMIT: Final = "763847f"
+SIXTH_COMMIT: Final = "763847f"
 """Release 0.5.0, the oldest whose members can form a group with those of the present one."""
-ALL_COMMITS: Final = (*COMMITS, THIRD_COMMIT, FOURTH_COMMIT, FIFTH_COMMIT, PREVIOUS_COMMIT)
+PREVIOUS_COMMIT: Final = "0577536"
+"""Release 0.6.0."""
+ALL_COMMITS: Final = (
+    *COMMITS,
+    THIRD_COMMIT,
+    FOURTH_COMMIT,
+    FIFTH_COMMIT,
+    SIXTH_COMMIT,
+    PREVIOUS_COMMIT,
+)
 """Every release, in order."""
 
 

@@ -34,7 +34,7 @@ try:
     from consensus.codec.state.hashing import hash_steps
     from consensus.codec.state.snapshot import JsonSnapshot
     from consensus.machines.outcomes.results import copy_result
-except ModuleNotFoundError:  # releases up to 0.6.0
+except ModuleNotFoundError:  # release 0.6.0
     from consensus.codec.hashing import hash_steps
     from consensus.codec.levels import Level
     from consensus.codec.snapshot import JsonSnapshot

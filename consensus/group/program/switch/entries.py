@@ -24,13 +24,14 @@ from consensus.group.time.schedule import TIME
 from consensus.machines.calls.encoding import decode_call
 from consensus.machines.calls.prefixes import prefix_of
 from consensus.node.layer import VOTE_PREFIX
-from consensus.runtime.releases import RELEASE_0_5, RELEASE_0_6, Release
+from consensus.runtime.releases import RELEASE_0_5, RELEASES, Release
 
 SWITCH: Final = "$switch"
 STEP_PREFIX: Final = MAGIC + b"s raftyard switch 1 "
 _STEP_BY_RELEASE: Final = {
     release: activation.HEADER.pack(activation.HEADER_KIND, *release) + STEP_PREFIX
-    for release in (RELEASE_0_5, RELEASE_0_6)
+    for release in RELEASES
+    if release >= RELEASE_0_5
 }
 LOGGED_STEPS: Final = tuple(_STEP_BY_RELEASE.values())
 COMMAND_KIND: Final = MAGIC + b"l"
