@@ -343,13 +343,17 @@ class Runner:
         node = self.node if engine is self.node.engine else self._new_node(engine, **options)
         if self._supervising is None:  # otherwise callers see the halted node until this one runs
             self.link.node = node
-        trials = Trials(node, self._trial_timeout_s)
+        gate = node.group.gate
+        if (data := node.engine.data_directory) is not None:
+            gate.expect_trials()
         try:
             await node.start()
             if not node.is_halted():
                 await self._provider.started(node, self._node_tasks)
                 self._node_tasks.start("timers", partial(propose_due_commands, node))
-                self._node_tasks.start("trials", trials.run)
+                if data is not None:
+                    trials = Trials(node, data, gate, node.group.router, self._trial_timeout_s)
+                    self._node_tasks.start("trials", trials.run)
                 self._node_tasks.start("report", self.reporter.run)
                 if (backups := self.backups) is not None:
                     self._node_tasks.start(

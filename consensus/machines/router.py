@@ -98,6 +98,11 @@ class Router:
         return {k: each for k, each in self.adapters.items() if isinstance(each, MethodAdapter)}
 
     @property
+    def program(self) -> dict[str, Any]:
+        """The description of each machine, once they belong to a node."""
+        return {k: each.description for k, each in self.adapters.items() if each.description}
+
+    @property
     def on_disk(self) -> dict[str, Adapter]:
         """The machines that keep their state on disk."""
         return {name: each for name, each in self.adapters.items() if each.is_durable}
@@ -249,8 +254,7 @@ class Router:
     ) -> StateSnapshot:
         """Return a snapshot of all but the ``omitted`` machines, with the sections ``extra``."""
         sections = dict(extra or {})
-        program = {k: each.description for k, each in self.adapters.items() if each.description}
-        if extra and program:
+        if extra and (program := self.program):
             sections[PROGRAM] = BytesSnapshot(json.dumps(program).encode())
         with contextlib.ExitStack() as on_error:
             for name in sorted(self.adapters.keys() - omitted):

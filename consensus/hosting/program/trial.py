@@ -25,6 +25,7 @@ from consensus.errors import ConfigError, ConsensusError, ReadFailed, StateUnava
 from consensus.group.durable import CHECKPOINT_FILE, MACHINES_DIRECTORY
 from consensus.group.node import Node
 from consensus.group.program.switch import messages
+from consensus.group.program.switch.gate import ProgramGate
 from consensus.group.program.switch.kept_backup import BackupNote
 from consensus.group.program.switch.layouts import layout_digest
 from consensus.group.program.switch.rules import SwitchState, Trial
@@ -32,6 +33,7 @@ from consensus.hosting.backups import encode_blocks
 from consensus.machines.adapter import Adapter
 from consensus.machines.durable import DurableAdapter
 from consensus.machines.method_adapter import MethodAdapter
+from consensus.machines.router import Router
 from consensus.machines.state.attributes import shared_class_attributes
 from consensus.runtime.logs import get_logger
 from consensus.statemachine import releasing
@@ -65,21 +67,29 @@ def check_trial_timeout(timeout_s: float) -> None:
 
 
 class Trials:
-    """The trials of a node that has not started yet. A ``timeout_s`` of 0 omits them."""
+    """The trials of a member. A ``timeout_s`` of 0 omits them.
 
-    def __init__(self, node: Node, timeout_s: float) -> None:
+    Args:
+        data: the member's data directory.
+        gate: says when a trial is due, and takes its outcome. It must ``expect_trials``.
+        router: has the member's machines, and their descriptions.
+    """
+
+    def __init__(
+        self, node: Node, data: Path, gate: ProgramGate, router: Router, timeout_s: float
+    ) -> None:
         self._node = node
         self._group = node.group
-        self._gate = node.group.gate
+        self._gate = gate
+        self._router = router
         self._timeout_s = timeout_s
-        self._data = node.engine.data_directory or Path()
-        self._directory = self._data / DIRECTORY
-        self._gate.has_trials = node.engine.data_directory is not None
+        self._data = data
+        self._directory = data / DIRECTORY
 
     async def run(self) -> None:
         """Run a trial for each Begin in which the member takes part, until cancelled."""
         gate = self._gate
-        if not (gate.has_trials and gate.is_enforced):
+        if not gate.is_enforced:
             return
         interrupted = NOTE.read(self._data, dict)
         await self._remove_copy()
@@ -164,7 +174,7 @@ class Trials:
         """Return why the trial would miss a migration, or could change the member's state."""
         for adapter in filter(_pending_count, run.uncopied):
             return f"a second {type(adapter.machine).__name__} could use the member's files"
-        for adapter in self._group.router.with_methods.values():
+        for adapter in self._router.with_methods.values():
             if not adapter.is_durable and (names := shared_class_attributes(adapter.machine)):
                 return f"a copy would share {type(adapter.machine).__name__}.{names[0]}"
         return ""
@@ -210,9 +220,8 @@ class Trials:
 
     def _can_lose_values(self) -> bool:
         """Return False if a failure after Migrate leaves the stored values as they are."""
-        router = self._group.router
-        program = self._group.monitor.exchange.table.own["program"]
-        has_other_layout = layout_digest(program) != layout_digest(router.restored_program)
+        router = self._router
+        has_other_layout = layout_digest(router.program) != layout_digest(router.restored_program)
         return has_other_layout or sum(map(_pending_count, router.adapters.values())) > 1
 
     # -- files ---------------------------------------------------------------------------------
@@ -232,9 +241,8 @@ class Trials:
 
     def _note(self, begun: SwitchState) -> dict[str, object]:
         """Return the note of a trial. It differs for another Begin, and for changed code."""
-        program = self._group.monitor.exchange.table.own["program"]
-        code = hashlib.sha256(json.dumps(program, sort_keys=True).encode())
-        for adapter in self._group.router.adapters.values():
+        code = hashlib.sha256(json.dumps(self._router.program, sort_keys=True).encode())
+        for adapter in self._router.adapters.values():
             code.update(b"".join(_scripts(adapter)))
         return {"step_index": begun.step_index, "code": code.hexdigest()}
 

@@ -119,8 +119,7 @@ class ProgramGate(Service):
         """The state in the snapshot that was loaded last."""
         self.migrate_index = 0
         """The index of the last Migrate or Adopt since that snapshot, or 0."""
-        self.has_trials = False
-        """Whether the member's host tries migrations, and calls ``note_trial``."""
+        self._has_trials = False
         self.stall: Problem | None = None
         """Why this member, as the leader, cannot commit."""
         self._tried = SwitchState(), Trial.NONE
@@ -225,7 +224,7 @@ class ProgramGate(Service):
         """This member's trial for the open Begin. It counts as running until it has an outcome."""
         state = self.state.value
         is_next = self.label == state.next_label and not self._is_blocked
-        if not (self.has_trials and self.is_enforced and is_next and self._needs_migration()):
+        if not (self._has_trials and self.is_enforced and is_next and self._needs_migration()):
             return Trial.NONE
         begun, outcome = self._tried
         return outcome if begun == state else Trial.RUNNING
@@ -245,6 +244,10 @@ class ProgramGate(Service):
             self._saved_begin = 0 if error else begun.step_index
             self._save_error = error
             self._update()
+
+    def expect_trials(self) -> None:
+        """Wait for ``note_trial`` after each Begin. The host calls this before the node starts."""
+        self._has_trials = True
 
     def note_trial(self, begun: SwitchState, outcome: Trial, cause: str) -> None:
         """Take the outcome of the trial for a Begin."""
