@@ -32,13 +32,18 @@ from consensus.statemachine import StateMachine
 from consensus.testing import disks
 from consensus.testing.clock import ManualClock
 from consensus.testing.comparison import state_differences
+from consensus.testing.leadership import keep_leader
 from consensus.testing.network import LocalNetwork, LocalPort
 from consensus.testing.route import MajorityRoute
 
 Factory = Callable[[], StateMachine]
 Machines = tuple[Factory | Mapping[str, Factory], ...]
 
-DEFAULTS: Final = {"election_timeout_ms": 200, "heartbeat_interval_ms": 20, "checking": True}
+DEFAULTS: Final[dict[str, Any]] = {
+    "election_timeout_ms": 200,
+    "heartbeat_interval_ms": 20,
+    "checking": True,
+}
 
 
 @attrs.define
@@ -48,6 +53,7 @@ class _Member:
     machines: list[tuple[str | None, Factory]]
     peers: tuple[str, ...]
     """The members in its arguments."""
+    options: dict[str, Any] = attrs.Factory(dict)
     join: str = ""
     restore: Path | None = None
     client_address: str | None = None
@@ -76,7 +82,9 @@ class ReplicaGroup:
         ports: open ports on loopback, which ``join`` and ``client`` need.
         power_loss: record what the members sync, which ``lose_power`` needs. Only on Linux.
         parent: where to create the temporary directory.
-        options: further arguments of each ``Replica``.
+        start: start the members when the group is entered. New in 0.7.
+        options: further arguments of each ``Replica``. Without ``election_timeout_ms``, a leader
+            that is only slow is not replaced.
 
     Attributes:
         names: the names of all members.
@@ -92,6 +100,7 @@ class ReplicaGroup:
         ports: bool = False,
         power_loss: bool = False,
         parent: Path | str | None = None,
+        start: bool = True,
         **options: Any,
     ) -> None:
         if not machines or not 1 <= size <= len(string.ascii_lowercase):
@@ -106,9 +115,10 @@ class ReplicaGroup:
         self._ports = ReservedPorts() if ports else None
         self._power_loss = power_loss
         self._parent = parent
+        self._starts = start
         self._disk: disks.SyncedDisk | None = None
         self._clients: dict[tuple[str, ...], SyncClient] = {}
-        self._options: dict[str, Any] = {**DEFAULTS, **options}
+        self._options: dict[str, Any] = options
         self._options_of: Callable[[str], dict[str, Any]] = lambda name: {}
         self._timeout_s: float = options.get("timeout_s", TIMEOUT_S)
         secret = options.get("secret")
@@ -134,7 +144,8 @@ class ReplicaGroup:
             cleanup.callback(self.close_clients)
             self._thread = thread
             self._dispatcher = Dispatcher(self._route, thread)
-            self.start()
+            if self._starts:
+                self.start()
             self._cleanup = cleanup.pop_all()
         return self
 
@@ -145,6 +156,11 @@ class ReplicaGroup:
         unseen = [problem for topic, problem in self._problems.items() if topic not in self._seen]
         if unseen and kind is None:
             raise AssertionError("\n".join(["the group has problems:", *unseen]))
+
+    @property
+    def directory(self) -> Path:
+        """Holds the data directory of each member, under its name. New in 0.7."""
+        return self._directory
 
     def proxy(
         self, machine: type[Machine], name: str | None = None, *, member: str = ""
@@ -164,6 +180,8 @@ class ReplicaGroup:
         """Return the "host:port" on which a member serves clients."""
         (name,) = self._chosen((name,))
         member = self._members[name]
+        if address := member.options.get("client_address"):
+            return str(address)
         member.client_address = member.client_address or self._reserved("a client").reserve()
         return member.client_address
 
@@ -207,26 +225,40 @@ class ReplicaGroup:
             self.clock.advance(step_ms / 1000)
             left_ms -= step_ms
 
-    def start(self, *names: str, machines: Machines = (), wait: bool = True) -> None:
+    def start(
+        self, *names: str, machines: Machines = (), wait: bool = True, **options: Any
+    ) -> None:
         """Start these members, or all stopped ones.
 
         Args:
             machines: other machines than before, to test a new release of a program.
             wait: wait for the members if they have a majority.
+            options: arguments of ``Replica`` for these members, which replace those of the group.
+                They also apply to later starts, unless this start fails. New in 0.7.
         """
+        if options and (running := self.replicas.keys() & names):
+            raise ConfigError(f"{min(running)!r} is running: use restart() to change its options")
         for name in self.names if self._ports is not None else ():
             self._thread.run(self._network.listen(name))
         for name in reversed(self._chosen(names)):  # the first one campaigns when it starts
             if name not in self.replicas:
                 member = self._members[name]
                 member.machines = _named(machines) or member.machines
-                self._start(name, member)
+                self._start(name, member, member.options | options)
+                member.options |= options
         self._move_calls()
         if wait:
             self.settle()
 
-    def _start(self, name: str, member: _Member) -> None:
-        options = self._options | self._options_of(name)
+    def _start(self, name: str, member: _Member, own_options: dict[str, Any]) -> None:
+        member.port = LocalPort(self._network, name)
+        options: dict[str, Any] = {
+            "members": {peer: self._network.address(peer) for peer in member.peers},
+            "clock": self.clock.of_member(name),
+            "shared_port": member.port,
+            **self._options,
+            **self._options_of(name),
+        }
         if self._ports is not None:
             options["client_address"] = self.client_address(name)
         if member.join:  # like the address of a service, it leads to a member that runs
@@ -236,15 +268,8 @@ class ReplicaGroup:
             options["join"] = self._network.address(member.join)
         if member.restore:
             options["restore"] = member.restore
-        member.port = LocalPort(self._network, name)
-        replica = Replica(
-            name,
-            {peer: self._network.address(peer) for peer in member.peers},
-            self._directory / name,
-            clock=self.clock.of_member(name),
-            shared_port=member.port,
-            **options,
-        )
+        options |= own_options
+        replica = Replica(name, directory=self._directory / name, **DEFAULTS | options)
         callers = [replica.replicate(create(), each) for each, create in member.machines]
         try:
             replica.start()
@@ -252,6 +277,8 @@ class ReplicaGroup:
             self._network.detach(member.port)
             raise
         self.callers[name], self.replicas[name] = callers, replica
+        if "election_timeout_ms" not in options:
+            keep_leader(replica, self.replicas, self._network)
 
     def stop(self, *names: str, crash: bool = False) -> None:
         """Stop these members, or all.
@@ -289,7 +316,13 @@ class ReplicaGroup:
         self._members[name].client_address = None
 
     def join(
-        self, name: str, *, through: str = "", machines: Machines = (), wait: bool = True
+        self,
+        name: str,
+        *,
+        through: str = "",
+        machines: Machines = (),
+        wait: bool = True,
+        **options: Any,
     ) -> None:
         """Start a new member, which asks the member ``through`` to add it; see ``start``."""
         self._reserved("join")
@@ -298,7 +331,7 @@ class ReplicaGroup:
         known = self._replica(through).name
         self._members[name] = _Member(self._members[known].machines, (name,), join=known)
         self.names += (name,)
-        self.start(name, machines=machines, wait=wait)
+        self.start(name, machines=machines, wait=wait, **options)
 
     def remove(self, name: str) -> None:
         """Remove a member from the group, and stop it."""
@@ -346,10 +379,10 @@ class ReplicaGroup:
             raise ConfigError(f"{user} needs a group with ports=True")
         return self._ports
 
-    def restart(self, *names: str, crash: bool = False) -> None:
-        """Stop these members, or all, and start them with new machine objects."""
+    def restart(self, *names: str, crash: bool = False, **arguments: Any) -> None:
+        """Stop these members, or all, and ``start`` them with new machine objects."""
         self.stop(*names, crash=crash)
-        self.start(*names)
+        self.start(*names, **arguments)
 
     def switch(self, *machines: Factory | Mapping[str, Factory]) -> None:
         """Switch the group to a program with another label, and restart all members with it."""

@@ -73,8 +73,6 @@ class Drill:
     def __init__(self, directory, monkeypatch, cleanup):
         self.directory = directory
         self.acknowledged = []
-        self.options = {}
-        """Further arguments of the next start, by member."""
         self._monkeypatch = monkeypatch
         self._cleanup = cleanup
 
@@ -91,18 +89,20 @@ class Drill:
         spec.loader.exec_module(module)
         return module
 
-    def found(self, release, **options):
+    def found(self, release, options_of_a=(), **options):
         """Start a group, and store data on all members."""
         defaults = {"checking": False, "timeout_s": WAIT_S, **TIMING}
         self.machine = release.Shop
         self.group = ReplicaGroup(
-            self.machine, ports=True, parent=self.directory, **defaults | options
+            self.machine, ports=True, parent=self.directory, start=False, **defaults | options
         )
-        self.group._options_of = lambda name: self.options.get(name, {})
         if "clock" not in options:
             self.group.clock.of_member = lambda name: None  # the clock of the host
         self.group.__enter__()
         self._cleanup.callback(self.group.__exit__, AssertionError)  # problems are expected
+        for name in reversed(self.group.names):
+            self.group.start(name, wait=False, **dict(options_of_a if name == "a" else ()))
+        self.group.settle()
         self.add()
         self.group.settle()
 

@@ -23,8 +23,7 @@ def files_in(directory):
 def test_the_directory_of_the_backups_is_gone(drill, tmp_path, monkeypatch, remedy):
     monkeypatch.setattr("consensus.report.BACKUP_GRACE_S", 1)
     share = tmp_path / "share"
-    drill.options["a"] = {"backup_directory": share, "backup_interval_s": 1}
-    drill.found(drill.release())
+    drill.found(drill.release(), {"backup_directory": share, "backup_interval_s": 1})
     wait_until_sync(lambda: files_in(share), WAIT_S)
     away = share.rename(tmp_path / "away")
     drill.advice("backup-failed", "Mount its volume, or create the directory again")
@@ -40,11 +39,9 @@ def test_the_directory_of_the_backups_is_gone(drill, tmp_path, monkeypatch, reme
 @pytest.mark.drill("backup-misplaced")
 def test_the_directory_of_the_backups_is_a_url(drill, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    drill.options["a"] = {"backup_directory": "s3://bucket"}
-    drill.found(drill.release())
+    drill.found(drill.release(), {"backup_directory": "s3://bucket"})
     drill.advice("backup-misplaced", "absolute path")
-    drill.options["a"] = {"backup_directory": tmp_path / "share"}
-    drill.restart("a")
+    drill.group.restart("a", backup_directory=tmp_path / "share")
     wait_until_sync(lambda: files_in(tmp_path / "share"), WAIT_S)
     drill.ends_well()
 
@@ -100,7 +97,7 @@ def test_the_databases_are_damaged(drill, tmp_path, remedy):
         group.stop()
         group.forget("b")
         group.forget("c")
-        drill.options["a"] = {"force_new_cluster": True}
+        group.start("a", force_new_cluster=True)
     elif remedy == "restore":
         group.restore(tmp_path / "backup")
     group.start()

@@ -79,15 +79,13 @@ def test_a_command_fails_only_in_the_replay(drill, remedy):
 def test_a_member_is_paused_on_request(drill, remedy):
     found(drill, failing="")
     index = drill.group.replicas["a"].status().applied_index + 1
-    drill.options["a"] = {"pause_at": index}
-    drill.restart("a")
+    drill.group.restart("a", pause_at=index)
     drill.shop("b").risky()
     drill.advice("paused-on-request", "without pause_at", f"`raftyard skip {index}` discards")
     if remedy == "skip":
         drill.raftyard("skip", index)
     else:
-        del drill.options["a"]
-        drill.restart("a")
+        drill.group.restart("a", pause_at=0)
     ends_with(drill, command=remedy != "skip")
 
 

@@ -1,5 +1,7 @@
 """The group for users' tests."""
 
+import threading
+import time
 import uuid
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime, timedelta
@@ -7,6 +9,7 @@ from datetime import datetime, timedelta
 import pytest
 
 from consensus import (
+    ConfigError,
     MethodMachine,
     ProposalDropped,
     ReadFailed,
@@ -20,6 +23,7 @@ from consensus.pytest_plugin import replica_group as replica_group
 from consensus.testing import ReplicaGroup
 from statemachines import Counter, Locks, SqliteMachine, hold
 from tests.consensus.calls.ledger import Ledger
+from tests.waiting import wait_until_sync
 
 
 class Sample(MethodMachine):
@@ -161,3 +165,68 @@ def test_surrogates_that_a_snapshot_has_joined_are_a_difference(replica_group):
     group.settle()
     group.restart("a")
     assert "Text.text on a is not as on b, c" in group.problems()[0]
+
+
+def test_a_member_keeps_its_own_options_unless_its_start_fails(replica_group):
+    def priorities():
+        statuses = [group.replicas[name].status().engine for name in group.names]
+        return [each.details.get("leader_priority") for each in statuses]
+
+    group = replica_group(Counter, start=False, leader_priority=1)
+    assert not group.replicas
+    group.start("b", leader_priority=2)
+    group.start()
+    assert priorities() == [1, 2, 1]
+    with pytest.raises(ConfigError, match="'b' is running"):
+        group.start("b", leader_priority=3)
+    with pytest.raises(TypeError, match="leader_priorty"):
+        group.restart("b", leader_priorty=3)
+    group.restart("c", leader_priority=3)
+    group.start()
+    assert priorities() == [1, 2, 3]
+    assert group.replicas["b"].directory == group.directory / "b"
+
+
+def terms(group):
+    return {replica.status().engine.term for replica in group.replicas.values()}
+
+
+def block(group, names, until):
+    """Let the event loops of these members stand still, as on a busy host."""
+
+    async def wait(node):
+        until()
+
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(lambda name: group.replicas[name]._run(wait), names))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("slow", ["leader", "followers", "disk"])
+def test_slow_members_cause_no_election(replica_group, slow):
+    def stall():
+        time.sleep(1)  # five election timeouts
+        has_stalled.set()
+
+    group, has_stalled = replica_group(Counter, timeout_s=60), threading.Event()
+    leader, before = group.leader(), terms(group)
+    if slow == "disk":
+        host = group.replicas[leader]._started()
+        host.read(lambda runner: runner.node.engine.member.store(stall))
+    else:
+        block(group, [leader] if slow == "leader" else set(group.names) - {leader}, stall)
+    assert group.proxy(Counter).add(1) == 1
+    assert has_stalled.wait(60)
+    assert (group.leader(), terms(group)) == (leader, before)
+
+
+@pytest.mark.slow
+def test_a_slow_leader_is_replaced_if_the_test_sets_the_timeout(replica_group):
+    group = replica_group(Counter, election_timeout_ms=200)
+    leader = group.leader()
+    other = group.replicas[min(set(group.names) - {leader})]
+
+    def is_replaced():
+        return other.status().engine.leader not in (None, leader)
+
+    block(group, [leader], lambda: wait_until_sync(is_replaced, 60))

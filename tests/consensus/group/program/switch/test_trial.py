@@ -152,8 +152,7 @@ def test_a_trial_that_takes_too_long_can_be_omitted(replica_group):
     group = begun(replica_group, with_sales("v1"), size=1, trial_timeout_s=0.2)
     redeploy(group, with_sales("v2", convert=hang_in_trial))
     advice(group, r"not ended within 0.2 s.*\(trial_timeout_s=0\) omits the trial")
-    group._options["trial_timeout_s"] = 0
-    group.restart()
+    group.restart(trial_timeout_s=0)
     assert_recovered(group, [1, 1])
     ended.set()
 
