@@ -39,7 +39,7 @@ def read_history(path: Path) -> History:
         HistoryError: the file cannot be read, or a line is invalid.
     """
     try:
-        with path.open(encoding="utf-8") as lines:
+        with path.open(encoding="utf-8-sig") as lines:
             return parse_history(lines, str(path))
     except (OSError, UnicodeDecodeError) as error:
         raise HistoryError(f"cannot read {path}: {error}") from error

@@ -272,7 +272,7 @@ def _seed_of(before: MatrixResult) -> int:
 def _earlier(directory: Path) -> MatrixResult:
     path = directory / JSON_NAME
     try:
-        document = json.loads(path.read_text(encoding="utf-8"))
+        document = json.loads(path.read_text(encoding="utf-8-sig"))
         cells = [CellRecord.from_json(cell) for cell in document["cells"]]
         return MatrixResult(cells, seconds=float(document["seconds"]), about=document["about"])
     except (OSError, ValueError, KeyError, TypeError) as error:

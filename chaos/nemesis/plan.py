@@ -161,7 +161,7 @@ class Plan:
 def read_plan(path: Path) -> Plan:
     """Read a plan's file."""
     try:
-        text = path.read_text(encoding="utf-8")
+        text = path.read_text(encoding="utf-8-sig")
     except (OSError, UnicodeDecodeError) as error:
         raise PlanError(f"cannot read {path}: {error}") from error
     try:

@@ -19,13 +19,12 @@ from chaos.checkers.durability import check_convergence, check_problems
 from chaos.checkers.verdict import CheckResult, Finding, Kind, Verdict, mistake, worst
 from chaos.cluster.targets.base import Api
 from chaos.history.counts import MethodCounts, count_methods
-from chaos.history.format import History, is_other_system
+from chaos.history.format import History
 from chaos.imports import extend_import_path
 from chaos.mistakes import describe_error
-from chaos.report.guide import CAUSES, causes_for, guarantee_of
+from chaos.report.causes import Diagnosis, diagnose, workload_of
+from chaos.report.guide import NO_FAULT, Circumstance, causes_of, guarantee_of, remedies_of
 from chaos.workloads.base import Check, WorkloadFailed, workload_errors
-from chaos.workloads.register import RegisterWorkload
-from chaos.workloads.registry import find_workload
 
 FINDINGS_SHOWN_MAX: Final = 5
 
@@ -45,6 +44,7 @@ class Report:
     results: tuple[CheckResult, ...]
     methods: dict[str, MethodCounts] = attrs.field(factory=dict)
     _is_other_system: bool = attrs.field(default=False, repr=False)
+    _diagnosis: Diagnosis | None = attrs.field(default=None, repr=False)
 
     @property
     def counts(self) -> Counter[Kind]:
@@ -76,20 +76,27 @@ class Report:
         if self.verdict in (Verdict.OK, Verdict.VIOLATED):
             return []
         kinds = dict.fromkeys(finding.kind for finding in self.findings)
-        return [text for kind in kinds for text in CAUSES[kind]]
+        return [text for kind in kinds for text in remedies_of(kind)]
 
     def explanation(self) -> list[str]:
         """Return lines with the first findings, and the broken guarantees or the remedies."""
         violated = [result for result in self.results if result.verdict is Verdict.VIOLATED]
         findings = [finding for result in violated or self.results for finding in result.findings]
+        diagnosis = self._diagnosis
+        if diagnosis is not None:
+            findings.sort(key=lambda finding: finding is not diagnosis.finding)
         lines = [f"{found.kind.value}: {found.text}" for found in findings[:FINDINGS_SHOWN_MAX]]
         more = max(sum(self.counts.values()), len(findings)) - len(lines)
         if more > 0:
             lines.append(f"and {more} more")
         lines += [f"broken guarantee: {guarantee_of(result.checker)}" for result in violated]
-        if violated and findings:
-            causes = causes_for(self._is_other_system)[findings[0].kind]
-            lines += [f"usual cause: {cause}" for cause in causes]
+        if diagnosis is not None:
+            if not diagnosis.follows_fault:
+                lines.append(NO_FAULT)
+            lines += [f"usual cause: {cause}" for cause in diagnosis.causes]
+        elif violated and findings:  # Without the history, only the kind of system is known.
+            excluded = Circumstance.ENGINE if self._is_other_system else Circumstance.OTHER_SYSTEM
+            lines += [f"usual cause: {cause}" for cause in causes_of(findings[0].kind, ~excluded)]
         return lines + [f"remedy: {remedy}" for remedy in self.remedies]
 
     def as_json(self) -> dict[str, Any]:
@@ -117,7 +124,7 @@ def check_history(history: History, floor: LoadFloor | None = None) -> Report:
         WorkloadFailed: the header names an unknown workload.
     """
     extend_import_path(history.header)
-    workload = find_workload(history.header.get("workload", RegisterWorkload.name))
+    workload = workload_of(history)
     if floor is None:
         recorded = history.header.get("floor")
         floor = LoadFloor(**recorded) if recorded is not None else workload.floor
@@ -135,7 +142,8 @@ def check_history(history: History, floor: LoadFloor | None = None) -> Report:
     if history.availability:
         results.append(check_availability(history))
     verdict = worst(result.verdict for result in results)
-    return Report(verdict, tuple(results), count_methods(history), is_other_system(history))
+    diagnosis = diagnose(history, results)
+    return Report(verdict, tuple(results), count_methods(history), diagnosis=diagnosis)
 
 
 def _run_check(check: Check, history: History) -> CheckResult:

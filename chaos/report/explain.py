@@ -1,8 +1,7 @@
-"""Selects the first violation of a run, and the few operations that explain it.
+"""Selects the few operations that explain the first violation of a run.
 
-The first violation is the one whose evidence was complete first; later ones may be consequences. It
-is explained by the operations that the checker names, the writes of the values that they read, and
-the events that each member stores around the revision.
+These are the operations that the checker names, and the writes of the values that they read. The
+events that each member stores around the revision complete them.
 """
 
 from __future__ import annotations
@@ -12,8 +11,9 @@ from typing import Final
 
 import attrs
 
-from chaos.checkers.verdict import Finding, Kind, Verdict
+from chaos.checkers.verdict import Finding, Kind
 from chaos.history.format import History, Operation, Outcome, WatchEvent
+from chaos.report.causes import earliest_violation
 from chaos.report.checks import Report
 from chaos.report.timeline import Window
 
@@ -59,25 +59,11 @@ class Explanation:
 
 def first_violation(history: History, report: Report) -> Explanation | None:
     """Return the violation whose evidence was complete first, None if there is none."""
-    by_id = {operation.id: operation for operation in history.operations}
-    writes = {op.revision: op for op in history.operations if op.wrote and op.revision}
-
-    def evidence_of(finding: Finding) -> list[Operation]:
-        named = [by_id[number] for number in finding.operations if number in by_id]
-        if not named and finding.revision in writes:
-            named = [writes[finding.revision]]
-        return named
-
-    violations = [
-        (max((op.last_time for op in evidence_of(finding)), default=float("inf")), result, finding)
-        for result in report.results
-        if result.verdict is Verdict.VIOLATED
-        for finding in result.findings
-    ]
-    if not violations:
+    violation = earliest_violation(history, report.results)
+    if violation is None:
         return None
-    _, result, finding = min(violations, key=lambda entry: entry[0])
-    evidence = evidence_of(finding)[:OPERATIONS_EXPLAINED_MAX]
+    finding = violation.finding
+    evidence = violation.evidence[:OPERATIONS_EXPLAINED_MAX]
     context = _find_context(history.operations, evidence, finding.revision)
     if finding.kind is Kind.NOT_LINEARIZABLE and evidence:
         context += _preceding_writes(history.operations, evidence[0])
@@ -85,7 +71,7 @@ def first_violation(history: History, report: Report) -> Explanation | None:
     operations = sorted(chosen[:OPERATIONS_EXPLAINED_MAX], key=lambda operation: operation.start)
     members, rows = _member_rows(history, finding.revision)
     return Explanation(
-        result.checker,
+        violation.checker,
         finding,
         tuple(operations),
         frozenset(operation.id for operation in evidence),

@@ -19,10 +19,11 @@ from chaos.history.counts import count_methods
 from chaos.history.format import History, is_other_system
 from chaos.history.reader import read_history
 from chaos.nemesis.faults import FAULT_TYPES
+from chaos.report.causes import diagnose
 from chaos.report.checks import Report, check_history
 from chaos.report.diagram import draw
 from chaos.report.explain import first_violation
-from chaos.report.guide import causes_for, guarantee_of
+from chaos.report.guide import NO_FAULT, guarantee_of, remedies_of
 from chaos.report.timeline import OPERATIONS_SHOWN_MAX, timeline, whole
 
 _ENVIRONMENT: Final = Environment(
@@ -90,7 +91,9 @@ def page(history: History, report: Report, source: str) -> str:
         title=title_of(history),
         verdict=report.verdict,
         guarantee_of=guarantee_of,
-        causes=causes_for(is_other_system(history)),
+        diagnosis=diagnose(history, report.results),
+        no_fault=NO_FAULT,
+        remedies_of=remedies_of,
         is_other_system=is_other_system(history),
         untested=[finding for finding in report.findings if finding.kind is Kind.UNANSWERED],
         faults=data["faults"],

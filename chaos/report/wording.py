@@ -7,6 +7,7 @@ from typing import Final
 
 from chaos.checkers.modelled import describe_call
 from chaos.history.format import Operation, Outcome
+from chaos.history.values import as_python
 
 TEXT_CHARACTERS_MAX: Final = 240
 VALUE_CHARACTERS_MAX: Final = 60
@@ -48,6 +49,8 @@ def describe_answer(operation: Operation) -> str:
         return f"not applied: {operation.error or 'refused'}"
     if operation.outcome is Outcome.UNKNOWN:
         return f"unknown outcome{': ' + operation.error if operation.error else ''}"
+    if operation.is_call:  # Its revision is an index of the log, which the caller does not see.
+        return f"returned {shorten(as_python(operation.output), VALUE_CHARACTERS_MAX)}"
     parts = []
     if operation.f == "cas":
         parts.append("applied" if operation.applied else "refused")

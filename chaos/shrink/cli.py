@@ -176,7 +176,7 @@ def _fail(text: str) -> NoReturn:
 
 def _replay(path: Path) -> NoReturn:
     try:
-        schedule = Schedule.from_json(json.loads(path.read_text(encoding="utf-8")))
+        schedule = Schedule.from_json(json.loads(path.read_text(encoding="utf-8-sig")))
     except (OSError, ValueError, KeyError, TypeError) as error:
         _fail(f"{path} is not a schedule: {error}")
     failure = failure_of(schedule, click.echo)

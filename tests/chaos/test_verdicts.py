@@ -36,11 +36,13 @@ from chaos.workloads.base import Setting, WorkloadFailed, workload_errors
 from chaos.workloads.recording import record_call
 from chaos.workloads.registry import WORKLOADS
 from consensus import CommandFailed, OutcomeUnknown, Refused
+from consensus.types import Applied
 from tests.chaos.oracle.programs import COUNTING, MACHINES
 from tests.chaos.oracle.workloads import VALUES, Counting
 
 ADD = Call("add", {"amount": 2})
 READ = Call("read", reads=True)
+PROGRAM = {"workload": f"{Counting.__module__}:Adding", "model": f"{COUNTING}.Expected"}
 
 
 @pytest.fixture
@@ -189,6 +191,54 @@ async def test_a_finding_says_that_calls_lack_their_key(path):
     assert "without a key" in check_against(history, model).findings[0].text
 
 
+class PerKey(Counting.Expected):
+    per_key = True
+
+
+@pytest.mark.parametrize(
+    ("header", "fault", "expected"),
+    [
+        ({}, "later", {"disagree"}),
+        ({}, "earlier", {"disagree", "snapshot"}),
+        ({"model": f"{__name__}:PerKey"}, "none", {"disagree", "per_key"}),
+        (PROGRAM, "later", {"disagree", "from a cache"}),
+        (PROGRAM, "earlier", {"disagree", "from a cache", "handler", "snapshot"}),
+        (PROGRAM | {"engine": ""}, "earlier", {"disagree", "outdated", "lost"}),
+    ],
+)
+async def test_a_report_names_only_causes_that_can_apply(path, header, fault, expected):
+    history = await record(path, (ADD, 2), (READ, 7), (READ, 7), **header)
+    if fault != "none":
+        wrong_read = history.operations[1]
+        time = wrong_read.start if fault == "earlier" else wrong_read.end + 1
+        history.faults.append(FaultEvent(time, "proc.kill", "start", ("n1",)))
+    report = check_history(history)
+    lines = report.explanation()
+    causes = [line for line in lines if line.startswith("usual cause")]
+    assert len(causes) == len(expected)
+    assert all(word in " ".join(causes) for word in expected)
+    assert ("no fault preceded the violation" in lines) == (fault != "earlier")
+    html = page(history, report, "history")
+    assert ("No fault preceded the violation." in html) == (fault != "earlier")
+    assert html.partition('id="causes"')[2].partition("</ul>")[0].count("<li>") == len(expected)
+
+
+async def test_a_fault_before_the_late_answer_of_a_concurrent_call_precedes_the_violation(path):
+    history = await record(path, (ADD, NotApplied()), (READ, 2), (ADD, 2))
+    refused, read, _ = history.operations
+    refused.process, refused.end = 9, read.end + 2
+    history.faults.append(FaultEvent(read.end + 1, "proc.pause", "start", ("n1",)))
+    report = check_history(history)
+    assert report.violations == {Kind.NOT_LINEARIZABLE: 1}
+    assert "no fault preceded the violation" not in report.explanation()
+
+
+async def test_the_diagram_shows_the_result_of_a_call_and_not_its_index(path):
+    history = await record(path, (ADD, Applied(1, 5, None)))
+    html = page(history, check_history(history), "history")
+    assert "add(amount=2) → returned None</text>" in html
+
+
 class Mistaken(Counting):
     def draw(self, process):
         return process.rng.choice([])
@@ -250,9 +300,9 @@ def test_a_run_that_ends_during_a_fault_shows_no_recovery(path):
     assert not check_history(history).violations
 
 
-async def test_blank_lines_of_a_history_are_ignored(path):
+async def test_blank_lines_and_a_byte_order_mark_of_a_history_are_ignored(path):
     history = await record(path, (ADD, 2))
-    path.write_text(f"\n{path.read_text()}\n \n")
+    path.write_text(f"\n{path.read_text()}\n \n", encoding="utf-8-sig")
     assert read_history(path) == history
 
 

@@ -101,6 +101,17 @@ def test_a_violation_is_explained() -> None:
     assert "chaos shrink &#39;my runs/history.jsonl&#39;" in html
 
 
+def test_a_fault_after_a_lost_write_can_be_its_cause() -> None:
+    history = load(5)
+    history.operations.pop()
+    history.watches["n1"].pop()
+    assert history.operations[-1].last_time < history.faults[0].t
+    report = check_history(history)
+    assert Kind.LOST_WRITE in report.violations
+    assert "no fault preceded the violation" not in report.explanation()
+    assert any("a crash lost it" in line for line in report.explanation())
+
+
 def test_too_little_load_is_inconclusive_but_hides_no_violation() -> None:
     history = load(50)
     floor = {"reads": 0}
