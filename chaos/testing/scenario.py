@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import inspect
 import itertools
 import time
-from collections.abc import Coroutine, Iterator, Sequence
+from collections.abc import Callable, Coroutine, Iterator, Sequence
 from pathlib import Path
 from random import Random
 from typing import Any, Final, TypeVar
@@ -128,6 +129,27 @@ class Scenario:
                     when = f"before it ended with exit code {exit_code}"
                 raise ClusterFailed(f"{name} did not print {text!r} {when}:\n{process.log_tail()}")
             self._run(asyncio.sleep(POLL_S))
+
+    def wait_until(self, condition: Callable[[], T], timeout_s: float = TIMEOUT_S) -> T:
+        """Call a function repeatedly until its result is true, and return that result.
+
+        ``cluster.wait_until(lambda: jobs.pending() == 0)`` waits for the work of clients. An
+        exception of the function ends the wait. After the timeout, the error has the end of each
+        client's output.
+        """
+        __tracebackhide__ = True
+        if not callable(condition):
+            raise TypeError(f"wait_until takes a function, such as a lambda, not {condition!r:.60}")
+        deadline = time.monotonic() + timeout_s
+        while not (result := condition()):
+            if time.monotonic() > deadline:
+                problem = f"after {timeout_s:g} s, the condition still returned {result!r:.200}"
+                raise ClusterFailed("\n".join([problem, *map(_describe, self._programs.values())]))
+            self._run(asyncio.sleep(POLL_S))
+        if inspect.iscoroutine(result):
+            result.close()
+            raise TypeError("wait_until takes a blocking function, not one with async def")
+        return result
 
     def leader(self, *, other_than: str = "", timeout_s: float = TIMEOUT_S) -> str:
         """Wait until a member leads, and return its name.
@@ -265,6 +287,11 @@ class Scenario:
             work.close()
             raise ClusterFailed("the cluster has stopped")
         return result_of(asyncio.run_coroutine_threadsafe(work, self._loop))
+
+
+def _describe(process: ManagedProcess) -> str:
+    ended = "" if process.running else f" ended with exit code {process.exit_code}"
+    return f"--- {process.name}{ended}\n{process.log_tail()}"
 
 
 @contextlib.contextmanager

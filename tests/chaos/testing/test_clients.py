@@ -1,5 +1,7 @@
 """Programs that are clients of a cluster, and their faults."""
 
+import asyncio
+import re
 from pathlib import Path
 
 import pytest
@@ -46,11 +48,17 @@ def test_each_client_has_its_own_links_and_faults(target, tmp_path):
         cluster.wait_for_output(second, "+++")
         assert "-" not in cluster.output(second)
         cluster.isolate(second, "n2")
-        cluster.wait_for_output(second, "-+-")
+        assert cluster.wait_until(lambda: re.findall(r"-\+-", cluster.output(second)))[0] == "-+-"
 
         cluster.kill(first)
         with pytest.raises(ClusterFailed, match="ended with exit code -9"):
             cluster.wait_for_output(first, "never")
+        with pytest.raises(ClusterFailed, match=r"(?s)returned 0.*c1 ended with exit code -9.*c2"):
+            cluster.wait_until(lambda: 0, timeout_s=0.1)
+        with pytest.raises(TypeError, match="takes a function"):
+            cluster.wait_until(False)
+        with pytest.raises(TypeError, match="async def"):
+            cluster.wait_until(lambda: asyncio.sleep(0))
         cluster.heal()
         cluster.wait_for_output(first, "+++")
 
