@@ -52,6 +52,10 @@ REMOVED: Final = "member.removed"
 LISTED: Final = "member.listed"
 """Kind of the fault event that says whether a member lists the expected members."""
 
+LOST_ANSWERS: Final = "calls.lost_answers"
+"""Kind of the fault in which a member gets writes, and receives nothing from the other members.
+It has the number of the planned isolation that it precedes or follows."""
+
 UNANSWERED: Final = "calls.unanswered"
 """Kind of the fault event that names a method whose error path or recovery was not tested."""
 

@@ -35,8 +35,8 @@ STORM_FAULTS: Final = (3, 6)
 
 @attrs.frozen(slots=True)
 class Variant:
-    """A fault type with possible targets and option values; the first target is for a run's first
-    fault."""
+    """A fault type with possible targets and option values; the first target is for a package's
+    first fault."""
 
     kind: str
     targets: tuple[str, ...] = ("leader", "follower")
@@ -285,7 +285,8 @@ def draw_plan(names: Sequence[str], seconds: float, seed: int, lacking: frozense
     turn = 0
     while packages:
         package = packages[turn % len(packages)]
-        drawn = _draw(package, turn // len(packages), at_s, rng, lacking, first=not faults)
+        own_turn = turn // len(packages)
+        drawn = _draw(package, own_turn, at_s, rng, lacking, first=not own_turn)
         ends = max((fault.at_s + fault.for_s for fault in drawn), default=seconds + 1)
         if not drawn or (faults and ends > seconds):
             break

@@ -15,6 +15,7 @@ from typing import Final
 
 from chaos.cluster.cluster import Cluster, ClusterFailed
 from chaos.history.recorder import Recorder
+from chaos.nemesis.aims import Aim, AimedIsolation, AimedPause
 from chaos.nemesis.availability import STARTS_ALLOWED, AvailabilityMonitor
 from chaos.nemesis.injectors import INJECTORS
 from chaos.nemesis.injectors.base import Injector
@@ -30,6 +31,8 @@ LEADER_TIMEOUT_OVERLAP_S: Final = 2.0
 SERVING_TIMEOUT_S: Final = 10.0
 """The next fault starts after this time, even if not all members serve again."""
 
+_AS_PLANNED: Final = Aim()
+
 
 class Nemesis:
     """Carries out a plan.
@@ -39,7 +42,8 @@ class Nemesis:
             one would not end in time, it and all later ones are skipped, except for the first.
             None: no fault is skipped.
         availability: checks the members during and after each fault, which may prolong it.
-        error_paths: prolongs the first isolation that overlaps no other fault.
+        error_paths: directs calls at the first isolation and at the first pause of a leader that
+            overlap no other fault; see ``aims``.
     """
 
     def __init__(
@@ -57,8 +61,9 @@ class Nemesis:
         self._seconds = seconds
         self._availability = availability
         self._error_paths = error_paths
+        self._used_aims: set[type[Aim]] = set()
         self._prolonged_s = 0.0
-        """The time of the long isolation, which does not count towards ``seconds``."""
+        """The time that aims have added, which does not count towards ``seconds``."""
         self.active: list[PlannedFault] = []
 
     async def run(self) -> None:
@@ -108,7 +113,9 @@ class Nemesis:
                 record(fault.kind, "effect", [fault.target], str(error)[:200], False, number)
                 return
             injector = INJECTORS[fault.kind](self._cluster, fault, targets, rng, self._recorder)
-            paths = self._take_error_paths(number, fault)
+            aim = self._take_aim(number, injector)
+            chosen = time.monotonic()
+            await aim.prepare()
             began = time.monotonic()
             record(fault.kind, "start", targets, fault.label, number=number)
             try:
@@ -118,11 +125,11 @@ class Nemesis:
                 record(fault.kind, "effect", targets, text, bool(evidence), number)
                 if self._availability is not None:
                     await self._availability.check_during(fault, targets)
-                if paths is not None and evidence:
-                    smaller_side = min(targets, injector.others, key=len)
-                    await paths.hold_isolation(smaller_side or targets)
+                if evidence:
+                    await aim.hold()
                 await asyncio.sleep(max(0.0, began + fault.for_s - time.monotonic()))
                 await injector.stop()
+                await aim.release()
             finally:
                 await injector.end_loop()
             record(fault.kind, "end", targets, number=number)
@@ -130,21 +137,23 @@ class Nemesis:
             self.active.remove(fault)
         if self._availability is not None and not self.active:
             await self._availability.check_after(fault)
-        if paths is not None:
-            # A later fault could restart the member, and so repair what its error paths have left.
-            processes = self._cluster.processes
-            running = [member for member in self._cluster.members if processes[member].running]
-            await paths.check_recovery(running, fault.label)
-            self._prolonged_s = time.monotonic() - began - fault.for_s
+        if aim is not _AS_PLANNED:
+            await aim.follow_up()
+            self._prolonged_s += time.monotonic() - chosen - fault.for_s
 
-    def _take_error_paths(self, number: int, fault: PlannedFault) -> ErrorPaths | None:
-        """Return the waits for the first isolation that can last longer without an overlap."""
+    def _take_aim(self, number: int, injector: Injector) -> Aim:
+        """Use each aim once, for a fault that can last longer without an overlap."""
+        fault = injector.fault
         following = self._plan.faults[number : number + 1]
         is_alone = len(self.active) == 1 and all(later.when_serving for later in following)
-        if not (fault.isolates and is_alone):
-            return None
-        paths, self._error_paths = self._error_paths, None
-        return paths
+        pauses_leader = (fault.kind, fault.target) == ("proc.pause", "leader")
+        if self._error_paths is None or not is_alone or not (fault.isolates or pauses_leader):
+            return _AS_PLANNED
+        kind = AimedIsolation if fault.isolates else AimedPause
+        if kind in self._used_aims:
+            return _AS_PLANNED
+        self._used_aims.add(kind)
+        return kind(injector, self._error_paths, number)
 
     async def _choose_targets(self, fault: PlannedFault, rng: Random) -> list[str]:
         members = list(self._cluster.members)

@@ -30,7 +30,7 @@ from chaos.workloads.base import WorkloadFailed
 from chaos.workloads.error_paths import ANSWER_WITHIN_S, RECOVER_WITHIN_S
 from chaos.workloads.registry import find_workload
 
-DEFAULT_FAULTS: Final = "partition+kill"
+DEFAULT_FAULTS: Final = "partition+pause+kill"
 FAULT_SECONDS_MIN: Final = 4.0
 """A test has only a few faults, so each must outlast an election and the clients' timeouts."""
 

@@ -12,6 +12,7 @@ wait               members           what counts
 
 Meanwhile ``choose_member`` sends each drawn call to a member where its method is still awaited.
 ``check_recovery`` also waits for each key that has failed at a member; see ``failed_keys``.
+``send_writes`` and ``send_late_reads`` direct calls in the same way, but await no answers.
 """
 
 from __future__ import annotations
@@ -19,12 +20,12 @@ from __future__ import annotations
 import asyncio
 import math
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, NamedTuple
 
 import attrs
 
-from chaos.history.format import UNANSWERED, UNRECOVERED, Operation, Outcome
+from chaos.history.format import LOST_ANSWERS, UNANSWERED, UNRECOVERED, Operation, Outcome
 from chaos.history.recorder import Recorder
 from chaos.workloads.failed_keys import FailedKeys
 
@@ -45,6 +46,15 @@ MISSED_WRITES_TIMEOUT_S: Final = 10.0
 
 FURTHER_ANSWERS_S: Final = 1.0
 """The isolation continues for the calls that were sent just after the first, with other keys."""
+
+AIMED_WRITES_MAX: Final = 4
+AIMED_WRITES_S: Final = 0.5
+"""A member that receives nothing passes on no writes after its election timeout."""
+
+PAUSED_WAIT_S: Final = 4.0
+"""The limit of each wait during a pause. A system without failover has no writes then."""
+
+DRAIN_S: Final = 2.0
 
 REDIRECT_INTERVAL_S: Final = 0.25
 POLL_S: Final = 0.05
@@ -67,6 +77,7 @@ class _Request:
     operation: Operation
     counts: bool
     is_late: bool = False
+    sent_s: float = attrs.field(factory=time.monotonic)
 
     @property
     def route(self) -> _Route:
@@ -85,11 +96,17 @@ class ErrorPaths:
         """Has each method that was called."""
         self._sent_s: dict[_Route, float] = {}
         self._ever_succeeded: set[_Route] = set()
-        self._has_recovered = True
+        self._refuses_writes: dict[str, bool] = {}
+        """Whether the last write that a member has decided was a refusal."""
         self._failed_keys = FailedKeys()
+        self.has_recovered = True
+        self.timeouts_s: dict[str, float] = {}
+        """By method, the longest time that a write has waited at an isolated member."""
 
         # The present wait.
         self._awaited: set[_Route] = set()
+        self._exclusive: set[_Route] | None = None
+        """While writes are aimed, only these routes get a call, and each gets one."""
         self._reads_count = True
         self._last_ended: dict[_Route, Operation] = {}
         self._answered: set[_Route] = set()
@@ -102,6 +119,8 @@ class ErrorPaths:
         self._may_write[operation.method] = operation.may_write
         self._sent_s[request.route] = time.monotonic()
         self._failed_keys.sent(operation)
+        if self._exclusive:
+            self._exclusive.discard(request.route)
 
     def left_open(self, operation: Operation) -> None:
         if request := self._open.get(operation.id):
@@ -113,8 +132,13 @@ class ErrorPaths:
         self._failed_keys.ended(operation)
         if operation.outcome is Outcome.OK:
             self._ever_succeeded.add(route)
+        if operation.may_write and (operation.outcome is Outcome.OK or operation.refused):
+            self._refuses_writes[route.member] = operation.refused
         if not self._counts(request):
             return
+        if operation.may_write and self._last_change(route.member)[1]:
+            waited_s = time.monotonic() - request.sent_s
+            self.timeouts_s[route.method] = max(waited_s, self.timeouts_s.get(route.method, 0.0))
         self._last_ended[route] = operation
         if not has_expired:
             self._answered.add(route)
@@ -125,6 +149,10 @@ class ErrorPaths:
 
     def methods_without_result(self) -> set[str]:
         return self._may_write.keys() - {route.method for route in self._ever_succeeded}
+
+    def writers(self, members: Sequence[str]) -> list[str]:
+        """Return those of these members that accept writes, as a standby does not."""
+        return [member for member in members if self._refuses_writes.get(member) is False]
 
     def choose_member(self, member: str, method: str, reads: bool, key: str) -> str:
         """Return a member at which an answer of this call is awaited, or else ``member``."""
@@ -141,6 +169,8 @@ class ErrorPaths:
 
     def admits(self, member: str, method: str, reads: bool) -> bool:
         """Return whether a member may get a further call beside its open requests."""
+        if self._exclusive is not None:
+            return _Route(member, method) in self._exclusive
         since, is_isolated = self._last_change(member)
         # Requests from before may hang for good, and must not keep new calls away.
         requests = [
@@ -165,6 +195,47 @@ class ErrorPaths:
     async def warm_up(self, members: Sequence[str], timeout_s: float) -> None:
         """Wait until it is known which methods each member answers without faults."""
         await self._wait(lambda: self._without_end(members), timeout_s)
+
+    async def send_writes(
+        self, members: Sequence[str], start_fault: Callable[[], Awaitable[None]]
+    ) -> list[str]:
+        """Start a fault, and at once send a write of each method to these members.
+
+        All other calls are left out meanwhile, because the fault could block their clients.
+
+        Returns:
+            The methods that were sent.
+        """
+        writes = {route for route in self._routes(members) if self._may_write[route.method]}
+        unsent: set[_Route] = set()
+
+        def missing() -> set[_Route]:
+            return set(unsent) if len(writes - unsent) < AIMED_WRITES_MAX else set()
+
+        self._exclusive = unsent
+        try:
+            await _until(lambda: all(request.is_late for request in self._open.values()), DRAIN_S)
+            await start_fault()
+            unsent.update(writes)
+            self._sent_s.clear()
+            await self._wait(missing, AIMED_WRITES_S)
+        finally:
+            self._exclusive = None
+        return sorted({route.method for route in writes - unsent})
+
+    async def send_late_reads(self, members: Sequence[str]) -> None:
+        """Let these paused members miss writes, and then send them a read of each method."""
+        self._begin_wait()
+        self._reads_count = False
+        enough_writes = self._recorder.writes + MISSED_WRITES
+        await _until(lambda: self._recorder.writes >= enough_writes, PAUSED_WAIT_S)
+        self._reads_count = True
+        reads = {route for route in self._routes(members) if not self._may_write[route.method]}
+
+        def unsent() -> set[_Route]:
+            return reads - {request.route for request in self._open.values() if request.counts}
+
+        await self._wait(unsent, PAUSED_WAIT_S)
 
     async def hold_isolation(self, members: Sequence[str]) -> None:
         """Wait until a call of each method has ended at these isolated members."""
@@ -192,7 +263,7 @@ class ErrorPaths:
 
     async def check_recovery(self, members: Sequence[str], fault: str) -> None:
         """Wait until these members answer the methods that they answered before a fault."""
-        if not self._has_recovered or not self._recover_within_s:
+        if not self.has_recovered or not self._recover_within_s:
             return
         self._begin_wait()
         required = self._routes(members) & self._ever_succeeded
@@ -211,19 +282,16 @@ class ErrorPaths:
             if last is None and route not in hanging:
                 self._record(UNANSWERED, route, f"got no call of {route.method} {period}")
                 continue
-            self._has_recovered = False
+            self.has_recovered = False
             error = last.error if last else "no answer"
             self._record(UNRECOVERED, route, f"{route.method} had no result {period} ({error})")
         await self._check_failed_keys(required, deadline, period)
 
     async def _check_failed_keys(self, required: set[_Route], deadline: float, period: str) -> None:
         self._failed_keys.begin_wait(required)
-        while self._failed_keys.missing():
-            if time.monotonic() >= deadline:
-                break
-            await asyncio.sleep(POLL_S)
+        await _until(lambda: not self._failed_keys.missing(), deadline - time.monotonic())
         for (member, method, key), error in self._failed_keys.end_wait().items():
-            self._has_recovered = False
+            self.has_recovered = False
             text = f"{method} had no result for the key {key!r} {period} ({error})"
             self._record(UNRECOVERED, _Route(member, method), text)
 
@@ -257,7 +325,8 @@ class ErrorPaths:
         """Return when a fault of a member last began or ended, and whether a partition began."""
         for event in reversed(self._recorder.fault_events):
             if member in event.target and event.phase != "effect" and event.effective:
-                return event.t, event.phase == "start" and event.kind.endswith(".partition")
+                is_partition = event.kind.endswith(".partition") or event.kind == LOST_ANSWERS
+                return event.t, event.phase == "start" and is_partition
         return 0, False
 
     def _routes(self, members: Sequence[str]) -> set[_Route]:
@@ -268,3 +337,11 @@ class ErrorPaths:
 
     def _record(self, kind: str, route: _Route, text: str) -> None:
         self._recorder.fault(kind, "end", [route.member], text, effective=False)
+
+
+async def _until(condition: Callable[[], bool], timeout_s: float) -> None:
+    deadline = time.monotonic() + timeout_s
+    while not condition():
+        if time.monotonic() >= deadline:
+            return
+        await asyncio.sleep(POLL_S)

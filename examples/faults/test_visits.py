@@ -26,4 +26,4 @@ class Visitors(ProgramWorkload):
 
 
 def test_visits():
-    check_cell(COMMAND, Visitors, Model, faults="partition+kill")
+    check_cell(COMMAND, Visitors, Model)

@@ -146,6 +146,12 @@ def test_invalid_fields(changes: str, says: str) -> None:
     assert says in str(refused.value)
 
 
+def test_a_plan_can_have_a_byte_order_mark(tmp_path: Path) -> None:
+    path = tmp_path / "plan.toml"
+    path.write_text(HAND_WRITTEN, encoding="utf-8-sig", newline="\r\n")
+    assert read_plan(path) == parse_plan(HAND_WRITTEN)
+
+
 def test_missing_file(tmp_path: Path) -> None:
     with pytest.raises(PlanError, match=r"cannot read .*absent\.toml"):
         read_plan(tmp_path / "absent.toml")
@@ -177,10 +183,12 @@ def test_packages_alternate_without_overlap() -> None:
     assert all(fault.when_serving for fault in plan.faults)
 
 
-def test_first_fault_affects_the_leader() -> None:
+def test_first_fault_of_each_package_affects_the_leader() -> None:
     for seed in range(20):
         plan = draw_plan(["kill"], 2.0, seed, NOTHING_LACKS)
         assert [fault.target for fault in plan.faults] == ["leader"]
+        plan = draw_plan(["partition", "pause"], 20.0, seed, NOTHING_LACKS)
+        assert [fault.target for fault in plan.faults[:2]] == ["leader", "leader"]
 
 
 def test_no_package_is_an_empty_plan() -> None:

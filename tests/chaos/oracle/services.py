@@ -13,7 +13,7 @@ import sys
 import threading
 import time
 import uuid
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import Future
 from pathlib import Path
 
 from consensus import ConsensusError, MethodMachine, Replica, command, query, with_options
@@ -41,7 +41,8 @@ class Plain:
 
     timeout_s = None
 
-    def __init__(self, totals, directory):
+    def __init__(self, replica, totals, directory):
+        self.replica = replica
         self.totals = with_options(totals, timeout_s=self.timeout_s) if self.timeout_s else totals
         self.directory = directory
         self.start()
@@ -108,34 +109,31 @@ class CacheFallback(Cache):
         return total
 
 
-class Deadline(Plain):
-    """A handler stops waiting for a thread, whose command continues."""
-
-    def start(self):
-        self.threads = ThreadPoolExecutor(64)
-
-    def add(self, name, amount):
-        self.threads.submit(self.totals.add, name, amount).result(2)
-
-    def read(self, name):
-        return with_options(self.totals, timeout_s=2).read(name)
-
-
-class TimeoutAsRefusal(Deadline):
+class TimeoutAsRefusal(Quick):
     def add(self, name, amount):
         try:
             super().add(name, amount)
-        except TimeoutError:
+        except ConsensusError:
             raise Rejected from None
 
 
-class Retry(Deadline):
+class LateTimeoutAsRefusal(Plain):
+    def add(self, name, amount):
+        try:
+            super().add(name, amount)
+        except ConsensusError:
+            raise Rejected from None
+
+
+class Retry(Quick):
+    """The first attempt has ended when the second begins."""
+
     def add(self, name, amount):
         add = self.proxy_for_request().add
         try:
-            self.threads.submit(add, name, amount).result(1.5)
-        except TimeoutError:
-            self.threads.submit(add, name, amount).result(1.5)
+            add(name, amount)
+        except ConsensusError:
+            add(name, amount)
 
     def proxy_for_request(self):
         return with_options(self.totals, idempotency_key=str(uuid.uuid4()))
@@ -144,6 +142,13 @@ class Retry(Deadline):
 class RetryWithoutKey(Retry):
     def proxy_for_request(self):
         return self.totals
+
+
+class LeaderReadsLocally(Quick):
+    def read(self, name):
+        if self.replica.status().engine.role.value == "leader":
+            return with_options(self.totals, consistency="serializable").read(name)
+        return super().read(name)
 
 
 class Breaker(Quick):
@@ -252,13 +257,31 @@ class SetupOnlyOnce(Setup):
     may_exist = False
 
 
+class Several(SetupOnlyOnce):
+    """Each name has its own method and defect, so that one cell can show them all."""
+
+    def start(self):
+        super().start()
+        parts = (self.replica, self.totals, self.directory)
+        self.ignore = IgnoredError(*parts).add
+        self.refuse = TimeoutAsRefusal(*parts).add
+        self.retry = RetryWithoutKey(*parts).add
+        self.read_at_leader = LeaderReadsLocally(*parts).read
+
+    def read(self, name):
+        reader = self.reader  # A restarted member lacks it.
+        return self.read_at_leader(name) if name == "add" else reader(name)
+
+
 DEFECTS = {
     "ignored-error": IgnoredError,
     "ignored-late-error": IgnoredLateError,
     "local-fallback": LocalFallback,
     "cache-fallback": CacheFallback,
     "timeout-as-refusal": TimeoutAsRefusal,
+    "late-timeout-as-refusal": LateTimeoutAsRefusal,
     "retry-without-key": RetryWithoutKey,
+    "leader-reads-locally": LeaderReadsLocally,
     "breaker-stays-open": BreakerStaysOpen,
     "lock-not-released": LockNotReleased,
     "key-stays-reserved": KeyStaysReserved,
@@ -296,7 +319,7 @@ def main(name, address, members, directory, port):
     replica = Replica(address, members.split(","), Path(directory, "replica"))
     totals = replica.replicate(Totals())
     with replica, Server(("127.0.0.1", int(port)), Handler) as server:
-        server.service = globals()[name](totals, Path(directory))
+        server.service = globals()[name](replica, totals, Path(directory))
         server.serve_forever()
 
 

@@ -2,14 +2,25 @@
 
 from random import Random
 
+import attrs
 import pytest
 
-from chaos.api import Call, Kind, MachineTarget, Outcome, Process, WorkloadOptions
+from chaos.api import (
+    Call,
+    Kind,
+    MachineTarget,
+    Outcome,
+    Process,
+    Verdict,
+    WorkloadOptions,
+    read_history,
+)
 from chaos.cluster.cluster import Cluster, ClusterOptions
 from chaos.history.recorder import Recorder
 from chaos.workloads.base import Setting
-from tests.chaos.oracle.programs import MACHINES, PROGRAMS
-from tests.chaos.oracle.workloads import Giving, failed
+from tests.chaos.oracle.programs import MACHINES, PROGRAMS, service
+from tests.chaos.oracle.services import Several
+from tests.chaos.oracle.workloads import AddingToSeveral, Giving, failed
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("chaos-clusters"), pytest.mark.timeout(240)]
 
@@ -22,16 +33,26 @@ async def test_a_program_gets_its_verdict(tmp_path, name, seed):
     assert report.verdict is PROGRAMS[name].verdict, report.explanation()
 
 
-async def test_a_lost_write_that_is_acknowledged_late_is_found(tmp_path):
-    report = await PROGRAMS["ignored-error"].run(1, tmp_path, 2, faults="partition")
-    assert Kind.NOT_LINEARIZABLE in report.violations, report.explanation()
-
-
-async def test_a_method_that_fails_after_a_restart_is_found(tmp_path):
-    program = PROGRAMS["setup-only-once"]
-    report = await program.run(1, tmp_path, 2, faults="kill-all", recover_within_s=5)
-    assert any("read had no result" in finding.text for finding in report.findings)
-    assert Kind.NOT_RECOVERED in report.violations
+@pytest.mark.timeout(600)
+async def test_the_defects_of_error_paths_are_found(tmp_path, monkeypatch):
+    """One cell usually finds all. A busy host can delay a call until its fault has passed."""
+    monkeypatch.setattr("chaos.testing.cell.FAULT_SECONDS_MIN", 0)
+    program = attrs.evolve(service(Several, Verdict.VIOLATED), workload=AddingToSeveral)
+    missing = {*AddingToSeveral.names, "restart"}
+    for seed in (1, 2, 3):
+        out = tmp_path / str(seed)
+        faults = "partition+pause+kill-all"
+        report = await program.run(seed, out, 2, faults=faults, recover_within_s=5)
+        (path,) = out.glob("*/history.jsonl")
+        keys = {operation.id: operation.key for operation in read_history(path).operations}
+        for finding in report.findings:
+            if finding.kind is Kind.NOT_LINEARIZABLE:
+                missing.discard(keys[finding.operations[0]])
+            elif finding.kind is Kind.NOT_RECOVERED and "read had no result" in finding.text:
+                missing.discard("restart")
+        if not missing:
+            break
+    assert not missing
 
 
 async def test_an_exception_of_a_query_is_shown_at_its_line(tmp_path):

@@ -334,3 +334,19 @@ class Adding(ProgramWorkload):
 
         def read(self, total, name):
             return total, total
+
+
+class AddingToSeveral(Adding):
+    """The clients of ``services.Several``. Each name is that of its method."""
+
+    model = f"{__name__}:AddingToSeveral.Expected"
+    names = ("add", "ignore", "refuse", "retry")
+
+    def draw(self, process):
+        name = process.rng.choice(self.names)
+        if process.rng.random() < 0.4:
+            return Call("read", {"name": name}, name, reads=True)
+        return Call(name, {"name": name, "amount": process.rng.randint(1, 10**6)}, name)
+
+    class Expected(Adding.Expected):
+        ignore = refuse = retry = Adding.Expected.add

@@ -20,6 +20,7 @@ from chaos.api import (
 )
 from chaos.checkers.assumptions import check_assumptions, check_recovery
 from chaos.history.recorder import Recorder
+from chaos.nemesis.aims import times_to_lose_answers
 from chaos.workloads.base import Setting, workload_errors
 from chaos.workloads.program import error_paths_of
 from tests.waiting import wait_until
@@ -143,6 +144,38 @@ async def test_a_member_must_answer_a_failed_key_again(tmp_path, monkeypatch, af
     texts = [finding.text for finding in findings if finding.kind is Kind.NOT_RECOVERED]
     assert bool(texts) == (afterwards == "fails")
     assert all("for the key 'ann'" in text for text in texts)
+
+
+async def test_a_fault_is_followed_by_one_write_of_each_method_and_nothing_else(
+    tmp_path, monkeypatch
+):
+    monkeypatch.setattr("chaos.workloads.error_paths.AIMED_WRITES_S", 60)
+    async with running(tmp_path / "history") as workload:
+        recorder = workload.setting.recorder
+
+        async def start_fault():
+            recorder.fault("net.partition", "start", ["n1"])
+
+        methods = await error_paths_of(workload).send_writes(["n1"], start_fault)
+        recorder.fault("net.partition", "end", ["n1"])
+    history = read_history(tmp_path / "history")
+    start, end = (fault.t for fault in history.faults)
+    sent = [(call.node, call.method) for call in history.operations if start < call.start < end]
+    assert methods == ["add", "pop", "put"]
+    assert sorted(sent) == [("n1", method) for method in methods]
+
+
+@pytest.mark.parametrize(
+    ("timeouts_s", "expected"),
+    [
+        ([0.01], []),
+        ([4, 4.1], [2.6]),
+        ([30, 2, 45], [1.3, 7]),
+        ([1, 2, 4, 8], [0.65, 1.3, 2.6]),
+    ],
+)
+def test_answers_are_lost_for_a_part_of_each_distinct_timeout(timeouts_s, expected):
+    assert times_to_lose_answers(timeouts_s) == pytest.approx(expected)
 
 
 async def test_a_mistake_in_an_open_request_ends_the_run(tmp_path):
