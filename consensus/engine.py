@@ -429,3 +429,7 @@ class Engine(abc.ABC):
                 member was elected.
         """
         raise Unsupported(f"{type(self).__name__} cannot transfer leadership")
+
+    async def transfer_automatically(self, target: NodeId, timeout_s: float) -> None:
+        """Like ``transfer_leadership``, but no operator has asked, so priorities still apply."""
+        await self.transfer_leadership(target, timeout_s)

@@ -260,10 +260,10 @@ class Driver:
         self._batcher.release()
         return self.core.change_members(changes)
 
-    def transfer_leadership(self, target: NodeId) -> None:
+    def transfer_leadership(self, target: NodeId, *, automatic: bool = False) -> None:
         """Call ``Core.transfer_leadership`` after appending the delayed proposals."""
         self._batcher.release()
-        self.core.transfer_leadership(target)
+        self.core.transfer_leadership(target, automatic=automatic)
 
     def read_index(self, done: ReadDone) -> None:
         """Call ``done`` with an applied command index that is safe to read at; None: failed."""

@@ -249,10 +249,6 @@ class NativeEngine(Engine):
         """Ask for a change of members without knowing the leader."""
         await self._running().changes.request_from_all(changes, timeout_s)
 
-    async def _request_replacement(self, changes: Sequence[MemberChange], timeout_s: float) -> None:
-        """Like ``request_change``; the added member may replace a lost member at its address."""
-        await self._running().changes.request_from_all(changes, timeout_s, replaces_lost=True)
-
     def match_indexes(self) -> dict[NodeId, int]:
         """Return a leader's commit index, and the match index of each available member.
 
@@ -276,8 +272,14 @@ class NativeEngine(Engine):
 
     async def transfer_leadership(self, target: NodeId, timeout_s: float) -> None:
         """Transfer leadership, and wait until ``target`` leads or has certainly failed to."""
+        await self._transfer(target, timeout_s, automatic=False)
+
+    async def transfer_automatically(self, target: NodeId, timeout_s: float) -> None:
+        await self._transfer(target, timeout_s, automatic=True)
+
+    async def _transfer(self, target: NodeId, timeout_s: float, *, automatic: bool) -> None:
         member = self._running()
-        member.driver.transfer_leadership(target)
+        member.driver.transfer_leadership(target, automatic=automatic)
         member.wake()
         failed = f"{target} did not take over leadership"
         try:

@@ -15,7 +15,7 @@ from typing import Any, Final, TypeVar
 from consensus import errors
 from consensus.engine import ELECTION_TIMEOUT_S
 from consensus.engines.native import NativeEngine
-from consensus.engines.native.membership.replacement import Replacement
+from consensus.engines.native.membership.replacement import AddOrReplaceMember, Replacement
 from consensus.engines.native.startup.bootstrap import store_joined_group
 from consensus.group.failures import messages
 from consensus.group.failures.votes import QUESTION
@@ -23,6 +23,7 @@ from consensus.group.node import Node
 from consensus.hosting.start import wildcards
 from consensus.hosting.start.engines import peer_tls
 from consensus.problems import Code, Problem
+from consensus.runtime.concurrency.tasks import cancel_and_wait
 from consensus.runtime.net.sockets import is_wildcard
 from consensus.runtime.timeouts import CHANGE_TIMEOUT_S, READ_TIMEOUT_S
 from consensus.settings import MemberSettings
@@ -190,9 +191,7 @@ async def _asking_peers(
     try:
         yield asyncio.as_completed(tasks)
     finally:
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await cancel_and_wait(*tasks)
 
 
 async def _ask_to_join(settings: MemberSettings, address: str, cluster: str) -> Description:
@@ -253,8 +252,8 @@ async def join(
     """Return when this member has its role. ``report`` receives the reasons for which it waits."""
     name = engine.node_id
     updates = starmap(UpdateMember, corrected_addresses(settings, found).items())
-    steps: list[MemberChange] = [*updates, AddMember(name, settings.address, learner=True)]
-    request = engine._request_replacement if settings.replaces_lost else engine.request_change
+    add = AddOrReplaceMember if settings.replaces_lost else AddMember
+    steps: list[MemberChange] = [*updates, add(name, settings.address, learner=True)]
     while True:
         status = engine.status()
         own = next((member for member in status.members if member.id == name), None)
@@ -262,7 +261,7 @@ async def join(
             # A new leader may have discarded the entry that added this member.
             if status.leader is None or own is None:
                 try:
-                    await request(steps, engine.scaled_timeout_s(ASK_TIMEOUT_S))
+                    await engine.request_change(steps, engine.scaled_timeout_s(ASK_TIMEOUT_S))
                 except errors.MemberExists:  # its log has not arrived yet
                     reason = await _why_without_state(engine)
                     report(Problem(Code.NOT_JOINED, f"{NOT_JOINED}: {reason}"))

@@ -9,6 +9,7 @@ from functools import partial
 from itertools import count
 from typing import Any
 
+from consensus.runtime.concurrency.tasks import cancel_and_wait
 from kvstore.http2.stream import Message, Receive, Send
 from kvstore.http2.unary import FirstMessageHandler, Responder, UnaryHandler
 from kvstore.rpc.framing import is_plain_call
@@ -87,9 +88,9 @@ class Relay(WorkerChannel):
             if not isinstance(error, OSError):  # The client has disconnected.
                 raise
         finally:
-            receiving.cancel()
             del self._responses[id], self._wanted[id]
             self._parts.pop(id, None)
+            await cancel_and_wait(receiving)
 
     async def _forward_events(self, id: int, receive: Receive) -> None:
         """Keep one event of a request ready in the main process."""

@@ -25,7 +25,7 @@ from consensus.engines.native.membership.messages import (
     error_of,
     set_error,
 )
-from consensus.engines.native.membership.replacement import replacing_steps
+from consensus.engines.native.membership.replacement import AddOrReplaceMember, replacing_steps
 from consensus.errors import (
     ChangeUnderWay,
     ConsensusError,
@@ -100,18 +100,15 @@ class MemberChanges:
                 ) from None
             raise refused from None
 
-    async def request_from_all(
-        self, changes: Sequence[MemberChange], timeout_s: float, *, replaces_lost: bool = False
-    ) -> None:
+    async def request_from_all(self, changes: Sequence[MemberChange], timeout_s: float) -> None:
         """Send a change to all peers once, and return when a leader has appended it.
 
         For a member to which the leader sends no log: it is new, or has another address. The change
         may also be made if this raises ``NotLeader``, and may be lost if it returns. The caller
         repeats it until its own configuration shows it.
-
-        With ``replaces_lost``, the last step adds a member; see ``replacement``.
         """
         check_changes(changes)
+        replaces_lost = any(isinstance(change, AddOrReplaceMember) for change in changes)
         steps = [encode_step(change) for change in changes]
         responses: dict[int, asyncio.Future[int]] = {}
         for peer in filter(self._transport.connected, self._transport.traffic):

@@ -28,6 +28,10 @@ RECENT_S: Final = 24 * 3600
 _PREFIX: Final = b"raftyard replacement "
 
 
+class AddOrReplaceMember(AddMember):
+    """The step of a member that joins, and may replace a lost member at its address."""
+
+
 class Replacement(NamedTuple):
     """The context of a member that has replaced ``former``, at ``time_s`` of the leader's clock."""
 

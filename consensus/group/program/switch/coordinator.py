@@ -234,11 +234,8 @@ class Coordinator(Service):
 
     async def _transfer_leadership(self, target: str) -> None:
         log.info("transferring the leadership because of this program's label", target=target)
-        # The transfer is then not an operator's, so priorities apply after the switch.
-        self._engine.set_machine_stalled(True)
-        asyncio.get_running_loop().call_soon(self._engine.set_machine_stalled, False)
         timeout_s = self._engine.scaled_timeout_s(TRANSFER_TIMEOUT_S)
-        await self._engine.transfer_leadership(target, timeout_s)
+        await self._engine.transfer_automatically(target, timeout_s)
 
     async def _migrate(self, state: SwitchState) -> None:
         """Propose the migrations until one has failed or has no effect; after the last, Finish."""

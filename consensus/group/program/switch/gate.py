@@ -93,6 +93,9 @@ class ProgramGate(Service):
     | has a label that the group does not name | no | no | no | no |
     | has met an entry or a snapshot of another program | either | no | no | yes |
 
+    Only ``_update`` assigns ``is_current`` and ``is_settled``. It follows each change of ``state``,
+    ``_is_blocked`` and ``_has_machines``. A member without machines is always blocked.
+
     From Begin on, ``is_saved`` says that the member can restart with another program.
     """
 
@@ -120,14 +123,22 @@ class ProgramGate(Service):
         self.migrate_index = 0
         """The index of the last Migrate or Adopt since that snapshot, or 0."""
         self._has_trials = False
+        """Whether the member's host tries migrations. Without that, no trial delays Migrate."""
         self.stall: Problem | None = None
         """Why this member, as the leader, cannot commit."""
         self._tried = SwitchState(), Trial.NONE
+        """The Begin of the last trial, and its outcome, which counts for no other Begin."""
         self._trial_cause = ""
+        """Why that trial has failed or was omitted; empty otherwise."""
         self._opened_ms = 0
+        """The group's time when commands began to wait. 0 without a switch, and after a restore
+        until ``note_time``."""
         self._backup = "", "", False
+        """The path and the label of the kept backup, and whether only a restore can go back."""
         self.label = ""
+        """The program's label if it is enforced. Like ``_header``, it is constant after ``open``."""
         self._header = b""
+        """Precedes each command of this label in the log."""
         self.is_enforced = False
         """False for a plain machine, another engine and a replay, which ignore their labels."""
         self.is_current = True
@@ -137,13 +148,19 @@ class ProgramGate(Service):
         self.listeners: list[Callable[[], None]] = []
         """Called when ``progress`` has changed."""
         self._changed = asyncio.Event()
+        """Set and replaced at each change, so it is never set when a wait begins."""
         self._is_blocked = False
+        """Whether the member cannot pass its next entry. Only a restore or a restart ends that."""
         self._needed_label = ""
+        """The label of the program that could pass that entry; meaningless unless blocked."""
         self._has_machines = True
         """False after a snapshot of another program, whose machines were not loaded."""
         self._saved_begin = 0
+        """The index of the last Begin whose state this process has saved, or 0."""
         self._save_error = ""
+        """Why saving the state of the open Begin has failed. Each step clears it."""
         self._has_started = False
+        """False while the member loads the snapshot of its start, which may have any label."""
 
     def open(self) -> None:
         label = self._program_label()
