@@ -49,7 +49,7 @@ async def edit(client: AsyncClient, who: str, revision: int, value: str) -> None
 async def main(client: AsyncClient) -> None:
     """Configuration management on kvstore."""
     await client.delete_prefix(PREFIX)
-    await client.put(PREFIX + "title", "tizi365")
+    await client.put(PREFIX + "title", "Welcome")
     ready = asyncio.Event()
     running = asyncio.create_task(program(client, ready))
     await ready.wait()

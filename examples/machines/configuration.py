@@ -32,7 +32,7 @@ async def edit(config: Map, who: str, version: int, value: str) -> None:
 
 async def main(config: Map, on_n2: Map, on_n3: Map) -> None:
     """Configuration management on a replicated map."""
-    title = await config.put.aio("title", "tizi365")
+    title = await config.put.aio("title", "Welcome")
     programs = asyncio.gather(program(on_n2, "n2"), program(on_n3, "n3"))
 
     await edit(config, "alice", title["version"], "by alice")

@@ -6,7 +6,7 @@ sent before. Watches resume after a reconnect. Errors: ``kvstore.client.errors``
 
     >>> from kvstore.client import Client
     >>> with Client("127.0.0.1:2379") as client:
-    ...     client.put("/config/title", "tizi365")
+    ...     client.put("/config/title", "Welcome")
     ...     print(client.get("/config/title").value)
 """
 

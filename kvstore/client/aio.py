@@ -26,7 +26,7 @@ class AsyncClient(RecipeCalls, MaintenanceCalls, AuthCalls):
     Raises ``ValueError`` if an endpoint cannot be read.
 
     >>> async with AsyncClient(["10.0.1.10:2379", "10.0.1.11:2379"]) as client:
-    ...     await client.put("/config/title", "tizi365")
+    ...     await client.put("/config/title", "Welcome")
     ...     print(await client.get("/config/title"))
     """
 

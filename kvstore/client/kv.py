@@ -74,7 +74,7 @@ class KVCalls:
             ignore_value: keep the value, change the lease only (the key must exist).
             ignore_lease: keep the lease, change the value only (the key must exist).
 
-        >>> await client.put("/config/title", "tizi365")
+        >>> await client.put("/config/title", "Welcome")
         """
         request = pb.PutRequest(
             key=to_bytes(key),
@@ -102,7 +102,7 @@ class KVCalls:
 
         >>> kv = await client.get("/config/title")
         >>> kv.value
-        b'tizi365'
+        b'Welcome'
         """
         found = await self.range(
             key, revision=revision, serializable=serializable, timeout_s=timeout_s

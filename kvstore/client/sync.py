@@ -161,7 +161,7 @@ class Client:
     """A blocking client for an etcd v3 cluster, with the arguments and methods of ``AsyncClient``.
 
     >>> with Client(["10.0.1.10:2379", "10.0.1.11:2379"]) as client:
-    ...     client.put("/config/title", "tizi365")
+    ...     client.put("/config/title", "Welcome")
     ...     for kv in client.get_prefix("/config/"):
     ...         print(kv.key, kv.value)
     """

@@ -25,7 +25,7 @@ INTRODUCTION: Final = """Client for kvstore and etcd clusters.
 
 \b
 Try:
-  kvctl put /config/title tizi365     store a value
+  kvctl put /config/title Welcome     store a value
   kvctl get /config/title             read it
   kvctl get /config/ --prefix         read all keys with a prefix
   kvctl watch /config/ --prefix       print changes
@@ -191,7 +191,7 @@ V2_INTRODUCTION: Final = """etcdctl's commands of API version 2, on the data of 
 
 \b
 Try:
-  kvctl set /config/title tizi365     store a value
+  kvctl set /config/title Welcome     store a value
   kvctl get /config/title             read it
   kvctl ls -r /                       list all
   kvctl watch -f -r /config           print changes

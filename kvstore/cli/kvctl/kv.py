@@ -204,7 +204,7 @@ def put(ctx: click.Context, /, args: tuple[bytes, ...], **options: Any) -> None:
 
     \b
     Examples:
-      kvctl put /config/title tizi365
+      kvctl put /config/title Welcome
       kvctl put /config/nginx < nginx.conf
       kvctl put -- /key -value-with-a-dash
       kvctl put /services/web/1 10.0.1.10:80 --lease 694d77aa9e38260f

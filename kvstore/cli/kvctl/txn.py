@@ -52,7 +52,7 @@ of a key by =, !=, < or > with a text in double quotes. Leases are IDs as printe
 \b
 Example:
   kvctl txn <<'END'
-  value("/config/title") = "tizi365"
+  value("/config/title") = "Welcome"
   \b
   put /config/title "new title"
   get /config/title

@@ -105,7 +105,7 @@ def set_key(
 
     \b
     Examples:
-      kvctl set /config/title tizi365
+      kvctl set /config/title Welcome
       kvctl set /sessions/1 alive --ttl 60
       kvctl set -- /key -value-with-a-dash
     """
@@ -152,7 +152,7 @@ def mk(ctx: click.Context, args: tuple[bytes, ...], ttl: int, in_order: bool) ->
 
     \b
     Examples:
-      kvctl mk /config/title tizi365
+      kvctl mk /config/title Welcome
       kvctl mk --in-order /queue job1
     """
     key, value = key_of(args), value_of(args)
