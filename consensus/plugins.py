@@ -68,33 +68,4 @@ __all__ = [
     "unpatched",
 ]
 
-export_lazily(
-    __name__,
-    {
-        "consensus.backup.file": ("BackupInfo", "BackupWriter", "encode_backup", "open_backup"),
-        "consensus.calls.changes": ("ResultChange",),
-        "consensus.calls.proxies": ("channel_of", "client_proxy"),
-        "consensus.group.snapshots": ("machine_states",),
-        "consensus.machines.calls.sizes": ("command_bytes_max", "in_utf8"),
-        "consensus.machines.calls.encoding": ("encode_call",),
-        "consensus.machines.durable_machine": ("DurableMethodMachine",),
-        "consensus.machines.outcomes.exceptions": ("RolledBack", "hidden_failure"),
-        "consensus.machines.state.frames": ("FileSnapshot",),
-        "consensus.machines.state.pages": ("StoredTable",),
-        "consensus.machines.running": ("timer_savepoint",),
-        "consensus.machines.short_calls": ("NeedsThread", "attempt_deadline_s"),
-        "consensus.machines.commands.versions": ("logged_migration",),
-        "consensus.runtime.concurrency.exits": ("call_after_exit_handlers",),
-        "consensus.runtime.system.forksafety": ("call_in_children",),
-        "consensus.runtime.stats": ("Durations", "EngineStats", "PeerTraffic"),
-        "consensus.runtime.concurrency.threads": ("Flag", "start_thread", "unpatched"),
-        "consensus.statemachine": (
-            "SNAPSHOT_CHUNK_BYTES_MAX",
-            "Hashes",
-            "Step",
-            "Steps",
-            "run_steps",
-        ),
-        "consensus.storage.durable": ("sync_data", "sync_directory", "sync_file"),
-    },
-)
+export_lazily(__name__)

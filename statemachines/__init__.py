@@ -82,35 +82,4 @@ __all__ = [
     "unsubscribe_async",
 ]
 
-export_lazily(
-    __name__,
-    {
-        "statemachines.counter": ("Counter",),
-        "statemachines.election": ("Elections",),
-        "statemachines.lock": ("Locks",),
-        "statemachines.map": ("Map",),
-        "statemachines.queue": ("Queue",),
-        "statemachines.recipes.consumer": ("Job", "consume"),
-        "statemachines.recipes.leases": ("Lease", "LeaseLost"),
-        "statemachines.recipes.locks": ("hold",),
-        "statemachines.recipes.singletons": ("singleton",),
-        "statemachines.recipes.subscribers": (
-            "Delivery",
-            "move_subscription",
-            "move_subscription_async",
-            "subscribe",
-            "subscriptions",
-            "subscriptions_async",
-            "unsubscribe",
-            "unsubscribe_async",
-        ),
-        "statemachines.register": ("Register",),
-        "statemachines.registry": ("ServiceRegistry",),
-        "statemachines.scheduler": ("Scheduler",),
-        "statemachines.semaphore": ("Semaphores",),
-        "statemachines.session_client": ("Session", "SessionEnded"),
-        "statemachines.sessions": ("SessionMachine",),
-        "statemachines.sqlite": ("Database", "SqliteMachine"),
-        "statemachines.timed": ("TimedMachine", "tick_while_leading"),
-    },
-)
+export_lazily(__name__)

@@ -10,10 +10,4 @@ if TYPE_CHECKING:
 
 __all__ = ["LogFilter", "LoggedCommand", "save_backup"]
 
-export_lazily(
-    __name__,
-    {
-        "consensus.backup.entries": ("LogFilter", "LoggedCommand"),
-        "consensus.backup.saving": ("save_backup",),
-    },
-)
+export_lazily(__name__)

@@ -41,7 +41,7 @@ kind of data that it has removed, or None if the snapshot has another format.
 
 @attrs.frozen
 class ScrubReport:
-    """The result of ``scrub_backup``, as lines for an operator. Added in 0.5.
+    """The result of ``scrub_backup``, as lines for an operator.
 
     Args:
         removed: Each line names a kind of data that the copy no longer has.
@@ -57,7 +57,7 @@ def scrub_backup(
 ) -> ScrubReport:
     """Copy a backup without results of calls, past events, free pages and dropped values.
 
-    Pending timers stay, and so do events that a named consumer has not handled. Added in 0.5.
+    Pending timers stay, and so do events that a named consumer has not handled.
 
     Args:
         source: The backup is not changed.

@@ -147,7 +147,7 @@ def client_proxy(proxy: Machine, timeout_s: float) -> Machine:
     """Return a linearizable proxy of the same machine that reports errors as a client does.
 
     The result of ``Replica.replicate`` raises the original exception of a query. This proxy raises
-    ``CommandFailed``, which a driver can tell from an exception of its own thread. Added in 0.5.
+    ``CommandFailed``, which a driver can tell from an exception of its own thread.
     """
     own, _ = channel_of(proxy, "client_proxy")
     channel = MachineChannel(own.machine, own.target, own.dispatcher)

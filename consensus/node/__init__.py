@@ -25,4 +25,4 @@ __all__ = [
     "member_hash",
 ]
 
-export_lazily(__name__, {"consensus": ("Node",)})  # a released import path
+export_lazily(__name__)  # a released import path

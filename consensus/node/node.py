@@ -65,7 +65,7 @@ __all__ = [
     "Node",
 ]
 
-export_lazily(__name__, {"consensus": ("Node",)})  # a released import path
+export_lazily(__name__, Node="consensus")  # a released import path
 
 PROPOSALS_PENDING_MAX: Final = 20_000
 """Pending proposals of one node. Further ones are refused with ``QueueFull``."""

@@ -4,28 +4,31 @@ Python runs a package's ``__init__.py`` before any of its modules. With ordinary
 file, a program that needs one module would load all of them.
 """
 
+import dis
 import sys
 import typing
 from collections.abc import Mapping, Sequence
 from importlib import import_module
 from importlib.util import find_spec
-from types import ModuleType
+from types import CodeType, ModuleType
 
 
-def export_lazily(package_name: str, exports: Mapping[str, Sequence[str]]) -> None:
-    """Make the exports of a package or module, and its submodules, available as attributes.
+def export_lazily(package_name: str, **further: str) -> None:
+    """Let the calling module import its exports and its submodules when they are first used.
+
+    The exports are the names in its ``__all__`` that it imports below ``if TYPE_CHECKING``.
 
     Args:
         package_name: its ``__name__``.
-        exports: the exported names by the module that has them. Using a name loads only that
-            module.
+        further: for other exports, the module that has them.
     """
     package = sys.modules[package_name]
-    sources = {name: source for source, names in exports.items() for name in names}
+    imported = _imports_in(sys._getframe(1).f_code) | further
+    sources = {name: source for name, source in imported.items() if name in package.__all__}
     has_submodules = hasattr(package, "__path__")
 
     def get_attribute(name: str) -> object:
-        if name in sources:
+        if sources.get(name, package_name) != package_name:
             found = getattr(import_module(sources[name]), name)
             setattr(package, name, found)
             return found
@@ -38,8 +41,19 @@ def export_lazily(package_name: str, exports: Mapping[str, Sequence[str]]) -> No
         return sorted({*vars(package), *package.__all__})
 
     vars(package).update(__getattr__=get_attribute, __dir__=list_attributes)
-    if any(f"{package_name}.{name}" in exports for name in sources):
+    if any(f"{package_name}.{name}" in sources.values() for name in sources):
         package.__class__ = _ExportsFirst
+
+
+def _imports_in(code: CodeType) -> dict[str, str]:
+    """Return the module of each name in ``from ... import``. A frozen program has no source."""
+    sources, module = {}, ""
+    for instruction in dis.get_instructions(code):
+        if instruction.opname == "IMPORT_NAME":
+            module = instruction.argval
+        elif instruction.opname == "IMPORT_FROM":
+            sources[instruction.argval] = module
+    return sources
 
 
 def declare_types(module_name: str, types: Mapping[str, Sequence[str]]) -> None:

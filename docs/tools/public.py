@@ -9,7 +9,7 @@ import types
 from typing import Any, NamedTuple
 
 from consensus import MachineSet, Node
-from consensus.engine import EngineHost
+from consensus.engine import Engine, EngineHost
 from consensus.engines.native import NativeEngine
 from consensus.sync import AwaitableCaller, BlockingCaller
 from statemachines import Elections, Locks
@@ -30,7 +30,8 @@ MODULES = (
 PACKAGES = {name.partition(".")[0] for name in MODULES}
 INTERNAL = {
     Node: {name for name in vars(EngineHost) if name[0] != "_"} | {"forked", "group", "timers"},
-    NativeEngine: {"received", "peer_gone", "snapshot_incoming"},
+    Engine: {"transfer_automatically"},
+    NativeEngine: {"received", "peer_gone", "snapshot_incoming", "transfer_automatically"},
     MachineSet: {"router"},
     Elections: {"thing", "grant"},
     Locks: {"thing", "grant"},

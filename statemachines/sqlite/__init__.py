@@ -32,10 +32,4 @@ __all__ = [
     "import_database",
 ]
 
-export_lazily(
-    __name__,
-    {
-        "statemachines.sqlite.store.connection": ("Connection", "Cursor"),
-        "statemachines.sqlite.transfer.backups": ("export_database", "import_database"),
-    },
-)
+export_lazily(__name__)

@@ -10,8 +10,9 @@ import typing
 import pytest
 
 from consensus import GroupReport, SyncClient
-from tests.upgrade import surface
-from tests.upgrade.releases import ALL_COMMITS, released
+from docs.tools.added import release_of
+from tests.upgrade import added, surface
+from tests.upgrade.releases import ALL_COMMITS, PREVIOUS_COMMIT, released
 
 NEW_MODULES = {
     "c247021": [
@@ -62,6 +63,10 @@ def test_everything_that_a_release_offered_is_still_there(commit: str) -> None:
     assert len(old["names"]) > 1_000
     assert len(old["programs"]) > 50
     assert surface.missing(old) == []
+    if commit == PREVIOUS_COMMIT:
+        new = added.new_names(old["names"], modules)
+        undated = [name for name in new if release_of(name) != added.PRESENT]
+        assert undated == [], "run python -m tests.upgrade.added"
 
 
 @pytest.mark.parametrize(

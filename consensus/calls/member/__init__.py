@@ -14,4 +14,4 @@ if TYPE_CHECKING:
 
 __all__ = ["NodeLink"]
 
-export_lazily(__name__, {"consensus.calls.member.link": ("NodeLink",)})
+export_lazily(__name__)

@@ -64,12 +64,12 @@ class AsyncConnection(BaseConnection):
         return await self.cursor().executescript(script)
 
     async def execute_fetchall(self, sql: str, parameters: Parameters | None = None) -> list[Any]:
-        """Run one statement and return its rows, as in aiosqlite. Added in 0.5."""
+        """Run one statement and return its rows, as in aiosqlite."""
         cursor = await self.execute(sql, parameters)
         return await cursor.fetchall()
 
     async def execute_insert(self, sql: str, parameters: Parameters | None = None) -> Any:
-        """Run one statement and return a row with ``lastrowid``, as in aiosqlite. Added in 0.5."""
+        """Run one statement and return a row with ``lastrowid``, as in aiosqlite."""
         cursor = await self.execute(sql, parameters)
         cursor._receive(Answer(columns=["last_insert_rowid()"], rows=[(cursor.lastrowid,)]))
         return await cursor.fetchone()

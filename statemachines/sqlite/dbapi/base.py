@@ -51,7 +51,7 @@ class BaseConnection:
 
     @property
     def total_changes(self) -> int:
-        """The number of rows that this connection and its triggers have changed. Added in 0.5."""
+        """The number of rows that this connection and its triggers have changed."""
         self._state.check_open()
         return self._state.counters.total_changes()
 

@@ -37,16 +37,4 @@ __all__ = [
     "temporary_path",
 ]
 
-export_lazily(
-    __name__,
-    {
-        f"{__name__}.browsing": ("tables_of",),
-        f"{__name__}.directory": ("Directory", "remove_with", "temporary_path"),
-        f"{__name__}.errors": ("is_statement_error",),
-        f"{__name__}.hashing": ("combined",),
-        f"{__name__}.leases": ("changed_turns",),
-        f"{__name__}.migrations": ("Migrations", "command_name"),
-        f"{__name__}.scopes": ("CURRENT", "CommandScope", "QueryScope"),
-        f"{__name__}.session": ("SessionSettings",),
-    },
-)
+export_lazily(__name__)

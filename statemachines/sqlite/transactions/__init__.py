@@ -54,4 +54,4 @@ if TYPE_CHECKING:
 
 __all__ = ["commands", "queries", "short"]
 
-export_lazily(__name__, {})
+export_lazily(__name__)

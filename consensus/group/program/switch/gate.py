@@ -136,7 +136,7 @@ class ProgramGate(Service):
         self._backup = "", "", False
         """The path and the label of the kept backup, and whether only a restore can go back."""
         self.label = ""
-        """The program's label if it is enforced. Like ``_header``, it is constant after ``open``."""
+        """The program's label if it is enforced. It and ``_header`` are set by ``open``."""
         self._header = b""
         """Precedes each command of this label in the log."""
         self.is_enforced = False
