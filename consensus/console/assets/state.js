@@ -1,4 +1,5 @@
-// The page "State": one page of a value in a machine's state. Its address holds the path and the page.
+// The page "State": one page of a value in a machine's state. Its address holds the path, the
+// filter and the page.
 
 import { call } from "./api.js";
 import {
@@ -16,6 +17,9 @@ import {
 } from "./dom.js";
 
 const COLUMNS_MAX = 12;
+const ROWS_WANTED = 50;
+/** A filter makes the member read rows. After this time, the user decides whether it continues. */
+const SEARCH_MS = 5000;
 
 function addressOf(path, options = {}) {
   const given = Object.entries(options).filter(([, value]) => value);
@@ -32,16 +36,22 @@ export function statePage(parameters, signal) {
       path: current.getAll("path"),
       start: current.get("start"),
       reverse: current.get("reverse"),
+      field: current.get("field"),
+      value: current.get("value"),
     };
     let content;
+    card.ariaBusy = "true";
     try {
-      const page = await call("browse", place, signal);
+      const page = await (place.field
+        ? search(place, signal, () => wanted === current)
+        : call("browse", place, signal));
       if (wanted !== current) return;
       if (!place.path.length && page.rows.length === 1)
         return location.replace(addressOf([page.rows[0].step]));
       content = [
         toolbar(place, page),
-        page.rows ? rowTable(place.path, page.rows) : h("pre", page.text),
+        place.field && page.rows && searchNote(place, page),
+        page.rows ? rowTable(place, page.rows) : h("pre", page.text),
         pager(place, page),
       ];
     } catch (error) {
@@ -52,6 +62,7 @@ export function statePage(parameters, signal) {
     if (wanted !== current) return;
     const focused = card.contains(document.activeElement) && document.activeElement;
     fill(card, content);
+    card.ariaBusy = null;
     if (focused)
       (document.getElementById(focused.id) ?? card).focus({ preventScroll: Boolean(focused.id) });
   }
@@ -61,7 +72,53 @@ export function statePage(parameters, signal) {
   return { content: [heading(h("h1", "State"), refresh), card], navigate: load };
 }
 
-function toolbar({ path, reverse }, { labels, summary, rows, next }) {
+/** Join the pages of a filter, each of which has examined only some of the rows. */
+async function search(place, signal, isWanted) {
+  const ends = performance.now() + SEARCH_MS;
+  const found = { rows: [], examined: 0, has_field: false, next: place.start };
+  do {
+    const page = await call("browse", { ...place, start: found.next }, signal);
+    if (!page.rows) return page;
+    if (page.examined === undefined) throw new Error("a filter needs a member of release 0.7");
+    Object.assign(found, page, {
+      rows: [...found.rows, ...page.rows],
+      examined: found.examined + page.examined,
+      has_field: found.has_field || page.has_field,
+    });
+  } while (
+    found.next !== null &&
+    found.rows.length < ROWS_WANTED &&
+    performance.now() < ends &&
+    isWanted()
+  );
+  return found;
+}
+
+function searchNote({ field: name }, { rows, examined, has_field: hasField, next }) {
+  const count = `${examined.toLocaleString("en")} examined row${examined === 1 ? "" : "s"}`;
+  const result = hasField
+    ? `Found ${rows.length} in ${count}.`
+    : `None of ${count} has the field ${name}.`;
+  const rest = next === null ? "" : " The next page continues the search.";
+  return h("p.note", { role: "status" }, result + rest);
+}
+
+function filterForm({ path, reverse, field: name, value }, rows) {
+  const example = Object.keys(rows[0]?.fields ?? {})[0] ?? "";
+  const submit = (values) =>
+    (location.hash = addressOf(path, { reverse, ...values, field: values.field.trim() }));
+  return form(
+    "filter",
+    submit,
+    field("Field", { id: "field", name: "field", required: true, value: name, placeholder: example }),
+    field("Has the value", { id: "value", name: "value", value }),
+    h("button", { id: "filter" }, "Filter"),
+    name && h("a.button", { href: addressOf(path, { reverse }) }, "Show all"),
+  );
+}
+
+function toolbar(place, { labels, summary, rows, next }) {
+  const { path, reverse, field: name, value } = place;
   const crumbs = ["Machines", ...labels].map((label, depth) =>
     h(
       "li",
@@ -74,7 +131,7 @@ function toolbar({ path, reverse }, { labels, summary, rows, next }) {
   const isLong = rows && (next !== null || reverse);
   const order = h(
     "a.button",
-    { id: "order", href: addressOf(path, { reverse: !reverse && "1" }) },
+    { id: "order", href: addressOf(path, { reverse: !reverse && "1", field: name, value }) },
     reverse ? "From the start" : "From the end",
   );
   return [
@@ -87,12 +144,13 @@ function toolbar({ path, reverse }, { labels, summary, rows, next }) {
         h("button", "Open"),
         order,
       ),
+    rows && (name || (path.length > 1 && rows[0]?.fields)) && filterForm(place, rows),
   ];
 }
 
 /** Rows that all have fields, such as records, get a column for each field. */
-function rowTable(path, rows) {
-  if (!rows.length) return empty("It is empty.");
+function rowTable({ path, field: filter }, rows) {
+  if (!rows.length) return !filter && empty("It is empty.");
   const names = [...new Set(rows.flatMap(({ fields }) => Object.keys(fields ?? {})))];
   const hasColumns =
     path.length > 1 && rows.every(({ fields }) => fields) && names.length <= COLUMNS_MAX;
@@ -105,9 +163,9 @@ function rowTable(path, rows) {
   return h("div.scrolled", table(["Key", ...(hasColumns ? names : ["Value"])], rows.map(row)));
 }
 
-function pager({ path, start, reverse }, { next = null }) {
+function pager({ path, start, ...options }, { next = null }) {
   const link = (id, text, from) =>
-    h("a.button", { id, href: addressOf(path, { start: from, reverse }) }, text);
+    h("a.button", { id, href: addressOf(path, { start: from, ...options }) }, text);
   return h(
     "div.pager",
     actions(

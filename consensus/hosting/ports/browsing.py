@@ -32,7 +32,11 @@ class StateBrowser:
         path, start = request.get("path", []), request.get("start")
         if not isinstance(path, list) or not all(type(each) is str for each in path):
             raise BadRequest("'path' must be a list of texts")
-        options = {"start": start, "reverse": bool(request.get("reverse"))}
+        field, value = request.get("field") or "", request.get("value") or ""
+        if type(field) is not str or type(value) is not str:
+            raise BadRequest("'field' and 'value' must be texts")
+        where = (field, value) if field else None
+        options = {"start": start, "reverse": bool(request.get("reverse")), "where": where}
         node = self._runner.node
         node.check_serializable()
         if isinstance(node.machine, MachineSet):

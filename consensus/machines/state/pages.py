@@ -4,6 +4,9 @@ A page is made on the member's event loop, so its cost must not follow the size 
 a limited number of rows, each value appears as a short preview, and a ``Table`` continues at a key.
 Other collections continue at a position, to which ``islice`` skips in about 10 ms for a million.
 
+A filter uses no index, because an index would stay in the member's memory. It examines the rows in
+their order, so a page may have no row although it has a next page.
+
 A *step* is the text that leads from a value to one of its items: an encoded key, or a position.
 """
 
@@ -16,6 +19,7 @@ import sys
 import time
 from collections import deque
 from collections.abc import Iterator, Mapping, Reversible, Sequence
+from decimal import Decimal
 from itertools import islice
 from typing import Any, Final
 from uuid import UUID
@@ -35,6 +39,7 @@ INTEGER_BITS_MAX: Final = 2000
 """Python refuses to write much longer numbers as decimal text."""
 
 _COLLECTIONS: Final = (list, tuple, set, frozenset, deque)
+_ABSENT: Final = object()
 
 
 class StoredTable(abc.ABC):
@@ -66,6 +71,7 @@ def page_of(
     start: str | None,
     reverse: bool,
     work_s: float,
+    where: tuple[str, str] | None = None,
 ) -> dict[str, Any]:
     """Return a page of the value to which the steps of ``path`` lead, as JSON values.
 
@@ -73,6 +79,8 @@ def page_of(
         start: the field ``next`` of the preceding page.
         reverse: begin with the last item.
         work_s: the page ends early when its rows have taken so many seconds of CPU time.
+        where: a field such as "owner.team", and the value that it must have, as a person types it.
+            The page tells how many rows it has ``examined``, and whether any ``has_field``.
 
     Raises:
         InvalidCommand: there is no such value.
@@ -86,12 +94,44 @@ def page_of(
         return {**page, "text": _text(value, VALUE_CHARACTERS)}
     rows: list[dict[str, Any]] = []
     ends_s = time.thread_time() + work_s
+    following, examined, has_field = None, 0, False
     for key, item, cursor in _items(contents, start, reverse, codec):
-        if len(rows) == ROWS_MAX or (rows and time.thread_time() > ends_s):
-            return {**page, "rows": rows, "next": _step(cursor, codec)}
+        if len(rows) == ROWS_MAX or (examined and time.thread_time() > ends_s):
+            following = _step(cursor, codec)
+            break
+        examined += 1
+        if where is not None:
+            found = _field_of(item, where[0])
+            has_field |= found is not _ABSENT
+            if found is _ABSENT or not _is_typed_as(found, where[1]):
+                continue
         row = {"key": _label(key), "step": _step(key, codec), "value": _preview(item)}
         rows.append({**row, "fields": _fields(item)})
-    return {**page, "rows": rows, "next": None}
+    return {**page, "rows": rows, "next": following, "examined": examined, "has_field": has_field}
+
+
+def _field_of(row: Any, name: str) -> Any:
+    """Return the value of a field, which may be nested, or ``_ABSENT``."""
+    fields = _contents(row)
+    if not isinstance(fields, dict):
+        return _ABSENT
+    if name in fields:
+        return fields[name]
+    outer, _, inner = name.partition(".")
+    return _field_of(fields[outer], inner) if outer in fields else _ABSENT
+
+
+def _is_typed_as(value: Any, text: str) -> bool:
+    """Return whether a text is a value as it is shown, or in a shorter form."""
+    if isinstance(value, enum.Enum):
+        return text in (str(value), value.name) or _is_typed_as(value.value, text)
+    if isinstance(value, str):
+        return text in (value, _preview(value))
+    if type(value) in (int, float, Decimal):
+        with contextlib.suppress(ArithmeticError, ValueError):
+            return bool(value == (float(text) if type(value) is float else Decimal(text)))
+    shown = _preview(value, depth=1)
+    return shown.lower() == text.lower() if value is None or type(value) is bool else shown == text
 
 
 def _contents(value: Any) -> Any:

@@ -13,6 +13,7 @@ from statemachines.sqlite.syntax import quoted
 COUNTED_MAX: Final = 2_000_000
 """SQLite reads a whole table to count its rows."""
 RANGE_ROWS_MAX: Final = 100
+"""The rows of one statement."""
 RANGE_CHARACTERS: Final = 200
 ROW_CHARACTERS: Final = 100_001
 
@@ -36,8 +37,15 @@ class SqlTable(StoredTable):
     def range(
         self, start: Any = None, stop: Any = None, *, reverse: bool = False
     ) -> Iterator[tuple[Any, Any]]:
-        limits = [each for each in ((">=", start), ("<", stop)) if each[1] is not None]
-        return self._select(limits, "DESC" if reverse else "ASC", RANGE_CHARACTERS)
+        limits = {">=": start, "<": stop}
+        while True:
+            given = [each for each in limits.items() if each[1] is not None]
+            rows = list(self._select(given, "DESC" if reverse else "ASC", RANGE_CHARACTERS))
+            yield from rows
+            if len(rows) < RANGE_ROWS_MAX:
+                return
+            last_key = rows[-1][0]
+            limits = {">=": start, "<": last_key} if reverse else {">": last_key, "<": stop}
 
     def __getitem__(self, key: Any) -> Any:
         try:

@@ -150,6 +150,20 @@ def test_the_state_is_paged_with_the_keyboard(tab, url):
     tab.see("has no item absent", "[role=alert]")
 
 
+def test_a_table_is_filtered_by_a_field(tab, url):
+    tab.open(url, "state?path=shop&path=orders")
+    tab.type("Field", "price")
+    tab.type("Has the value", "113")
+    tab.press("Enter")
+    tab.see_all("td:first-child", ["113"])
+    tab.see("Found 1 in", "[role=status]")
+    tab.type("Field", "prize")
+    tab.press("Enter")
+    tab.see("has the field prize", "[role=status]")
+    tab.click("Show all")
+    tab.wait("document.querySelector('td')?.textContent === '0'")
+
+
 def test_a_record_is_typed_on_several_lines(tab, url):
     tab.open(url, "calls?method=shop.replace")
     tab.type("number", "7")

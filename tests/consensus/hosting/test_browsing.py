@@ -40,6 +40,7 @@ class Order:
 class Shop(MethodMachine):
     def __init__(self) -> None:
         self.orders: Table[int, Order] = Table()
+        self.leases = Table({n: {"owner": {"team": f"t{n % 50}"}} for n in range(COUNT)})
         self.first_rows = Table({(str(n // 10), n): n for n in range(COUNT)})
         self.by_name = {f"n{n}": n for n in range(COUNT)}
         self.numbers = list(range(COUNT))
@@ -167,3 +168,43 @@ def test_a_page_of_a_table_decodes_only_its_rows(browse, monkeypatch):
     monkeypatch.setattr(Table, "__getitem__", lambda it, key: read.append(key) or get_row(it, key))
     rows = browse("shop", "orders", start="60")["rows"]
     assert read == list(range(60, 60 + len(rows) + 1))
+
+
+def keys_where(browse, field: str, value: str, *path: str, **fields: Any) -> list[str]:
+    rows = all_rows(browse, *(path or ("shop", "orders")), field=field, value=value, **fields)
+    return [row["key"] for row in rows]
+
+
+@pytest.mark.parametrize(
+    ("field", "value", "count"),
+    [
+        *(("colour", typed, COUNT) for typed in ("RED", "Colour.RED", "1")),
+        *(("total", typed, COUNT) for typed in ("1.50", "1.5")),
+        *(("total", typed, 0) for typed in ("1", "", "sNaN", "1e999999999999999999999", "RED")),
+        ("absent", "None", 0),
+        ("total.absent", "1.5", 0),
+    ],
+)
+def test_a_filter_takes_a_value_as_it_is_shown_or_shorter(browse, field, value, count):
+    assert len(keys_where(browse, field, value)) == count
+
+
+def test_a_filter_reads_nested_fields_and_whole_sql_tables(browse):
+    assert keys_where(browse, "owner.team", "t7", "shop", "leases") == ["7", "57", "107"]
+    assert keys_where(browse, "id", "117", "notes", "notes") == ["117"]
+    assert keys_where(browse, "a", "'003'", "notes", "pairs", reverse=True) == [r"(b'\x00', '003')"]
+    assert len(keys_where(browse, "data", "none", "notes", "notes")) == COUNT - 1
+    assert not browse("shop", "orders", field="absent", value="")["has_field"]
+    assert "must be texts" in browse("shop", "orders", field=["total"])["message"]
+
+
+@pytest.mark.parametrize("reverse", [False, True])
+def test_a_filter_continues_after_its_time_and_builds_no_index(browse, monkeypatch, reverse):
+    monkeypatch.setattr("consensus.hosting.ports.browsing.LOOP_WORK_S", -1)
+    seen, get_row = [], Table.__getitem__
+    monkeypatch.setattr(Table, "__getitem__", lambda it, k: seen.append(it) or get_row(it, k))
+    first = browse("shop", "leases", field="owner.team", value="t7", reverse=reverse)
+    assert (first["rows"], first["examined"], first["has_field"]) == ([], 1, True)
+    found = keys_where(browse, "owner.team", "t7", "shop", "leases", reverse=reverse)
+    assert sorted(found) == ["107", "57", "7"]
+    assert not getattr(seen[0]._rows, "indexes", None)
