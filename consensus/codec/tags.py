@@ -25,7 +25,7 @@ from consensus.codec.kinds.conversions import (
 )
 from consensus.codec.kinds.levels import Level
 from consensus.codec.table.mapping import Table
-from consensus.runtime.releases import RELEASE_0_4, RELEASE_0_5, RELEASE_0_6
+from consensus.runtime.releases import RELEASE_0_4, RELEASE_0_6
 
 
 def split(codec: Codec, value: Any) -> tuple[str, Any]:
@@ -33,7 +33,7 @@ def split(codec: Codec, value: Any) -> tuple[str, Any]:
     kind = codec.stored_type(type(value))
     tag, content = _split(codec, value, kind)
     if kind not in CONVERSIONS:
-        if codec.classes.of_modules:
+        if codec.classes.indirect:
             check_known_to_all(codec, kind)
         _try_reading(codec, value, tag, content)
     return tag, content
@@ -108,11 +108,11 @@ def _may_name_table(codec: Codec) -> bool:
 
 
 def check_known_to_all(codec: Codec, kind: type) -> None:
-    """Raise the error of release 0.4 for a class of an imported module, until 0.5 is active."""
+    """Raise the error of earlier releases for a class, until one that knows it is active."""
     kind = models.generic_origin(kind) or kind
-    if kind in codec.classes.of_modules and kind not in registry.BY_TYPE and not is_in_query():
+    if kind in codec.classes.indirect and kind not in registry.BY_TYPE and not is_in_query():
         releases = [machine._raftyard_adapter.time.release for machine in codec.owner.values()]
-        if min([release_of_values(), *releases]) < RELEASE_0_5:
+        if not codec.classes.is_known_in(min([release_of_values(), *releases]), kind):
             raise codec.classes.unknown_class(kind.__name__)
 
 
@@ -150,7 +150,7 @@ def _factory_name(codec: Codec, factory: Any) -> str:
     ):
         name = _name_of(codec, factory)
         check_known_to_all(codec, factory)
-        if codec.exact or factory not in codec.classes.of_modules:
+        if codec.exact or factory not in codec.classes.indirect:
             return f"class {name}"
     raise TypeError(
         "the factory of a defaultdict must be a supported class, such as list or a dataclass"

@@ -221,8 +221,8 @@ class ValueCodec:
     def _is_known_enum(self, kind: type) -> bool:
         with contextlib.suppress(TypeError):
             is_known = issubclass(kind, enum.Enum) and bool(self.classes.name_of(kind))
-            # Members of all releases store that of an imported module as its base type.
-            return is_known and kind not in self.classes.of_modules
+            # Members of all releases store one that some of them do not know as its base type.
+            return is_known and kind not in self.classes.indirect
         return False
 
     def are_names(self, keys: Any) -> bool:

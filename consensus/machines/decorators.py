@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import functools
-import inspect
 from collections.abc import Callable, Mapping, Sequence
 from contextvars import Context
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, Protocol, TypeVar, cast, overload
@@ -13,6 +12,7 @@ from consensus.machines.calls.signatures import BODY, MethodMark
 from consensus.machines.outcomes.results import copy_result
 from consensus.machines.overrides import MARK
 from consensus.machines.running import RUNNING, UNIT_TEST, RunningCommand, direct_entry
+from consensus.runtime.annotations import signature_of
 from consensus.statemachine import names_of
 
 if TYPE_CHECKING:
@@ -172,7 +172,7 @@ def _call_directly(machine: Any, mark: MethodMark, function: Function, call: Fun
 
 def _direct_command_error(machine: Any, method: Function) -> RuntimeError:
     name, command = type(machine).__name__, method.__name__
-    _, *parameters = inspect.signature(method).parameters
+    _, *parameters = signature_of(method).parameters
     arguments = ", ".join(f"{parameter}=..." for parameter in parameters)
     encoded = ", ".join(filter(None, [repr(command), arguments]))
     return RuntimeError(

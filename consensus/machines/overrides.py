@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, NamedTuple, cast
 
+from consensus.runtime.annotations import signature_of
 from consensus.statemachine import (
     Hashes,
     StateSnapshot,
@@ -103,10 +104,10 @@ def _overrides(owner: type, interface: type, name: str) -> bool:
     """Commands, queries, attributes and methods with other parameters only share the name."""
     function = getattr(owner, name, None)
     if inspect.isroutine(function) and not hasattr(function, MARK):
-        count = len(inspect.signature(getattr(interface, name)).parameters)
+        count = len(signature_of(getattr(interface, name)).parameters)
         is_bound = isinstance(vars(owner)[name], staticmethod | classmethod)
         with contextlib.suppress(TypeError, ValueError):
-            inspect.signature(function).bind(*range(count - is_bound))
+            signature_of(function).bind(*range(count - is_bound))
             return True
     return False
 

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator
 from typing import Any, Final, Self
 
 from consensus.errors import ConsensusError, PermissionDenied, Refused
+from consensus.runtime.annotations import signature_of
 from consensus.runtime.concurrency.threads import Flag
 from consensus.runtime.logs import get_logger
 from statemachines.checks import DELAY_MS_MAX, check_text
@@ -72,7 +73,7 @@ def singleton(
         check_seconds("interval_s", interval_s, most_ms=DELAY_MS_MAX)
     try:
         with contextlib.suppress(ValueError):  # some built-in functions have no signature
-            inspect.signature(function).bind(None)
+            signature_of(function).bind(None)
     except TypeError:
         raise TypeError(f"{function!r} must be a function of one argument, the lease") from None
     return Singleton(lambda: new_request(locks, name, ttl_s), function, interval_s)

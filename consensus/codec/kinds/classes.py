@@ -2,6 +2,9 @@
 
 Stored and transmitted values name their class without its module, so a module can be moved, or run
 as ``__main__`` on one member only. Names are looked up here; data never causes an import.
+
+The search has several rounds. A later round only adds classes whose names are free, so a name in
+stored data keeps its class, and a class keeps its name, in all releases.
 """
 
 from __future__ import annotations
@@ -16,11 +19,15 @@ from collections import Counter, OrderedDict, UserDict, UserList, deque
 from collections.abc import Callable, Container, Iterable, Iterator
 from typing import Any, Final
 
+from consensus.codec.kinds import registry
 from consensus.codec.kinds.defaults import declared_defaults
 from consensus.codec.kinds.forms import Form, object_form
 from consensus.codec.kinds.models import generic_origin, is_model, is_struct
-from consensus.codec.kinds.modules import imported_modules
+from consensus.codec.kinds.modules import has_stable_commands, imported_modules
 from consensus.codec.kinds.records import is_value_class
+from consensus.runtime.annotations import ClassSearch, complete_hints_of, is_type_form
+from consensus.runtime.imports import variables_of
+from consensus.runtime.releases import RELEASE_0_5, RELEASE_0_7, Release
 
 _MISSING_MAX: Final = 100
 _FRAMEWORK_PACKAGES: Final = ("consensus", "builtins", "typing")
@@ -65,8 +72,8 @@ class ClassTable:
         """The classes that need level 3. Those inside a class have names like ``Order.Status``."""
         self.full_names: dict[type, str] = {}
         """The names of classes inside classes, if their short names are ambiguous."""
-        self.of_modules: dict[type, str] = {}
-        """The classes that the machine knows only through a module, as ``models.Change``."""
+        self.indirect: dict[type, Release] = {}
+        """The classes of the last two rounds, each with the first release that knows it."""
         self._forms: dict[type, Form | None] = {}
         self._missing: dict[str, list[int]] = {}
         """The names that a search has not found, each with the ``_namespace_sizes`` of then."""
@@ -82,8 +89,11 @@ class ClassTable:
             for name, kind in ordinary.items()
             if counts[kind.__name__] > 1 and name == _full_name(kind)
         }
-        self.of_modules = self._collect_from_modules(classes)
-        self._ordinary = ordinary | {name: kind for kind, name in self.of_modules.items()}
+        of_modules = self._collect_from_modules(classes)
+        hidden = self._collect_hidden(classes | of_modules)
+        indirect = dict.fromkeys(of_modules.values(), RELEASE_0_5)
+        self.indirect = indirect | dict.fromkeys(hidden.values(), RELEASE_0_7)
+        self._ordinary = ordinary | of_modules | hidden
         return {**self._ordinary, **self._classes}
 
     def dropped_names(self) -> set[str]:
@@ -101,27 +111,35 @@ class ClassTable:
 
     def in_arguments_of(self, functions: Iterable[Callable[..., Any]]) -> set[str]:
         """Return the names of the classes that the annotations of parameters lead to."""
-        return self.reached_from(
-            annotation
-            for function in functions
-            for parameter, annotation in _type_hints(function).items()
-            if parameter != "return"
-        )
+        search = ClassSearch()
 
-    def reached_from(self, annotations: Iterable[Any]) -> set[str]:
-        """Return the names of some annotations' classes, of their subclasses and their fields."""
+        def in_fields(kind: type) -> list[type]:
+            return [*search.in_hints(_annotations(kind), kind), *_classes_in_fields(kind, search)]
+
+        named = [kind for each in functions for kind in search.in_annotations(each, "return")]
+        return self._reached(named, in_fields)
+
+    def reached_from(self, kinds: Iterable[type]) -> set[str]:
+        """Return the names of some classes, of their subclasses and of those in their fields.
+
+        It follows no alias, because the hashes of a program's code depend on the result.
+        """
+        return self._reached(kinds, lambda kind: _classes_in(_annotations(kind), inspect.isclass))
+
+    def _reached(
+        self, kinds: Iterable[type], in_fields: Callable[[type], Iterable[type]]
+    ) -> set[str]:
         classes = self.by_name()
         known = set(classes.values())
-        pending = list(annotations)
+        pending = list(kinds)
         found: set[type] = set()
-        while pending:
-            for base in _classes_in([pending.pop()], inspect.isclass):
-                if base in _HARMLESS_BASES:  # such as ``int``, which stands for no ``IntEnum``
-                    continue
-                for kind in known - found:
-                    if base in kind.__mro__:
-                        found.add(kind)
-                        pending += _annotations(kind)
+        for base in pending:  # grows with the classes of fields
+            if base in _HARMLESS_BASES:  # such as ``int``, which stands for no ``IntEnum``
+                continue
+            for kind in known - found:
+                if base in kind.__mro__:
+                    found.add(kind)
+                    pending += in_fields(kind)
         return {name for name, kind in classes.items() if kind in found}
 
     def find(self, name: str) -> type:
@@ -179,6 +197,12 @@ class ClassTable:
             )
         return kind.__name__
 
+    def is_known_in(self, release: Release, kind: type) -> bool:
+        """Return whether members of a release know one of the machine's classes."""
+        if self.indirect.get(kind, release) > release:
+            self.by_name()  # an earlier round may find it by now, as it would in that release
+        return self.indirect.get(kind, release) <= release
+
     def is_ordinary(self, kind: type) -> bool:
         """Return whether a member needs level 3 for a name that ``name_of`` has returned."""
         kind = generic_origin(kind) or kind
@@ -214,7 +238,7 @@ class ClassTable:
         classes: dict[str, type] = {}
         annotated: list[Any] = []
         for base in own_bases(self.machine):
-            module = getattr(sys.modules.get(base.__module__), "__dict__", {})
+            module = variables_of(sys.modules.get(base.__module__))
             for name, value in {**module, **vars(base)}.items():
                 if name not in taken and is_wanted(value):
                     annotated.append(classes.setdefault(name, value))
@@ -237,13 +261,13 @@ class ClassTable:
         inner = [member for member in members if issubclass(type(member), type)]
         return _classes_in([outer, *inner, *_annotations(outer)], self._is_declarable)
 
-    def _collect_from_modules(self, known: dict[str, type]) -> dict[type, str]:
+    def _collect_from_modules(self, known: dict[str, type]) -> dict[str, type]:
         """Return the records and enumerations of imported modules whose names are unambiguous."""
         pending = [
             value
             for base in own_bases(self.machine)
             for module in imported_modules(base)
-            for value in list(vars(module).values())
+            for value in variables_of(module).values()
             if issubclass(type(value), type) and (is_value_class(value) or is_struct(value))
         ]
         found: dict[type, str] = {}
@@ -252,9 +276,34 @@ class ClassTable:
                 if kind not in found and kind not in known.values() and not generic_origin(kind):
                     found[kind] = _full_name(kind)
                     pending.append(kind)
+        return self._with_free_names(found, known)
+
+    def _collect_hidden(self, known: dict[str, type]) -> dict[str, type]:
+        """Return the classes that only ``ClassSearch`` finds, as those behind an alias."""
+        search = ClassSearch()
+        pending: list[type] = []
+        for base in _searched_bases(self.machine):
+            module = variables_of(sys.modules.get(base.__module__))
+            pending += search.in_hints(filter(is_type_form, module.values()), base)
+            for annotated in base, *filter(inspect.isfunction, vars(base).values()):
+                pending += search.in_annotations(annotated)
+        visited = set(known.values())
+        for kind in known.values():
+            pending += _classes_in_fields(kind, search)
+        found: dict[type, str] = {}
+        for kind in pending:  # grows with the classes that are found
+            if kind in visited or kind in registry.BY_TYPE or not self._is_declarable(kind):
+                continue
+            visited.add(kind)
+            pending += [*self._named_by(kind), *_classes_in_fields(kind, search)]
+            if not generic_origin(kind):
+                found[kind] = _full_name(kind)
+        return self._with_free_names(found, known)
+
+    def _with_free_names(self, found: dict[type, str], known: Iterable[str]) -> dict[str, type]:
         dropped = getattr(self.machine, "__dropped__", ())
         counts = Counter([*found.values(), *known, *_BUILT_IN, *dropped])
-        return {kind: name for kind, name in found.items() if counts[name] == 1}
+        return {name: kind for kind, name in found.items() if counts[name] == 1}
 
     def _collect(self) -> dict[str, type]:
         classes, pending = self._declared(is_value_class, ())
@@ -278,14 +327,19 @@ def _annotations(annotated: Any) -> list[Any]:
     if is_value_class(annotated) and is_model(annotated):
         fields = annotated.model_fields.values()
         return [generic_origin(annotated), *(field.annotation for field in fields)]
-    return list(_type_hints(annotated).values())
+    return list(complete_hints_of(annotated).values())
 
 
-def _type_hints(annotated: Any) -> dict[str, Any]:
-    try:
-        return typing.get_type_hints(annotated)
-    except Exception:  # such as names that are imported for type checkers only
-        return {}
+def _searched_bases(kind: type) -> list[type]:
+    return [base for base in own_bases(kind) if not has_stable_commands(base.__module__)]
+
+
+def _classes_in_fields(kind: type, search: ClassSearch) -> Iterator[type]:
+    if is_model(kind):
+        yield from search.in_hints(_annotations(kind), kind)
+    else:
+        for base in _searched_bases(kind):
+            yield from search.in_annotations(base)
 
 
 def _classes_in(annotations: list[Any], is_wanted: Callable[[Any], bool]) -> Iterator[type]:

@@ -146,6 +146,11 @@ def is_wrapper(kind: type) -> bool:
     return is_of_pydantic and _is_wrapper_name(kind.__name__)
 
 
+def only_validates(kind: type) -> bool:
+    """Return whether ``kind`` is like ``AwareDatetime``, which stands for another class."""
+    return kind.__module__.startswith("pydantic") and not (is_wrapper(kind) or is_model(kind))
+
+
 def is_core_url(kind: type) -> bool:
     """Return whether ``kind`` is one of the two classes that all URLs have before pydantic 2.10."""
     is_url = kind.__name__ in ("Url", "MultiHostUrl") and kind.__module__.startswith(

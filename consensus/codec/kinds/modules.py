@@ -8,6 +8,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from types import CodeType, FunctionType, ModuleType
 
+from consensus.runtime.imports import resolve_lazy, variables_of
+
 
 def package_of(module: str | None) -> str:
     """Return the top-level package in a module's name."""
@@ -28,13 +30,13 @@ def imported_modules(machine: type) -> list[ModuleType]:
     home = sys.modules.get(machine.__module__)
     if home is None or has_stable_commands(machine.__module__):
         return []
-    values = [*vars(home).values(), *vars(machine).values()]
+    values = [*variables_of(home).values(), *vars(machine).values()]
     functions = [inspect.unwrap(value) for value in values if type(value) is FunctionType]
     codes = [function.__code__ for function in functions if type(function) is FunctionType]
     names = sorted({name for code in codes for name in _names_in(code)})
     pending = list(map(vars(home).get, names)) if "__path__" in vars(home) else values
     found: list[ModuleType] = []
-    for value in pending:  # grows with the attributes of the modules that are found
+    for value in map(resolve_lazy, pending):  # grows with the attributes of the modules
         if type(value) is ModuleType and value not in found and _is_beside(value, home):
             found.append(value)
             pending.extend(map(vars(value).get, names))

@@ -138,7 +138,7 @@ def enum_writer(kind: Any) -> Writer:
 
     def write(member: Any, walk: Walk) -> str:
         if text := texts.get(id(member)):
-            if walk.codec.classes.of_modules:
+            if walk.codec.classes.indirect:
                 tags.check_known_to_all(walk.codec, kind)
             return text
         text = write_tagged(member, walk)  # it also reads each member once

@@ -55,7 +55,7 @@ def record_writer(kind: type) -> Writer:
             values = template.values_of(source)
         except AttributeError:  # a slot is not set
             return write_tagged(record, walk)
-        if codec.classes.of_modules:
+        if codec.classes.indirect:
             tags.check_known_to_all(codec, kind)
         if not layout.is_frozen:
             walk.note_mutable(record)

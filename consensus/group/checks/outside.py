@@ -32,6 +32,7 @@ from consensus.machines.source.code import (
     usage_of,
 )
 from consensus.machines.state.attributes import attributes_in_class
+from consensus.runtime.imports import resolve_lazy
 from consensus.statemachine import StateMachine
 
 _OBJECTS_MAX: Final = 200
@@ -87,7 +88,7 @@ class OutsideVariables:
     def _summary(self, variable: Variable) -> list[Any] | None:
         """Return facts about a sample of a variable's objects; None if a thread interferes."""
         facts: list[Any] = []
-        pending = [variable.namespace.get(variable.name)]
+        pending = [resolve_lazy(variable.namespace.get(variable.name))]
         with contextlib.suppress(Exception):
             for value in itertools.islice(pending, _OBJECTS_MAX):  # grows with the objects inside
                 fact, inside = look_into(value, self._machine)
@@ -159,7 +160,8 @@ def _variables(machine: type, commands: Collection[str]) -> list[Variable]:
             for operation, name, _ in names_in(value.__code__):
                 if operation.endswith("_GLOBAL"):
                     variables[f"{module}.{name}"] = Variable(f"{module}.{name}", namespace, name)
-                    pending += functions_of(namespace.get(name)) or [namespace.get(name)]
+                    named = resolve_lazy(namespace.get(name))
+                    pending += functions_of(named) or [named]
                 elif operation.endswith(("_ATTR", "_METHOD")):
                     attributes.add(name)
         elif type(value) is ModuleType:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import ast
-import contextlib
 import types
 import typing
 from collections import deque
@@ -19,6 +18,7 @@ from consensus.codec.table.rows import SEPARATOR
 from consensus.group.descriptions.shapes import type_names
 from consensus.machines.source.code import functions_of
 from consensus.machines.source.fingerprints import definition_of
+from consensus.runtime.annotations import alternatives_of, complete_hints_of, evaluated
 
 ItemTypes = dict[str, dict[str, list[str]]]
 """For each attribute, the names of the types of "a key", "a row", "a value" or "an item"."""
@@ -36,11 +36,6 @@ def item_types_of(machine: type) -> ItemTypes:
     }
 
 
-def _alternatives(hint: Any) -> tuple[Any, ...]:
-    is_union = typing.get_origin(hint) in (typing.Union, types.UnionType)
-    return typing.get_args(hint) if is_union else (hint,)
-
-
 def _parts(hint: Any) -> tuple[Any, ...]:
     """Return the annotations in a tuple of a fixed length; none for any other annotation."""
     parts = typing.get_args(hint) if typing.get_origin(hint) is tuple else ()
@@ -50,7 +45,7 @@ def _parts(hint: Any) -> tuple[Any, ...]:
 def _full_names(hint: Any) -> list[str]:
     """Return ``type_names``, in which a tuple also names its parts."""
     names = []
-    for alternative in _alternatives(hint) if type_names(hint) else ():
+    for alternative in alternatives_of(hint) if type_names(hint) else ():
         parts = [" | ".join(_full_names(part)) or "Any" for part in _parts(alternative)]
         names += [f"tuple[{', '.join(parts)}]"] if parts else type_names(alternative)
     return sorted(names)
@@ -58,7 +53,7 @@ def _full_names(hint: Any) -> list[str]:
 
 def has_type(value: Any, hint: Any) -> bool:
     """Return False if a value certainly lacks the annotated type."""
-    alternatives = _alternatives(hint)
+    alternatives = alternatives_of(hint)
     if len(alternatives) > 1:
         return any(has_type(value, alternative) for alternative in alternatives)
     if (parts := _parts(hint)) and isinstance(value, tuple):
@@ -84,9 +79,7 @@ def type_text(value: Any) -> str:
 
 def item_hints_of(machine: type) -> dict[str, dict[str, Any]]:
     """Return what the annotations in a machine's class and in its ``__init__`` declare."""
-    hints: dict[str, Any] = {}
-    with contextlib.suppress(Exception):  # such as names that are imported for type checkers only
-        hints |= typing.get_type_hints(machine)
+    hints = complete_hints_of(machine)
     for base in reversed(own_bases(machine)):
         if not has_stable_commands(base.__module__):
             for function in functions_of(vars(base).get("__init__")):
@@ -121,9 +114,7 @@ def _annotated_attributes(function: types.FunctionType) -> Iterator[tuple[str, A
                 text = ast.unparse(kind)
             case _:
                 continue
-        annotated = types.SimpleNamespace(__annotations__={name: text})
-        with contextlib.suppress(Exception):
-            yield from typing.get_type_hints(annotated, function.__globals__).items()
+        yield from evaluated(name, text, function.__globals__).items()
 
 
 def stored_items(collection: Any, role: str, codec: ValueCodec) -> Iterator[Any]:

@@ -6,7 +6,6 @@ import builtins
 import contextlib
 import enum
 import json
-import types
 import typing
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any, NotRequired, TypedDict
@@ -14,7 +13,7 @@ from typing import Any, NotRequired, TypedDict
 from consensus.codec import ValueCodec
 from consensus.codec.kinds import registry
 from consensus.codec.kinds.defaults import Default, private_attributes_of
-from consensus.codec.kinds.models import is_model, is_struct, is_wrapper
+from consensus.codec.kinds.models import is_model, is_struct, only_validates
 from consensus.codec.kinds.records import (
     UNSET,
     caches_of,
@@ -26,6 +25,7 @@ from consensus.codec.kinds.records import (
 from consensus.codec.state.hashing import hash_steps
 from consensus.group.descriptions.findings import Change, or_drop
 from consensus.machines.source.code import usage_of
+from consensus.runtime.annotations import alternatives_of, complete_hints_of
 from consensus.statemachine import run_steps
 
 
@@ -153,18 +153,13 @@ def _values_of(defaults: Mapping[str, Default]) -> dict[str, Any]:
 
 def annotated_types(annotated: Any) -> dict[str, list[str]]:
     """Return the names of the classes that each annotation allows, if it names only classes."""
-    try:
-        hints = typing.get_type_hints(annotated)
-    except Exception:  # such as names that are imported for type checkers only
-        return {}
+    hints = complete_hints_of(annotated)
     return {name: names for name, hint in hints.items() if (names := type_names(hint))}
 
 
 def type_names(hint: Any) -> list[str]:
     """Return the names of the classes that an annotation allows; none if they are not known."""
-    is_union = typing.get_origin(hint) in (typing.Union, types.UnionType)
-    parts = typing.get_args(hint) if is_union else [hint]
-    kinds = [typing.get_origin(part) or part for part in parts]
+    kinds = [typing.get_origin(part) or part for part in alternatives_of(hint)]
     return sorted(kind.__name__ for kind in kinds) if all(map(_is_concrete, kinds)) else []
 
 
@@ -172,8 +167,8 @@ def _is_concrete(kind: Any) -> bool:
     """Return whether the values of an annotation have that class among their bases."""
     if not isinstance(kind, type) or kind.__module__ in ("typing", "collections.abc", "numbers"):
         return False
-    if kind.__module__.startswith("pydantic") and not (is_wrapper(kind) or is_model(kind)):
-        return False  # such as AwareDatetime, which only validates values of another class
+    if only_validates(kind):
+        return False
     return not typing.is_typeddict(kind) and not getattr(kind, "_is_protocol", False)
 
 

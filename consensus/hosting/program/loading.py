@@ -14,6 +14,7 @@ from consensus.engine import Engine
 from consensus.errors import ConfigError
 from consensus.machines.adapter import adapter_of
 from consensus.machines.machine_set import MachineSet
+from consensus.runtime.annotations import signature_of
 from consensus.settings import EngineFactory
 from consensus.statemachine import StateMachine
 from consensus.storage.durable import make_directory
@@ -36,7 +37,7 @@ def load_machine(name: str, directory: Path) -> StateMachine:
     if not callable(found):
         raise ConfigError(f"{name} is neither a state machine nor a function that makes one")
     try:
-        if "directory" in inspect.signature(found).parameters:
+        if "directory" in signature_of(found).parameters:
             make_directory(directory)
             machine = found(directory=directory)
         else:
@@ -66,7 +67,7 @@ def load_engine_factory(name: str) -> EngineFactory:
     """Return the class or function that "module:name" refers to; raise ``ConfigError``."""
     found: EngineFactory = _find(name, "native, pysyncobj, local or module:name", Engine, "engine")
     try:
-        inspect.signature(found).bind(None)
+        signature_of(found).bind(None)
     except (TypeError, ValueError) as error:
         raise ConfigError(f"{name} must create an engine from MemberSettings: {error}") from None
     return found

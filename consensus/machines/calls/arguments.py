@@ -13,7 +13,6 @@ import functools
 import inspect
 import ipaddress
 import math
-import sys
 import types
 import typing
 from collections import abc, deque
@@ -32,6 +31,13 @@ from consensus.codec.kinds import models, records
 from consensus.errors import InvalidCommand
 from consensus.machines.calls import iso_times
 from consensus.machines.calls.signatures import Method
+from consensus.runtime.annotations import (
+    hints_of,
+    is_typed_dict,
+    signature_of,
+    standard_types,
+    unaliased,
+)
 
 FLOAT_DIGITS_MAX: Final = 15
 """A number with more digits may have been rounded when its JSON was parsed."""
@@ -90,8 +96,6 @@ _SCALARS: Final[dict[Any, tuple[tuple[type, ...], Callable[[Any], Any]]]] = {
     bytes: ((str, dict), _bytes),
 }
 """The JSON types from which each type is made, and the function that makes it."""
-_STANDARD_NAMES: Final = {kind.__name__: kind for kind in (*_SCALARS, *_LISTS, abc.Mapping)}
-_UNRESOLVED: Final = (NameError, TypeError, AttributeError, SyntaxError)
 
 
 class _Mismatch(ValueError):
@@ -165,7 +169,7 @@ class Converter:
         if self.keeps_objects and type(value) is dict:
             return value
         try:
-            return self._build(value, _resolved(annotation), place)
+            return self._build(value, unaliased(annotation), place)
         except (_Mismatch, MemoryError):
             raise
         except Exception as error:  # constructors and validators raise anything
@@ -200,7 +204,7 @@ class Converter:
             return value  # such an annotation names no class to create
         if models.is_model(kind):
             return annotation.model_validate(value)
-        if records.is_value_class(kind) or models.is_struct(kind) or typing.is_typeddict(kind):
+        if records.is_value_class(kind) or models.is_struct(kind) or is_typed_dict(kind):
             return self._record(value, kind, place)
         if getattr(kind, "_is_protocol", False) or isinstance(value, kind):
             return value
@@ -273,7 +277,7 @@ def _expects_record(value: Any, annotation: Any) -> bool:
     """Return whether a JSON value, or one of its first items, stands for an object of a class."""
     if type(value) not in (list, dict):
         return False
-    annotation = _resolved(annotation)
+    annotation = unaliased(annotation)
     kind = typing.get_origin(annotation) or annotation
     parts = [part for part in typing.get_args(annotation) if part is not ...]
     if kind in (typing.Union, types.UnionType):
@@ -286,32 +290,6 @@ def _expects_record(value: Any, annotation: Any) -> bool:
     if issubclass(kind, abc.Mapping):
         return any(map(_expects_record, value.values(), parts[1:]))
     return models.is_model(kind) or models.is_struct(kind) or records.is_value_class(kind)
-
-
-def hints_of(annotated: Any) -> dict[str, Any]:
-    """Return those annotations of a function or class that can be resolved.
-
-    A name that is imported under ``TYPE_CHECKING`` does not exist when the program runs. It stands
-    for the standard type of that name if there is one, and otherwise affects only its annotation.
-    """
-    with suppress(*_UNRESOLVED):
-        return typing.get_type_hints(annotated)
-    hints: dict[str, Any] = {}
-    for owner in reversed(annotated.__mro__) if isinstance(annotated, type) else [annotated]:
-        names = _STANDARD_NAMES | getattr(sys.modules.get(owner.__module__), "__dict__", {})
-        for name, annotation in _written_annotations(owner).items():
-            single = types.SimpleNamespace(__annotations__={name: annotation})
-            with suppress(*_UNRESOLVED):
-                hints |= typing.get_type_hints(single, names)
-    return hints
-
-
-def _written_annotations(owner: Any) -> dict[str, Any]:
-    if sys.version_info >= (3, 14):  # reading the annotations would evaluate all of them
-        import annotationlib
-
-        return annotationlib.get_annotations(owner, format=annotationlib.Format.STRING)
-    return inspect.get_annotations(owner)
 
 
 def choices_of(annotation: Any) -> dict[Any, Any] | None:
@@ -345,7 +323,7 @@ def standard_annotation(text: str) -> Any:
             case ast.Name("Any" | "object"):
                 return Any
             case ast.Name(name):
-                return _STANDARD_NAMES[name]
+                return standard_types()[name]
             case ast.Constant(value) if value in (None, ...):
                 return value
             case ast.BinOp(left, ast.BitOr(), right):
@@ -358,7 +336,7 @@ def standard_annotation(text: str) -> Any:
 
     try:
         return build(ast.parse(text, mode="eval").body)
-    except (KeyError, *_UNRESOLVED):
+    except (KeyError, TypeError, SyntaxError):
         return None
 
 
@@ -368,7 +346,7 @@ def describe_method(method: Method) -> dict[str, Any]:
     parameters = []
     for name, parameter in method.signature.parameters.items():
         if name in method.by_name:
-            choices = choices_of(_resolved(hints.get(name)))
+            choices = choices_of(unaliased(hints.get(name)))
             is_required = name in method.required
             parameters.append(
                 {
@@ -390,7 +368,7 @@ def _records_in(annotation: Any) -> dict[str, dict[str, str]]:
     pending = [annotation]
     seen = []
     while pending:
-        part = _resolved(pending.pop())
+        part = unaliased(pending.pop())
         if part in seen:
             continue
         seen.append(part)
@@ -402,7 +380,7 @@ def _records_in(annotation: Any) -> dict[str, dict[str, str]]:
 
 def _fields_of(kind: Any) -> dict[str, Any]:
     """Return the annotations of a record class by their names in JSON; none for other types."""
-    if typing.is_typeddict(kind):
+    if is_typed_dict(kind):
         return hints_of(kind)
     if not isinstance(kind, type) or issubclass(kind, enum.Enum):
         return {}
@@ -411,23 +389,13 @@ def _fields_of(kind: Any) -> dict[str, Any]:
         return {field.alias or name: field.annotation for name, field in fields.items()}
     if records.is_value_class(kind) or models.is_struct(kind):
         hints = hints_of(kind)
-        with suppress(ValueError, *_UNRESOLVED):
-            return {name: hints.get(name, Any) for name in inspect.signature(kind).parameters}
+        with suppress(ValueError, TypeError):
+            return {name: hints.get(name, Any) for name in signature_of(kind).parameters}
     return {}
 
 
 def _default_text(value: Any) -> str:
     return repr(_json_of_choice(value) if isinstance(value, enum.Enum) else value)
-
-
-def _resolved(annotation: Any) -> Any:
-    """Return the type for which a ``NewType`` or a ``type`` statement stands."""
-    while not isinstance(annotation, type):
-        meant = getattr(annotation, "__supertype__", None) or getattr(annotation, "__value__", None)
-        if meant is None:
-            break
-        annotation = meant
-    return annotation
 
 
 def _json_of_choice(choice: Any) -> Any:

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import contextlib
 import inspect
-import types
 import typing
 from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Any, Final
@@ -20,6 +19,7 @@ from consensus.codec.state.sharing import is_mutable
 from consensus.errors import InvalidCommand
 from consensus.machines.calls.encoding import Call, decode_call, encode_call
 from consensus.machines.overrides import MARK
+from consensus.runtime.annotations import alternatives_of, complete_hints_of, signature_of
 
 BODY: Final = "_raftyard_body"
 """Attribute of a decorated method that holds itself and the undecorated function."""
@@ -76,7 +76,7 @@ class Method:
 
     @classmethod
     def of(cls, owner: type, name: str, function: Callable[..., Any], codec: ValueCodec) -> Method:
-        """Inspect a decorated method. Annotations that cannot be resolved are not checked.
+        """Inspect a decorated method. If an annotation cannot be resolved, no type is checked.
 
         Raises:
             TypeError: the method is a coroutine or generator, or ``renamed_arguments`` is wrong.
@@ -89,17 +89,14 @@ class Method:
             raise TypeError(
                 f"{machine}.{name}: a {mark.kind} must be synchronous: no async, no yield"
             )
-        signature = inspect.signature(function)
+        signature = signature_of(function)
         for former, current in mark.former_arguments.items():
             if current not in signature.parameters or former in signature.parameters:
                 raise TypeError(
                     f"{machine}.{name}: renamed_arguments maps former names to present ones, and "
                     f"{{{former!r}: {current!r}}} does not"
                 )
-        try:
-            hints = typing.get_type_hints(function)
-        except (NameError, TypeError):
-            hints = {}
+        hints = complete_hints_of(function)
         json_types = {each: _json_types(hints.get(each)) for each in signature.parameters}
         parameters = list(signature.parameters.values())[1:]
         parts = (each.partition(".") for each in _dropped_names(owner))
@@ -356,8 +353,8 @@ def _json_types(annotation: Any) -> tuple[type, ...]:
     origin = typing.get_origin(annotation)
     if origin in (list, dict):
         return (origin,)
-    if origin in (typing.Union, types.UnionType):
-        parts = [_json_types(part) for part in typing.get_args(annotation)]
+    if len(alternatives := alternatives_of(annotation)) > 1:
+        parts = [_json_types(part) for part in alternatives]
         return _ANY_TYPE if _ANY_TYPE in parts else tuple(kind for part in parts for kind in part)
     return _ANY_TYPE
 

@@ -25,6 +25,7 @@ from consensus.codec.kinds.classes import own_bases
 from consensus.errors import CommandFailed, ConsensusError, Refused, StorageError, UncertainError
 from consensus.machines.calls.signatures import MethodTable
 from consensus.machines.source.code import is_own_code, own_functions, referenced_values
+from consensus.runtime.imports import variables_of
 from consensus.runtime.releases import RELEASE_0_4, RELEASE_0_5
 from consensus.runtime.zones import is_unknown_name, lacks_zone
 
@@ -262,7 +263,7 @@ def _known_bases(machine: type) -> dict[str, type[Exception]]:
 def _named_values(machine: type) -> Iterator[Any]:
     """Yield what a machine's code can name. Of classes with equal names, the last one counts."""
     modules = [sys.modules.get(kind.__module__) for kind in reversed(own_bases(machine))]
-    declared = [value for module in modules if module for value in list(vars(module).values())]
+    declared = [value for module in modules for value in variables_of(module).values()]
     for value in declared:
         if type(value) is ModuleType:
             yield from list(vars(value).values())

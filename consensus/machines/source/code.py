@@ -16,6 +16,7 @@ from typing import Any, Final, NamedTuple
 
 from consensus.codec.kinds.classes import own_bases
 from consensus.codec.kinds.modules import package_of
+from consensus.runtime.imports import resolve_lazy
 
 _SYMBOL_OPERATIONS: Final = frozenset(dis.opname[each] for each in dis.hasname)
 """Operations on global variables, attributes and modules, unlike locals and constants."""
@@ -96,10 +97,11 @@ def referenced_values(function: FunctionType) -> Iterator[Any]:
     for cell in function.__closure__ or ():
         with contextlib.suppress(ValueError):  # not assigned yet
             yield cell.cell_contents
-    for value in map(function.__globals__.get, names):
+    for name in names:
+        value = resolve_lazy(function.__globals__.get(name))
         yield value
         if type(value) is ModuleType:
-            yield from map(vars(value).get, names)
+            yield from map(resolve_lazy, map(vars(value).get, names))
 
 
 class Usage(NamedTuple):

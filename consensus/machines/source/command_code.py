@@ -24,6 +24,7 @@ from consensus.machines.calls.signatures import MethodTable
 from consensus.machines.source.assignments import assignments_of
 from consensus.machines.source.code import functions_of, is_own_code
 from consensus.machines.source.fingerprints import body_of, definition_of, tree_text
+from consensus.runtime.imports import resolve_lazy
 from consensus.runtime.logs import get_logger
 
 log = get_logger("consensus.machines.command_code")
@@ -199,7 +200,7 @@ class CommandCode:
                     self._add_global(owner, name)
 
     def _add_global(self, module: ModuleType, name: str) -> None:
-        value = _without_cache(vars(module)[name])
+        value = _without_cache(resolve_lazy(vars(module)[name]))
         if issubclass(type(value), type):
             if self._own_module(value.__module__) or value in self._known.values():
                 self._named_classes.add(value)
@@ -269,5 +270,5 @@ def _module_of(node: ast.AST, home: ModuleType) -> ModuleType | None:
     if not isinstance(node, ast.Attribute):
         return home if isinstance(node, ast.Name) else None
     outer = _module_of(node.value, home)
-    value = vars(outer).get(_last_name(node.value)) if outer else None
+    value = resolve_lazy(vars(outer).get(_last_name(node.value))) if outer else None
     return value if type(value) is ModuleType else None

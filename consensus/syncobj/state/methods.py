@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import inspect
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
 import attrs
 
+from consensus.runtime.annotations import signature_of
 from consensus.syncobj.errors import SyncObjException
 
 SHAPES_MAX: Final = 256
@@ -35,7 +35,7 @@ class VersionedMethod:
         if shape in self._valid_shapes:
             return
         try:
-            inspect.signature(self.function, follow_wrapped=False).bind(None, *args, **kwargs)
+            signature_of(self.function, follow_wrapped=False).bind(None, *args, **kwargs)
         except TypeError as error:
             raise TypeError(f"{self.function.__qualname__}(): {error}") from None
         if len(self._valid_shapes) < SHAPES_MAX:
