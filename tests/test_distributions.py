@@ -23,6 +23,7 @@ from tests.examples.readme import ROOT, programs, save_programs
 from tests.interop import free_ports, unavailable
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600), pytest.mark.xdist_group("distributions")]
+pytestmark += [pytest.mark.new_interpreter]
 
 PYTHONS = os.environ.get("RAFTYARD_TEST_PYTHONS", sys.executable).split(os.pathsep)
 OPENTELEMETRY = "opentelemetry-exporter-otlp-proto-grpc==1.39.0"

@@ -1,5 +1,6 @@
 """Decides which commands a warm parent can run, and what that parent imports."""
 
+import itertools
 import os
 import shutil
 import sys
@@ -21,6 +22,7 @@ KVCTL = "kvstore.cli.kvctl.* kvstore.client.aio"
 IMPORTS = {
     "consensus.cli": LIBRARY,
     "chaos.cluster.replica": LIBRARY,
+    "chaos.toxid": "chaos.toxid.*",
     "kvstore.cli.server": SERVER,
     "kvstore.cli.kvctl": KVCTL,
 }
@@ -30,6 +32,7 @@ SCRIPTS = {
     for script in entry_points(group="console_scripts")
     if script.module in IMPORTS
 }
+PYTHON = sys.executable
 ROOT = Path(__file__).parents[2]
 
 
@@ -50,6 +53,18 @@ class Command(NamedTuple):
     path: list[str]
 
 
+def without_env(words, directory, environment):
+    """Return what ``env [-C DIRECTORY] [NAME=VALUE]... COMMAND`` would run, and where."""
+    if words[0] != "env":
+        return words, directory, environment
+    words = words[1:]
+    if words[:1] == ["-C"]:
+        directory, words = os.path.join(directory, words[1]), words[2:]
+    settings = list(itertools.takewhile(lambda word: "=" in word, words))
+    added = dict(setting.split("=", 1) for setting in settings)
+    return words[len(settings) :] or ["env"], directory, environment | added
+
+
 def parse(words, directory, environment):
     """Return the ``Command`` for a command line, or None if it needs a new interpreter."""
     program = words[0]
@@ -57,7 +72,7 @@ def parse(words, directory, environment):
         program = shutil.which(program, path=environment.get("PATH", os.defpath))
     if program in SCRIPTS:
         target, argv, first = SCRIPTS[program], [program, *words[1:]], os.path.dirname(program)
-    elif program == sys.executable and words[1:2] == ["-m"] and words[2] in IMPORTS:
+    elif program == PYTHON and words[1:2] == ["-m"] and words[2] in IMPORTS:
         target, argv, first = words[2], ["-m", *words[3:]], directory
     else:
         return None

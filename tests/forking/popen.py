@@ -9,14 +9,15 @@ import re
 import resource
 import socket
 import subprocess
-import sys
 import threading
 from pathlib import Path
 
-from tests.forking.commands import parse
+from tests.forking.commands import PYTHON, parse, without_env
 
 PARENTS = 3
 """For each program. Each parent has its own hash seed, so the members of a group differ in that."""
+STARTS_FOR_PARENT = 4
+"""A parent costs about two starts, so a program gets a further parent after so many starts."""
 ROOM = " " * 2**13
 """Lengthens a parent's command line and environment, which its children overwrite."""
 INTERPRETER_VARIABLES = re.compile(r"PYTHON(?!PATH$)|LD_|LC_|LANG|TZ$|SSL_|OPENSSL_|COV")
@@ -51,7 +52,7 @@ class Parent:
         # Python finds out once whether a stream can seek, so all three begin as pipes.
         with theirs:
             self._process = subprocess.Popen(
-                [sys.executable, program, str(theirs.fileno()), tree, imports, ROOM],
+                [PYTHON, program, str(theirs.fileno()), tree, imports, ROOM],
                 env=environment | {"ROOM": ROOM * 2},
                 pass_fds=[theirs.fileno()],
                 stdin=subprocess.PIPE,
@@ -107,7 +108,7 @@ class Forking:
         self._pid = os.getpid()
         self._inherited = inherited()
         self._environment = {k: v for k, v in os.environ.items() if k != "PYTHONPATH"}
-        self._parents = collections.defaultdict(collections.deque)
+        self._parents = collections.defaultdict(list)
         self._starts = collections.Counter()
         self._lock = threading.Lock()
         self._replaced = subprocess.Popen._execute_child
@@ -136,6 +137,7 @@ class Forking:
         given = os.environ if options["env"] is None else options["env"]
         environment = {os.fsdecode(name): os.fsdecode(value) for name, value in given.items()}
         directory = os.path.abspath(options["cwd"] or ".")
+        words, directory, environment = without_env(words, directory, environment)
         command = parse(words, directory, environment)
         if command is None or not self._is_usual(words, directory, environment):
             return False
@@ -145,7 +147,7 @@ class Forking:
         request = {
             **{name: getattr(command, name) for name in ("target", "argv", "path")},
             **{name: options[name] for name in ("start_new_session", "process_group")},
-            "words": words if command.argv[0] == "-m" else [sys.executable, *command.argv],
+            "words": words if command.argv[0] == "-m" else [PYTHON, *command.argv],
             "directory": directory,
             "environment": environment,
             "umask": present_umask() if options["umask"] < 0 else options["umask"],
@@ -170,13 +172,11 @@ class Forking:
         return fits and os.path.isdir(directory) and inherited() == self._inherited
 
     def _next_parent(self, command):
-        """Return the parents of a program in turn. A program that is rarely started has none."""
+        """Return the parents of a program in turn; None for each that it does not have yet."""
         key = command.tree, command.imports
         self._starts[key] += 1
-        if self._starts[key] <= PARENTS:
-            return None
         parents = self._parents[key]
-        if len(parents) < PARENTS:
+        if len(parents) < min(PARENTS, self._starts[key] // STARTS_FOR_PARENT):
             parents.append(Parent(*key, self._environment))
-        parents.rotate()
-        return parents[0]
+        turn = self._starts[key] % PARENTS
+        return parents[turn] if turn < len(parents) else None
