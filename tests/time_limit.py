@@ -1,7 +1,8 @@
 """A plugin that lets the slow tests end in time on a slow host: ``-p tests.time_limit``.
 
-Tests that would begin after ``--time-limit`` are skipped. ``--rotate`` selects the module with
-which the run begins, so that each commit omits other tests.
+Tests that would begin after ``--time-limit`` are skipped. Drills and upgrade tests run first, so
+they are omitted last. ``--rotate`` selects the module with which the others begin, so that each
+commit omits other tests.
 """
 
 import math
@@ -28,6 +29,11 @@ def pytest_collection_modifyitems(items, config):
         first_module = modules[int(config.getoption("rotate"), 16) % len(modules)]
         start = paths.index(first_module)
         items[:] = items[start:] + items[:start]
+    items.sort(key=may_be_omitted)
+
+
+def may_be_omitted(item):
+    return not (item.get_closest_marker("drill") or item.path.parent.name in ("drills", "upgrade"))
 
 
 @pytest.hookimpl(tryfirst=True)
