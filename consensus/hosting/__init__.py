@@ -1,1 +1,5 @@
-"""Runs a member: its start and stop, its ports, backups and recovery."""
+"""Runs a member in a thread or a process, with its operations, backups and metrics.
+
+``runner`` has the member's life, and uses the folders ``start``, ``program`` and ``reports``.
+``ports`` serves a running member over the network.
+"""

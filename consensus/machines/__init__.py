@@ -1,1 +1,13 @@
-"""Parts of ``MethodMachine``: calls, signatures, results and snapshots."""
+"""``MethodMachine``, and the adapters through which the framework uses each kind of machine.
+
+The modules here declare machines and adapt them. The folders do the adapters' work:
+
+| folder | subject |
+|---|---|
+| ``commands``, ``queries`` | running a method |
+| ``state`` | the attributes, and their snapshots |
+| ``outcomes`` | results and exceptions |
+| ``source`` | the machine's code |
+| ``calls`` | signatures and arguments |
+| ``timers`` | pending timers |
+"""
