@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from consensus.calls.streams import Stream
     from consensus.calls.subscriptions import Event, GroupStatus, events, observe
     from consensus.client import Client, SyncClient
-    from consensus.codec import InvalidValue, Table, register_type
+    from consensus.codec import InvalidValue, Table, TableView, register_type
     from consensus.engine import Capabilities, Engine, EngineHost, Fault
     from consensus.errors import (
         AddressTaken,
@@ -173,6 +173,7 @@ __all__ = [
     "SwitchRefused",
     "SyncClient",
     "Table",
+    "TableView",
     "TooManyLearners",
     "UnknownMember",
     "Unsupported",

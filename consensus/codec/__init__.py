@@ -10,6 +10,7 @@ from consensus.codec.kinds.levels import Level, level_of
 from consensus.codec.kinds.registry import register_type
 from consensus.codec.plain import SCALARS, dumps_json, dumps_scalar
 from consensus.codec.table.mapping import Table
+from consensus.codec.table.view import TableView
 from consensus.codec.values import ValueCodec
 
 __all__ = [
@@ -19,6 +20,7 @@ __all__ = [
     "Level",
     "NeedsUpgrade",
     "Table",
+    "TableView",
     "ValueCodec",
     "dumps_json",
     "dumps_scalar",

@@ -25,6 +25,7 @@ from consensus.codec.kinds.conversions import (
 )
 from consensus.codec.kinds.levels import Level
 from consensus.codec.table.mapping import Table
+from consensus.codec.table.view import NOT_STORABLE, TableView
 from consensus.runtime.releases import RELEASE_0_4, RELEASE_0_6
 
 
@@ -52,6 +53,8 @@ def _split(codec: Codec, value: Any, kind: type) -> tuple[str, Any]:
         # Earlier releases read these tags, but their commands fail when they store such a URL.
         is_storable = release_of_values() >= RELEASE_0_6 or is_in_query()
         form = form._replace(name=models.core_url_name(value)) if is_storable else None
+    if kind is TableView:
+        raise TypeError(NOT_STORABLE)
     if form is None:
         raise TypeError(
             f"an object of type {kind.__name__} cannot be replicated; use a built-in type or a "

@@ -41,6 +41,7 @@ from consensus.codec.kinds.levels import TAG, TRAILERS, Level
 from consensus.codec.pieces import no_garbage_collection
 from consensus.codec.plain import LARGE_CHARACTERS, SCALARS, dumps_scalar, plain_text
 from consensus.codec.reading import decoding
+from consensus.codec.reading.fields import FieldReader
 from consensus.codec.reading.readers import Reader
 from consensus.codec.references import ReadObjects, References
 from consensus.codec.table.mapping import Table, encoded_rows
@@ -113,6 +114,11 @@ class ValueCodec:
             self.classes.row_codec = ValueCodec(self.classes, canonical=True)
         codec: ValueCodec = self.classes.row_codec
         return codec
+
+    @functools.cached_property
+    def fields(self) -> FieldReader:
+        """Reads single fields from the texts of rows."""
+        return FieldReader(self)
 
     def rows_of(self, table: Table[Any, Any]) -> Rows:
         """Return the encoded content of a table."""

@@ -17,6 +17,7 @@ from consensus.console.sources import record_sources, require_same_sources
 from consensus.machines.labels import override_label
 from consensus.machines.outcomes.tracebacks import FAILURE_LISTENERS, traceback_text
 from consensus.machines.running import RUNNING, RunningCommand
+from consensus.machines.state.indexes import MachineIndexes
 
 
 class _CopyingStream:
@@ -47,6 +48,7 @@ if __name__ == "__main__":
     require_same_sources(Path(sys.argv.pop(1)))
     override_label(sys.argv.pop(1))
     FAILURE_LISTENERS.append(_print_failure)
+    MachineIndexes.names_quick_builds = True
     sys.stdout = _CopyingStream(sys.stdout, _journal)
     sys.stderr = _CopyingStream(sys.stderr, _journal)
     runpy.run_module("consensus.cli", run_name="__main__")

@@ -66,7 +66,7 @@ class Adapter(StateMachine):
         """Noted by the first node. Later ones, as in a rebuild, get a machine that was used."""
         self.description: Mapping[str, Any] | None = None
         """What snapshots say about the machine's class. Set by its node."""
-        self.checked_state: tuple[int, ReplaceState] | None = None
+        self.checked_state: tuple[int, Callable[[], Steps[ReplaceState]]] | None = None
         """The index of the snapshot that the check of the start has decoded, and what loads it."""
 
     @property

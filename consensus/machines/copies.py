@@ -22,7 +22,9 @@ def copy_machine(adapter: Adapter) -> StateMachine | None:
     create = partial(_create_unshared, adapter.create)
     copy = create()
     # Each restore creates a further instance, for the attributes that the snapshot lacks.
-    cast(MethodAdapter, adapter_of(copy)).create = create
+    copied = cast(MethodAdapter, adapter_of(copy))
+    copied.create = create
+    copied.indexes.is_of_trial = True
     return copy
 
 

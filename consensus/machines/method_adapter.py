@@ -35,6 +35,7 @@ from consensus.machines.state.attribute_state import AttributeState
 from consensus.machines.state.attributes import (
     isolate_class_attributes,
 )
+from consensus.machines.state.indexes import MachineIndexes
 from consensus.machines.storage import ReplaceState
 from consensus.statemachine import (
     GroupTime,
@@ -102,6 +103,7 @@ class MethodAdapter(Adapter):
         self.ordinary_errors: tuple[type[Exception], ...] = ()
         """Errors of a database that every member gets alike."""
         self.kept_rows = KeptRows()
+        self.indexes = MachineIndexes(machine)
         self.state = self.state_class(self)
         self.commands = self.commands_class(self)
         self.queries = self.queries_class(self)
@@ -155,6 +157,7 @@ class MethodAdapter(Adapter):
         super().attach(context)
         self.time = context.group_time
         self.observer = self.storage.observer(context) or AdapterObserver()
+        self.indexes.attach(is_checked=self.observer.run_query is not None)
         # A class's own ``query`` is promised the loop, and the checking mode takes hashes.
         self.queries_leave_loop = not (self.own.query or self.observer.run_query)
 

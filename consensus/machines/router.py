@@ -60,11 +60,11 @@ def _read_state(
     """Read a machine's section, unless the check has read it. Unchanged rows stay texts."""
     if adapter.checked_state is not None:
         # Only the first snapshot of a run can be the checked one. The machine then owns the state.
-        index, replace_state = adapter.checked_state
+        index, prepare = adapter.checked_state
         adapter.checked_state = None
         if index == position.index:
-            return replace_state
-        del replace_state  # so that the member does not hold two states
+            return (yield from prepare())
+        del prepare  # so that the member does not hold two states
     if adapter.has_json_state:
         chunks = replace_groups(chunks, classes_to_decode(described, adapter.description), as_texts)
     return (yield from adapter.prepare_restore(chunks, position))

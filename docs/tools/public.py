@@ -66,7 +66,8 @@ TOPICS = {
     "machines": Topic(
         "State machines",
         "consensus.machines consensus.codec consensus.methods",
-        "MethodMachine command query Table source_label migration MachineSet register_type",
+        "MethodMachine command query Table TableView source_label migration MachineSet "
+        "register_type",
     ),
     "context": Topic("The context of a command", "consensus.context"),
     "calls": Topic(

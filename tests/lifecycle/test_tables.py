@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections import Counter
+from dataclasses import dataclass, field
 from typing import Any
 
 import pytest
@@ -15,33 +17,55 @@ from tests.waiting import wait_until_sync
 COMPARISONS: list[bool] = []
 
 
+@dataclass
+class Shelf:
+    items: list[str] = field(default_factory=list)
+    size: int = 0
+    last: str | None = None
+
+    def extend(self, items: list[str]) -> None:
+        self.items += items
+        self.size = len(self.items)
+        self.last = self.items[-1] if self.items else None
+
+
 class Shelves(MethodMachine):
     """Makes each change in a table and in a dict."""
 
     def __init__(self) -> None:
-        self.table: Table[int, list[Any]] = Table()
-        self.plain: dict[int, list[Any]] = {}
+        self.table: Table[int, Shelf] = Table(indexes=["size", ("last", "size")])
+        self.plain: dict[int, Shelf] = {}
 
     @command
     def add(self, shelf: int, item: str, fails: bool) -> int:
         self.compare()
         for shelves in (self.table, self.plain):
-            shelves.setdefault(shelf, []).append(item)
+            shelves.setdefault(shelf, Shelf()).extend([item])
+        self.compare()
         if fails:
             raise Refused("the changes remain")
-        return len(self.table[shelf])
+        return len(self.table.where(last=item))
 
     @command(atomic=True)
     def move(self, shelf: int, target: int, fails: bool) -> None:
         for shelves in (self.table, self.plain):
-            items = shelves.pop(shelf, [])
-            shelves.setdefault(target, []).extend(items)
+            items = shelves.pop(shelf, Shelf()).items
+            shelves.setdefault(target, Shelf()).extend(items)
+        self.compare()
         if fails:
             raise Refused("the changes are undone")
 
     @query
     def compare(self) -> int:
-        COMPARISONS.append(list(self.table.items()) == sorted(self.plain.items()))
+        rows = sorted(self.plain.items())
+        by_size = sorted(rows, key=lambda pair: pair[1].size)
+        COMPARISONS.append(list(self.table.order_by("size").items()) == by_size)
+        COMPARISONS.append(list(self.table.items()) == rows)
+        counts = Counter(row.last for _, row in rows)
+        COMPARISONS.append(self.table.count_by("last") == counts)  # an index that is not declared
+        for last in counts:
+            page, _ = self.table.where(last=last).order_by("size").page(2)
+            COMPARISONS.append([*page.items()] == [it for it in by_size if it[1].last == last][:2])
         return len(self.table)
 
 

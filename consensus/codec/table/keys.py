@@ -27,9 +27,9 @@ HIGHEST: Final[Order] = (100,)
 
 _CLASSES: Final = -1
 """The rank of the item with the names of enumerations. It is below the rank of any key."""
-_NONE, _TUPLE, _ENUM = 0, 9, 10
+_NONE, _TUPLE, ENUM = 0, 9, 10
 _RANKS: Final[dict[type, int]] = {int: 1, bool: 1, str: 2, bytes: 3, date: 5, timedelta: 8}
-_KINDS: Final = (
+KINDS: Final = (
     *("None", "a number", "text", "bytes", "a UUID", "a date", "a naive datetime"),
     *("a datetime with a time zone", "a timedelta", "a tuple"),
 )
@@ -58,7 +58,7 @@ def _value_order(key: Any, classes: list[str]) -> Order:
         if isinstance(key, int | str):  # it is equal to its value
             return _value_order(key.value, [])
         classes.append(kind.__qualname__.rpartition("<locals>.")[2])
-        return _ENUM, _value_order(key.value, [])
+        return ENUM, _value_order(key.value, [])
     if kind is datetime:
         is_naive = key.utcoffset() is None
         return (6, key) if is_naive else (7, key - datetime.min.replace(tzinfo=UTC))
@@ -127,9 +127,9 @@ def _mismatch(tree: Tree, limit: Order, *, none_fits: bool) -> str:
         for count, (kind, found) in enumerate(pairs):
             if kind == found:
                 continue
-            if not (none_fits and _KINDS[_NONE] in (kind, found)):
+            if not (none_fits and KINDS[_NONE] in (kind, found)):
                 return count, found
-            if _KINDS[_TUPLE] in (kind, found):  # None stands for all parts of that tuple
+            if KINDS[_TUPLE] in (kind, found):  # None stands for all parts of that tuple
                 return len(wanted), ""
         return len(pairs), ""
 
@@ -175,7 +175,7 @@ def _kinds(order: Order) -> list[str]:
     classes = iter(classes_in(order))
 
     def walk(order: Order) -> Iterator[str]:
-        yield f"a member of {next(classes)}" if order[0] == _ENUM else _KINDS[order[0]]
+        yield f"a member of {next(classes)}" if order[0] == ENUM else KINDS[order[0]]
         for part in order[1:] if order[0] == _TUPLE else ():
             yield from walk(part)
             if part[0] == _TUPLE:

@@ -24,10 +24,14 @@ from typing import Any, Final, Self, TypeVar
 
 from consensus.codec.corrections import are_corrected
 from consensus.codec.current import CURRENT, TableUser
-from consensus.codec.table import keys, rowtree
+from consensus.codec.table import index, keys, rowtree
 from consensus.codec.table.keys import HIGHEST, LOWEST, order_in, order_of
+from consensus.codec.table.overlay import Overlay
+from consensus.codec.table.parts import Fields
+from consensus.codec.table.reads import EVERYTHING, note_read
 from consensus.codec.table.rows import SEPARATOR, UNWRITTEN, RowCodec, RowGroup, Rows
 from consensus.codec.table.rowtree import Order
+from consensus.codec.table.view import TableView
 from consensus.runtime.logs import get_logger
 
 log = get_logger("consensus.methods")
@@ -35,8 +39,6 @@ log = get_logger("consensus.methods")
 K = TypeVar("K")
 V = TypeVar("V")
 
-READS_MAX: Final = 1000
-"""A query that reads more keys and ranges than this counts as reading its tables completely."""
 _FIRST_ROWS_CHECKED: Final = 100
 _replay: Final = threading.local()
 
@@ -96,12 +98,26 @@ class Table(MutableMapping[K, V]):
 
     Args:
         rows: the first rows, as a mapping or as pairs of key and row.
+        indexes: each is the name of a field, or a tuple of names. If ``__init__`` assigns the
+            table to an attribute, a member builds these indexes when it loads the state. Any other
+            index is built by the first call that needs it. The results are the same.
     """
 
-    __slots__ = ("_before", "_codec", "_is_replicated", "_open", "_rows", "_shares", "_writer")
+    __slots__ = (
+        *("_before", "_codec", "_is_replicated", "_open"),
+        *("_overlay", "_rows", "_shares", "_writer"),
+    )
 
-    def __init__(self, rows: Mapping[K, V] | Iterable[tuple[K, V]] = (), /) -> None:
+    def __init__(
+        self,
+        rows: Mapping[K, V] | Iterable[tuple[K, V]] = (),
+        /,
+        *,
+        indexes: list[str | tuple[str, ...]] | None = None,
+    ) -> None:
         self._open: dict[Order, tuple[K, V]] = {}
+        self._overlay: Overlay | None = None
+        """Exists from the first lookup among open rows until these are closed."""
         self._codec: RowCodec | None = None
         self._writer: TableUser | None = None
         self._is_replicated = False
@@ -117,6 +133,8 @@ class Table(MutableMapping[K, V]):
                 order = first_orders.setdefault(keys.without_classes(order), order)
             self._open[order] = self._open.get(order, (key,))[0], row
         self._rows = Rows.of_texts(sorted(self._open), [UNWRITTEN] * len(self._open), 0)
+        if indexes is not None:
+            self._rows.indexes = index.declared(indexes)
         if (running := CURRENT.get()) is not None and running.may_change:
             self._join(running)
         self._before = Rows()
@@ -127,6 +145,11 @@ class Table(MutableMapping[K, V]):
         opens = self._use(order)
         if (text := rowtree.find(self._rows.tree, order)) is None:
             raise KeyError(key)
+        return self._row(key, order, text, opens)
+
+    def _row(self, key: K, order: Order, text: str, opens: bool) -> V:
+        if self._overlay is not None:
+            self._overlay.touched.add(order)
         if order in self._open:
             return self._open[order][1]
         assert self._codec is not None
@@ -139,14 +162,14 @@ class Table(MutableMapping[K, V]):
     def __setitem__(self, key: K, row: V) -> None:
         self._use_to_change(order := order_in(self._rows.tree, key))
         if rowtree.find(self._rows.tree, order) is None:
-            self._rows = self._rows.with_text(order, None, UNWRITTEN)
+            self._rows = self._rows.with_text(order, None, UNWRITTEN, self._codec)
         self._open[order] = self._open.get(order, (key,))[0], row
 
     def __delitem__(self, key: K) -> None:
         self._use_to_change(order := order_in(self._rows.tree, key))
         if (text := rowtree.find(self._rows.tree, order)) is None:
             raise KeyError(key)
-        self._rows = self._rows.with_text(order, text, None)
+        self._rows = self._rows.with_text(order, text, None, self._codec)
         self._open.pop(order, None)
 
     def __contains__(self, key: object) -> bool:
@@ -194,6 +217,24 @@ class Table(MutableMapping[K, V]):
         first, classes = keys.without_classes(order), keys.classes_in(order)
         return ((key, self[key]) for key in self._keys(first, (*first, HIGHEST), reverse, classes))
 
+    def where(self, /, **values: Any) -> TableView[K, V]:
+        """Return the rows whose fields have these values; see ``TableView.where``."""
+        return TableView(self).where(**values)
+
+    def order_by(
+        self, *fields: str, start: Any = None, stop: Any = None, reverse: bool = False
+    ) -> TableView[K, V]:
+        """Return the rows in the order of some fields; see ``TableView.order_by``."""
+        return TableView(self).order_by(*fields, start=start, stop=stop, reverse=reverse)
+
+    def count_by(self, field: str) -> dict[Any, int]:
+        """Return the number of rows for each value of a field; see ``TableView.count_by``."""
+        return TableView(self).count_by(field)
+
+    def page(self, limit: int, after: str | None = None) -> tuple[Mapping[K, V], str | None]:
+        """Return rows in the order of their keys, and a cursor; see ``TableView.page``."""
+        return TableView(self).page(limit, after)
+
     def keys(self) -> _KeysView[K]:
         """Return a view of the keys."""
         return _KeysView(self)
@@ -228,17 +269,18 @@ class Table(MutableMapping[K, V]):
     def clear(self) -> None:
         """Remove all rows."""
         self._use_to_change(LOWEST)
-        self._rows, self._open = Rows(), {}
+        self._rows = Rows(indexes=index.emptied(self._rows.indexes))
+        self._open, self._overlay = {}, None
 
     def __copy__(self) -> Self:
         return self.__deepcopy__({})
 
     def __deepcopy__(self, copies: dict[int, Any]) -> Self:
         """Return a table that shares the encoded rows."""
-        _note_read(self, (LOWEST, HIGHEST))
+        note_read(self, EVERYTHING)
         other = copies[id(self)] = object.__new__(type(self))
         other._rows, other._before, other._codec = self._rows, self._rows, self._codec
-        other._shares = self._shares
+        other._shares, other._overlay = self._shares, None
         other._open = copy.deepcopy(self._open, copies) if self._open else {}
         running: TableUser | None = CURRENT.get()
         is_of_command = running is not None and running.may_change
@@ -256,7 +298,7 @@ class Table(MutableMapping[K, V]):
         try:
             keys.check_limit(self._rows.tree, order)
         except TypeError:
-            _note_read(self, (LOWEST, HIGHEST))
+            note_read(self, EVERYTHING)
             raise
         return order
 
@@ -286,7 +328,7 @@ class Table(MutableMapping[K, V]):
         if running is None:
             return not self._is_replicated
         if not running.may_change:
-            _note_read(self, what if is_range or what is None else (what, None))
+            note_read(self, what if is_range or what is None else (what, None))
         elif self._writer is not running:
             if self._open:  # of a constructor or a unit test
                 self._close(running)
@@ -298,6 +340,8 @@ class Table(MutableMapping[K, V]):
     def _use_to_change(self, order: Order) -> None:
         if not self._use(order) and self._is_replicated:
             raise RuntimeError("only a command can change a Table of a machine's state")
+        if self._overlay is not None:
+            self._overlay.touched.add(order)
 
     def _join(self, running: TableUser) -> None:
         self._writer, self._before = running, self._rows
@@ -313,19 +357,6 @@ class Table(MutableMapping[K, V]):
     def _with_open_rows(self, codec: RowCodec) -> Rows:
         shares = self._shares if self._writer is None else are_corrected()
         return self._rows.with_rows(self._open, codec, shares)
-
-
-Read = tuple[Order, Order | None] | None
-"""A range of keys, one key with None, or None for the size."""
-
-
-def _note_read(table: Table[Any, Any], read: Read) -> None:
-    """Tell the running query what it has read, so that its watch sleeps until that changes."""
-    if (running := CURRENT.get()) is not None and not running.may_change:
-        if running.reads is None:
-            running.reads = {}
-        reads = running.reads.setdefault(id(table), set())
-        reads.add(read if len(reads) < READS_MAX else (LOWEST, HIGHEST))
 
 
 def table_of(content: list[Any], codec: RowCodec, shares: bool) -> Table[Any, Any]:
@@ -348,7 +379,7 @@ def encoded_rows(table: Table[Any, Any], codec: RowCodec) -> Rows:
     Raises:
         TypeError: an open row cannot be encoded.
     """
-    _note_read(table, (LOWEST, HIGHEST))
+    note_read(table, EVERYTHING)
     rows = table._with_open_rows(codec) if table._open else table._rows
     if table._writer is None:
         first_rows = () if table._shares else islice(table._open.values(), _FIRST_ROWS_CHECKED)
@@ -357,7 +388,8 @@ def encoded_rows(table: Table[Any, Any], codec: RowCodec) -> Rows:
                 "a row that no command has stored, such as one from __init__, has one object "
                 "in several places. The Table stores copies. Store that row in a command"
             )
-        table._rows, table._open, table._codec = rows, {}, codec
+        table._rows, table._codec = rows, codec
+        table._open, table._overlay = {}, None
     return rows
 
 
@@ -377,6 +409,11 @@ def replaying() -> Iterator[None]:
         yield
     finally:
         _replay.is_running = False
+
+
+def declared_indexes(table: Table[Any, Any]) -> list[Fields]:
+    """Return the fields of the indexes with which a table was created."""
+    return [fields for fields, each in table._rows.indexes.items() if each.is_declared]
 
 
 def current_rows(table: Table[Any, Any]) -> Rows | None:
@@ -408,7 +445,7 @@ class UsedTables:
     def undo(self) -> None:
         """Return all tables to their contents before the command."""
         for table in self.tables:
-            table._rows, table._open = table._before, {}
+            table._rows, table._open, table._overlay = table._before, {}, None
 
     def finish(self) -> None:
         """Encode and close the open rows.
@@ -429,7 +466,7 @@ class UsedTables:
             for table in self.tables:
                 opened += [row for _, row in table._open.values()]
                 table._before, table._open, table._writer = table._rows, {}, None
-                table._is_replicated, table._shares = False, True
+                table._is_replicated, table._shares, table._overlay = False, True, None
                 if adapter.context is not None:
                     mark_replicated(table)
         if opened:

@@ -23,12 +23,15 @@ from collections.abc import (
     Sequence,
 )
 from itertools import islice
-from typing import Any, Final, NamedTuple, Protocol
+from typing import Any, Final, Protocol
+
+import attrs
 
 from consensus.codec.pieces import nests_deeper
-from consensus.codec.table import rowtree
+from consensus.codec.table import index, rowtree
 from consensus.codec.table.keys import order_of
 from consensus.codec.table.rowtree import Order, Tree
+from consensus.statemachine import run_steps
 
 ROW_DEPTH_MAX: Final = 100
 GROUP_CHARACTERS: Final = 16 * 1024
@@ -39,11 +42,14 @@ SEPARATOR: Final = "\n"
 _GRAPH_ROW: Final = SEPARATOR + GRAPH_START
 UNWRITTEN: Final = ""
 """The text of a row that exists only as an object so far."""
+_NO_INDEXES: Final[index.Indexes] = {}
 
 
 class RowCodec(Protocol):
     """The part of ``ValueCodec`` that tables use."""
 
+    @property
+    def fields(self) -> index.TextReader: ...
     def dumps(self, value: Any) -> str: ...
     def row_texts(self, row: Any) -> tuple[str, str, Sequence[str] | None]: ...
     def loads(self, text: str) -> Any: ...
@@ -86,18 +92,24 @@ def _check_pair(text: str, unproven: Sequence[str], codec: RowCodec) -> None:
             raise TypeError(f"a row of a Table could not be read back: {error}") from None
 
 
-class Rows(NamedTuple):
+@attrs.define(eq=False, weakref_slot=False, on_setattr=attrs.setters.NO_OP)
+class Rows:
     """The content of a table at one time."""
 
     tree: Tree = rowtree.EMPTY
     size: int = 0
     digest: int = 0
     """The sum of the hashes of all texts."""
+    indexes: index.Indexes = _NO_INDEXES
+    """Those that were built so far. A build assigns a new dictionary; nothing else changes."""
 
-    def with_text(self, order: Order, old: str | None, new: str | None) -> Rows:
+    def with_text(self, order: Order, old: str | None, new: str | None, codec: Any) -> Rows:
         size = self.size + (new is not None) - (old is not None)
         tree = rowtree.with_text(self.tree, order, new)
-        return Rows(tree, size, self.digest + _digest(new) - _digest(old))
+        indexes = self.indexes
+        if indexes and (old or new):
+            indexes = index.changed(indexes, codec.fields, order, old, new)
+        return Rows(tree, size, self.digest + _digest(new) - _digest(old), indexes)
 
     def groups(self) -> Iterator[str]:
         """Yield the pairs of key and row as JSON, in groups that depend on the content only."""
@@ -141,9 +153,12 @@ class Rows(NamedTuple):
                 changes[order] = old, text
         if len(changes) == rows.size > 1:
             orders = sorted(changes)
-            return Rows.of_texts(orders, [changes[order][1] for order in orders])
+            rows = Rows.of_texts(orders, [changes[order][1] for order in orders])
+            if self.indexes:
+                rows.indexes = run_steps(index.build_steps(rows.tree, self.indexes, codec.fields))
+            return rows
         for order, (old, text) in changes.items():
-            rows = rows.with_text(order, old, text)
+            rows = rows.with_text(order, old, text, codec)
         return rows
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
 from itertools import chain
+from operator import itemgetter
 from typing import Any, Final
 
 Order = tuple[Any, ...]
@@ -109,3 +110,16 @@ def differing_keys(one: Tree, other: Tree, nodes_max: int) -> set[Order] | None:
         for side in sides
     ]
     return {texts[n][at] for n in (0, 1) for at in texts[n].keys() - texts[1 - n].keys()}
+
+
+def count(tree: Tree, start: Order, stop: Order) -> int:
+    """Return the number of keys from ``start`` to before ``stop``. It adds up whole leaves."""
+    height, keys, children = tree
+    first, last = bisect_left(keys, start), bisect_left(keys, stop)
+    if not height or last < first:
+        return max(0, last - first)
+    inner = children[first + 1 : last]
+    for _ in range(height - 1):
+        inner = tuple(chain.from_iterable(map(itemgetter(2), inner)))
+    edges = [count(children[at], start, stop) for at in {first, last} if at < len(keys)]
+    return sum(map(len, map(itemgetter(1), inner))) + sum(edges)

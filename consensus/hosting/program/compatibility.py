@@ -148,7 +148,7 @@ def _try_loading(findings: Findings) -> None:
 def _keep_states(findings: Findings, index: int) -> None:
     """Let the member load the states that the check has decoded from the snapshot at ``index``."""
     for adapter, state in findings.states.items():
-        adapter.checked_state = index, partial(adapter.state.load, state)
+        adapter.checked_state = index, partial(adapter.state.prepare_load, state)
     findings.states.clear()
 
 

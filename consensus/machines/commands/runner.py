@@ -105,7 +105,10 @@ class CommandRunner:
         # An own ``apply`` and the checking mode need the arguments and the result at once.
         is_direct = not (own.apply or self._adapter.observer.run_command)
         decode = self._resolve_logged if is_direct else None
-        return (yield from self._large.apply_steps(self._apply_one, decode, entries))
+        results = yield from self._large.apply_steps(self._apply_one, decode, entries)
+        if self._adapter.indexes.declared:
+            yield from self._adapter.indexes.steps()
+        return results
 
     def apply_batch(self, entries: Sequence[Entry]) -> list[Any]:
         """Apply entries in one step."""

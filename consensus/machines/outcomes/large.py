@@ -16,7 +16,7 @@ from concurrent.futures import Future
 from functools import partial
 from typing import Any, Final, NamedTuple
 
-from consensus.codec import ValueCodec
+from consensus.codec import TableView, ValueCodec
 from consensus.codec.pieces import LARGE_BYTES as LARGE_BYTES
 from consensus.codec.pieces import is_large as is_large
 from consensus.machines.outcomes.results import (
@@ -154,6 +154,8 @@ class LargeWork:
 
         For a large result, return what lets ``apply_steps`` do that in another thread.
         """
+        if type(result) is TableView:  # it would count as large as its table
+            result = dict(result.items())
         # A query may add a key to a defaultdict while the other thread reads it.
         if self._may_defer and not codec.classes.has_defaults and is_large(result):
             copy = partial(encoded_result, codec=codec) if as_text else copy_result

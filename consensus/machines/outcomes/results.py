@@ -13,8 +13,10 @@ from collections.abc import ItemsView, Iterator, KeysView, ValuesView
 from typing import Any, Final
 
 from consensus.codec import SCALARS, InvalidValue, ValueCodec
+from consensus.codec.columnwise import loads_columnwise
 from consensus.codec.kinds.protocol import copy_slots
 from consensus.codec.state.copying import Copier, deep_copy
+from consensus.codec.table.view import check_view
 from consensus.errors import CommandFailed, OutcomeUnknown, Refused
 from consensus.machines.calls.signatures import MethodTable
 from consensus.machines.outcomes.errors import EXCEPTION_KEY
@@ -39,6 +41,7 @@ def copy_result(value: Any) -> Any:
     """Return a copy of ``value`` that shares no mutable object with the machine's state."""
     if type(value) in SCALARS:
         return value
+    check_view(value)
     try:
         return Copier(_copy_other, obeys_hooks=True).copy(value)
     except MemoryError:
@@ -166,6 +169,7 @@ def raise_error(result: Any, table: MethodTable | None = None) -> None:
 
 def encoded_result(value: Any, codec: ValueCodec) -> dict[str, Any]:
     """Return a result as ``EncodedResult``, or a failure if it has an unsupported type."""
+    check_view(value)
     try:
         return EncodedResult({_ENCODED: codec.dumps(value)})
     except (TypeError, ValueError) as error:
@@ -178,7 +182,7 @@ def decode_result(result: Any, table: MethodTable) -> Any:
     """Return the value of an ``encoded_result``, or raise the error for which ``result`` stands."""
     if isinstance(result, dict) and result.keys() == {_ENCODED}:
         try:
-            return table.codec.loads(result[_ENCODED])
+            return loads_columnwise(table.codec, result[_ENCODED])
         except InvalidValue as error:
             raise InvalidValue(
                 f"the call has run, but in its result {error}. Do not repeat the call: give this "

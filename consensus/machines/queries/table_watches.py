@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Mapping
@@ -17,7 +18,9 @@ from consensus.codec import Table
 from consensus.codec.current import WATCHED, TableUser
 from consensus.codec.pieces import is_large
 from consensus.codec.table import rowtree
-from consensus.codec.table.mapping import Read, current_rows
+from consensus.codec.table.mapping import current_rows
+from consensus.codec.table.parts import Entry, Fields
+from consensus.codec.table.reads import Read, ViewRead
 from consensus.codec.table.rows import Rows
 from consensus.errors import ConsensusError
 from consensus.machines.state.attributes import attributes_of, changed_class_attributes
@@ -154,11 +157,26 @@ class _Watches:
         for key in keys:
             _wake(self._by_key.get((table, (key, None)), set()))
         ordered = sorted(keys)
+        entries = functools.cache(functools.partial(self._changed_entries, ordered, old, new))
         for (other, read), sleepers in self._by_range.items():
             if other != table or read is None or read[1] is None:
                 continue
-            if bisect_left(ordered, read[0]) < bisect_left(ordered, read[1]):
+            found = entries(read.fields, read.with_rows) if type(read) is ViewRead else ordered
+            if bisect_left(found, read[0]) < bisect_left(found, read[1]):
                 _wake(sleepers)
+
+    def _changed_entries(
+        self, keys: list[rowtree.Order], old: Rows, new: Rows, fields: Fields, with_rows: bool
+    ) -> list[Entry]:
+        """Return the old and new entries of the changed rows, or only of those that have moved."""
+        reader = type(self._machine)._raftyard_methods.codec.for_rows().fields
+
+        def entries_in(rows: Rows) -> set[Entry]:
+            texts = ((key, rowtree.find(rows.tree, key)) for key in keys)
+            return {reader.entries([fields], key, text)[0] for key, text in texts if text}
+
+        before, after = entries_in(old), entries_in(new)
+        return sorted(before | after if with_rows else before ^ after)
 
 
 def _wake(sleepers: _Sleepers) -> None:

@@ -132,7 +132,13 @@ class AttributeState:
         """Read a snapshot in steps; return the function that replaces the state with it."""
         if self._own.restore or self._own.restore_steps:
             return (yield from self._adapter.storage.prepare_restore(chunks, position))
-        return functools.partial(self.load, (yield from read_steps(chunks, self._codec())))
+        state = yield from read_steps(chunks, self._codec())
+        return (yield from self.prepare_load(state))
+
+    def prepare_load(self, state: Any) -> Steps[ReplaceState]:
+        """Build the indexes of a decoded snapshot; return the function that loads it."""
+        yield from self._adapter.indexes.steps_for(state)
+        return functools.partial(self.load, state)
 
     def load(self, state: Any) -> None:
         """Replace the state with a decoded snapshot."""

@@ -1,0 +1,140 @@
+"""Reads the values of fields from the text of a row, usually without decoding the row.
+
+The values are those that ``probes`` finds in the decoded row.
+"""
+
+from __future__ import annotations
+
+import enum
+import functools
+import json
+from collections.abc import Collection
+from contextvars import Context
+from datetime import datetime
+from types import NoneType
+from typing import Any, Final
+
+from consensus.codec.kinds import records
+from consensus.codec.reading import decoding
+from consensus.codec.table.parts import FURTHER_TYPES, Entry, FieldPath, Fields, part_of, value_part
+from consensus.codec.table.probes import Access, access_of, value_in
+from consensus.codec.table.rows import SEPARATOR
+from consensus.codec.table.rowtree import Order
+
+SHARED_PARTS_MAX: Final = 4096
+_ORDERED_TAGS: Final = frozenset(
+    {"UUID", "date", "datetime", "timedelta", "Decimal", "bytes", "int", "tuple"}
+    | {kind.__name__ for kind in FURTHER_TYPES}
+)
+_UNORDERED: Final = object()
+_UNKNOWN: Final = object()
+_scan: Final = json.JSONDecoder(object_pairs_hook=tuple).scan_once  # type: ignore[attr-defined]
+"""Returns a *node*, in which a JSON object is a tuple of pairs. A ``dict`` would lose the tag."""
+_UTC_NODE: Final = _scan('{"$":"timezone","$":{"$":"timedelta","$":[0,0,0]}}', 0)[0]
+
+
+class FieldReader:
+    """Reads the rows of one machine.
+
+    Args:
+        codec: the ``ValueCodec`` for its rows.
+    """
+
+    def __init__(self, codec: Any) -> None:
+        self._codec = codec
+        self._shared: dict[Any, Entry] = {}
+        """The parts of recent texts and members of enumerations, so that rows share them."""
+        self._stored_name = functools.lru_cache(maxsize=4096)(self._find_stored_name)
+        self._may_have_order = functools.cache(self._has_ordered_class)
+
+    def entries(self, indexes: Collection[Fields], order: Order, text: str) -> list[Entry]:
+        """Return the entry of a row in each of some indexes."""
+        row = _scan(text, text.index(SEPARATOR) + 1)[0]
+        key = part_of(order)
+        found = []
+        for fields in indexes:
+            entry: Entry = ()
+            for path in fields:
+                node = self._node(row, path)
+                entry += (
+                    value_part(self._decode(text, path)) if node is _UNKNOWN else self._part(node)
+                )
+            found.append(entry + key)
+        return found
+
+    def value(self, text: str, path: FieldPath) -> Any:
+        """Return the value of a field; if it has no order, perhaps another such value."""
+        node = self._node(_scan(text, text.index(SEPARATOR) + 1)[0], path)
+        return self._decode(text, path) if node is _UNKNOWN else self._value(node)
+
+    def is_declared(self, name: str) -> bool:
+        """Return whether a class of the machine has this field."""
+        return name in self._declared_names
+
+    @functools.cached_property
+    def _declared_names(self) -> frozenset[str]:
+        kinds = self._codec.classes.by_name().values()
+        return frozenset(name for kind in kinds for name in records.fields_of(kind))
+
+    def _decode(self, text: str, path: FieldPath) -> Any:
+        # The tables inside this row must not become a part of the running call.
+        return value_in(Context().run(self._codec.loads, text.partition(SEPARATOR)[2]), path)
+
+    def _node(self, node: Any, path: FieldPath) -> Any:
+        """Return the node of a field; ``_UNKNOWN`` if only the decoded row can tell its value."""
+        for name in path:
+            if type(node) is not tuple:
+                return None
+            if len(node) != 2 or not node[0][0] == node[1][0] == "$":
+                node = dict(node).get(name)
+            elif place := self._stored_name(node[0][1], name):
+                if (node := dict(node[1][1]).get(*place)) is _UNKNOWN:
+                    break
+            else:
+                return _UNKNOWN
+        return node
+
+    def _part(self, node: Any) -> Entry:
+        if type(node) is tuple and len(node) == 2 and node[0][0] == node[1][0] == "$":
+            tag, content = node[0][1], node[1][1]
+            if tag == "datetime" and content[1] == _UTC_NODE:
+                return 7, datetime.fromisoformat(content[0]) - datetime.min
+            if type(content) not in (str, int) or not tag.startswith("class "):
+                return value_part(self._value(node))
+        elif type(node) is not str:
+            return value_part(self._value(node))
+        if (part := self._shared.get(node)) is None:
+            if len(self._shared) >= SHARED_PARTS_MAX:
+                self._shared.clear()
+            part = self._shared[node] = value_part(self._value(node))
+        return part
+
+    def _value(self, node: Any) -> Any:
+        if type(node) is not tuple:
+            return node
+        is_tagged = len(node) == 2 and node[0][0] == node[1][0] == "$"
+        if is_tagged and self._may_have_order(node[0][1]):
+            return Context().run(self._decoded, node)
+        return _UNORDERED
+
+    def _decoded(self, node: Any) -> Any:
+        if type(node) is tuple:
+            return self._codec.object_of([(name, self._decoded(item)) for name, item in node])
+        return [*map(self._decoded, node)] if type(node) is list else node
+
+    def _find_stored_name(self, tag: str, name: str) -> tuple[str, Any] | None:
+        """Return the name of a field in a record's content, and the node if it is absent there."""
+        if tag.partition(" ")[0] not in ("class", "record", "object"):
+            return None
+        kind = decoding.class_of_tag(self._codec, tag)
+        if not self._codec.is_record(kind) or access_of(kind, name) is not Access.ATTRIBUTE:
+            return None
+        layout = records.layout_of(kind)
+        if name in layout.present_names:
+            return None
+        return layout.stored_names.get(name, name), _UNKNOWN if name in layout.fields else None
+
+    def _has_ordered_class(self, tag: str) -> bool:
+        if tag.partition(" ")[0] not in decoding.CLASS_FAMILIES:
+            return tag in _ORDERED_TAGS
+        return issubclass(decoding.class_of_tag(self._codec, tag), tuple | enum.Enum | NoneType)
