@@ -47,14 +47,12 @@ MISSED_WRITES_TIMEOUT_S: Final = 10.0
 FURTHER_ANSWERS_S: Final = 1.0
 """The isolation continues for the calls that were sent just after the first, with other keys."""
 
-AIMED_WRITES_MAX: Final = 4
-AIMED_WRITES_S: Final = 0.5
-"""A member that receives nothing passes on no writes after its election timeout."""
+HELD_WRITES_MAX: Final = 4
+HOLDING_S: Final = 3.0
+"""How long a fault waits until the workload has drawn a write of each method."""
 
 PAUSED_WAIT_S: Final = 4.0
 """The limit of each wait during a pause. A system without failover has no writes then."""
-
-DRAIN_S: Final = 2.0
 
 REDIRECT_INTERVAL_S: Final = 0.25
 POLL_S: Final = 0.05
@@ -105,8 +103,10 @@ class ErrorPaths:
 
         # The present wait.
         self._awaited: set[_Route] = set()
-        self._exclusive: set[_Route] | None = None
-        """While writes are aimed, only these routes get a call, and each gets one."""
+        self._to_hold: set[_Route] = set()
+        self._held: set[int] = set()
+        """The operations that ``send_writes`` keeps back until its fault has started."""
+        self._released = asyncio.Event()
         self._reads_count = True
         self._last_ended: dict[_Route, Operation] = {}
         self._answered: set[_Route] = set()
@@ -119,8 +119,14 @@ class ErrorPaths:
         self._may_write[operation.method] = operation.may_write
         self._sent_s[request.route] = time.monotonic()
         self._failed_keys.sent(operation)
-        if self._exclusive:
-            self._exclusive.discard(request.route)
+        if request.route in self._to_hold:
+            self._to_hold.remove(request.route)
+            self._held.add(operation.id)
+
+    async def wait_if_held(self, operation: Operation) -> None:
+        if operation.id in self._held:
+            await self._released.wait()
+            self._open[operation.id].sent_s = time.monotonic()
 
     def left_open(self, operation: Operation) -> None:
         if request := self._open.get(operation.id):
@@ -169,8 +175,8 @@ class ErrorPaths:
 
     def admits(self, member: str, method: str, reads: bool) -> bool:
         """Return whether a member may get a further call beside its open requests."""
-        if self._exclusive is not None:
-            return _Route(member, method) in self._exclusive
+        if _Route(member, method) in self._to_hold:
+            return True
         since, is_isolated = self._last_change(member)
         # Requests from before may hang for good, and must not keep new calls away.
         requests = [
@@ -199,29 +205,30 @@ class ErrorPaths:
     async def send_writes(
         self, members: Sequence[str], start_fault: Callable[[], Awaitable[None]]
     ) -> list[str]:
-        """Start a fault, and at once send a write of each method to these members.
+        """Keep back a write of each method for these members, start a fault, and send them all.
 
-        All other calls are left out meanwhile, because the fault could block their clients.
+        After the start it would be too late to draw them, because the fault blocks the clients.
 
         Returns:
             The methods that were sent.
         """
         writes = {route for route in self._routes(members) if self._may_write[route.method]}
-        unsent: set[_Route] = set()
 
         def missing() -> set[_Route]:
-            return set(unsent) if len(writes - unsent) < AIMED_WRITES_MAX else set()
+            return set(self._to_hold) if len(self._held) < HELD_WRITES_MAX else set()
 
-        self._exclusive = unsent
+        self._released = asyncio.Event()
+        self._to_hold = set(writes)
         try:
-            await _until(lambda: all(request.is_late for request in self._open.values()), DRAIN_S)
+            await self._wait(missing, HOLDING_S)
+            methods = sorted({route.method for route in writes - self._to_hold})
+            self._to_hold = set()
             await start_fault()
-            unsent.update(writes)
-            self._sent_s.clear()
-            await self._wait(missing, AIMED_WRITES_S)
         finally:
-            self._exclusive = None
-        return sorted({route.method for route in writes - unsent})
+            self._to_hold = set()
+            self._held = set()
+            self._released.set()
+        return methods
 
     async def send_late_reads(self, members: Sequence[str]) -> None:
         """Let these paused members miss writes, and then send them a read of each method."""

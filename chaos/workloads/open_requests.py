@@ -108,6 +108,7 @@ class OwnApiProcess(Process[Any]):
                 async with limit:
                     client = idle.pop() if idle else await self._connect(address, self._limit_s)
                     _request_client.set(client)
+                    await self._paths.wait_if_held(operation)
                     await send(operation)
             except TimeoutError:
                 if not limit.expired():

@@ -266,11 +266,7 @@ class Several(SetupOnlyOnce):
         self.ignore = IgnoredError(*parts).add
         self.refuse = TimeoutAsRefusal(*parts).add
         self.retry = RetryWithoutKey(*parts).add
-        self.read_at_leader = LeaderReadsLocally(*parts).read
-
-    def read(self, name):
-        reader = self.reader  # A restarted member lacks it.
-        return self.read_at_leader(name) if name == "add" else reader(name)
+        self.peek = LeaderReadsLocally(*parts).read
 
 
 DEFECTS = {

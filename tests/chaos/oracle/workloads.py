@@ -337,7 +337,7 @@ class Adding(ProgramWorkload):
 
 
 class AddingToSeveral(Adding):
-    """The clients of ``services.Several``. Each name is that of its method."""
+    """The clients of ``services.Several``. Each name is that of the method that writes it."""
 
     model = f"{__name__}:AddingToSeveral.Expected"
     names = ("add", "ignore", "refuse", "retry")
@@ -345,8 +345,9 @@ class AddingToSeveral(Adding):
     def draw(self, process):
         name = process.rng.choice(self.names)
         if process.rng.random() < 0.4:
-            return Call("read", {"name": name}, name, reads=True)
+            return Call("peek" if name == "add" else "read", {"name": name}, name, reads=True)
         return Call(name, {"name": name, "amount": process.rng.randint(1, 10**6)}, name)
 
     class Expected(Adding.Expected):
         ignore = refuse = retry = Adding.Expected.add
+        peek = Adding.Expected.read

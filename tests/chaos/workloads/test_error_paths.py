@@ -146,23 +146,19 @@ async def test_a_member_must_answer_a_failed_key_again(tmp_path, monkeypatch, af
     assert all("for the key 'ann'" in text for text in texts)
 
 
-async def test_a_fault_is_followed_by_one_write_of_each_method_and_nothing_else(
-    tmp_path, monkeypatch
-):
-    monkeypatch.setattr("chaos.workloads.error_paths.AIMED_WRITES_S", 60)
+async def test_a_write_of_each_method_is_kept_back_until_a_fault_has_started(tmp_path, monkeypatch):
+    monkeypatch.setattr("chaos.workloads.error_paths.HOLDING_S", 60)
     async with running(tmp_path / "history") as workload:
-        recorder = workload.setting.recorder
 
         async def start_fault():
-            recorder.fault("net.partition", "start", ["n1"])
+            workload.setting.recorder.fault("net.partition", "start", ["n1"])
+            workload.delay_s["n1"] = 0.01
 
         methods = await error_paths_of(workload).send_writes(["n1"], start_fault)
-        recorder.fault("net.partition", "end", ["n1"])
     history = read_history(tmp_path / "history")
-    start, end = (fault.t for fault in history.faults)
-    sent = [(call.node, call.method) for call in history.operations if start < call.start < end]
+    earlier = [call for call in history.operations if call.start < history.faults[0].t]
     assert methods == ["add", "pop", "put"]
-    assert sorted(sent) == [("n1", method) for method in methods]
+    assert {call.method for call in earlier if call.output == 0.01} >= set(methods)
 
 
 @pytest.mark.parametrize(
