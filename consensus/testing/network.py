@@ -1,4 +1,4 @@
-"""Connects members of one process through socket pairs, which a test can cut or delay."""
+"""Connects members of one process through socket pairs, which a test can cut or disturb."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import ssl
 import threading
 import time
 from collections.abc import Callable, Collection
-from typing import Final
+from typing import Final, cast
 
 from consensus.launcher.ports import HOST
 from consensus.runtime.net.addresses import join_address
@@ -33,6 +33,8 @@ class LocalNetwork:
         """The members on one side of the partition."""
         self.delays_s: dict[str, float] = {}
         """How long the data from and to a member wait; see ``delay``."""
+        self.silent: frozenset[tuple[str, str]] = frozenset()
+        """The senders and receivers between which no data arrive; see ``silence``."""
         self._lock = threading.Lock()
         self._ports: dict[str, LocalPort] = {}
         self._links: dict[socket.socket, set[str]] = {}
@@ -82,6 +84,18 @@ class LocalNetwork:
                 self._cut(lambda ends: name in ends)
             self.delays_s[name] = delay_s
 
+    def silence(self, directions: Collection[tuple[str, str]]) -> None:
+        """Hold back the data from each sender to its receiver, until a later call omits the pair.
+
+        The connections stay open, as with lost packets. The receiver just does not read them.
+        """
+        with self._lock:
+            changed = self.silent.symmetric_difference(directions)
+            self.silent = frozenset(directions)
+            for receiver in {receiver for _, receiver in changed}:
+                if port := self._ports.get(self.address(receiver)):
+                    port.follow_silence()
+
     def attach(self, port: LocalPort) -> None:
         with self._lock:
             if not port.is_detached:
@@ -96,7 +110,8 @@ class LocalNetwork:
             self._ports.pop(self.address(name), None)
             self._cut(lambda ends: name in ends)
 
-    def connect(self, source: str, address: str) -> socket.socket:
+    def connect(self, source: str, address: str) -> tuple[socket.socket, str]:
+        """Return a new connection, and the member at its other end."""
         with self._lock:
             port = self._ports.get(address)
             is_attached = self.address(source) in self._ports
@@ -108,8 +123,8 @@ class LocalNetwork:
                 near_end, (far_end, far) = far, socket.socketpair()
                 for pair in (near_end, far_end.dup()), (far_end, near_end.dup()):
                     threading.Thread(target=self._relay, args=(*pair, ends), daemon=True).start()
-            port.receive(far)
-            return near
+            port.receive(far, sender=source)
+            return near, port.name
 
     def _delay_s(self, ends: set[str]) -> float:
         return max(self.delays_s.get(name, 0) for name in ends)
@@ -141,6 +156,9 @@ class LocalPort:
         self.is_detached = False
         self._network = network
         self._tasks: set[asyncio.Task[None]] = set()
+        self._senders: dict[asyncio.Transport, str] = {}
+        """The member at the other end of each connection."""
+        self._unread: set[asyncio.Transport] = set()
 
     def accept_peers(self, accepted: Accepted) -> None:
         self._accepted = accepted
@@ -148,15 +166,42 @@ class LocalPort:
         self._network.attach(self)
 
     async def connect_peer(self, address: str) -> Streams:
-        return await asyncio.open_connection(sock=self._network.connect(self.name, address))
+        connection, peer = self._network.connect(self.name, address)
+        reader, writer = await asyncio.open_connection(sock=connection)
+        self._senders[cast(asyncio.Transport, writer.transport)] = peer
+        self._pause_silent()
+        return reader, writer
 
-    def receive(self, connection: socket.socket, tls: ssl.SSLContext | None = None) -> None:
+    def follow_silence(self) -> None:
+        """Let the connections follow ``LocalNetwork.silent``; called in another thread."""
+        with contextlib.suppress(RuntimeError):  # the member was stopped
+            self._loop.call_soon_threadsafe(self._pause_silent)
+
+    def _pause_silent(self) -> None:
+        for transport, sender in list(self._senders.items()):
+            if transport.is_closing():
+                del self._senders[transport]
+                self._unread.discard(transport)
+            elif (sender, self.name) in self._network.silent:
+                self._unread.add(transport)
+                transport.pause_reading()
+            elif transport in self._unread:
+                self._unread.remove(transport)
+                transport.resume_reading()
+
+    def receive(
+        self, connection: socket.socket, tls: ssl.SSLContext | None = None, sender: str = ""
+    ) -> None:
         """Accept a connection; called in another member's thread."""
 
         async def accept() -> None:
             protocol = asyncio.StreamReaderProtocol(asyncio.StreamReader(), self._accepted)
             with contextlib.suppress(OSError):  # the handshake has failed
-                await self._loop.connect_accepted_socket(lambda: protocol, connection, ssl=tls)
+                transport, _ = await self._loop.connect_accepted_socket(
+                    lambda: protocol, connection, ssl=tls
+                )
+                self._senders[transport] = sender
+                self._pause_silent()
 
         def start() -> None:
             task = asyncio.create_task(accept())

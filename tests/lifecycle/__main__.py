@@ -14,19 +14,16 @@ import sys
 import time
 import traceback
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from concurrent.futures import FIRST_COMPLETED, Future, ProcessPoolExecutor, wait
 from typing import NamedTuple
 
-from consensus.codec.kinds.classes import ClassTable
 from consensus.testing.lifecycle import Lifecycle
 from consensus.testing.lifecycle.registry import OPERATIONS
 from consensus.testing.lifecycle.search import PATIENCE_S, SEEDS_PER_EXAMPLES
 from tests.lifecycle import refactorings
 from tests.lifecycle.machines import subjects
 from tests.lifecycle.switches.search import Switches
-
-Classes = dict[str, type]
 
 HANG_S = 900
 REFACTORING_EVERY = 10
@@ -99,23 +96,6 @@ def run_seed(seed: int, options: argparse.Namespace) -> Report:
         faulthandler.cancel_dump_traceback_later()
 
 
-def remember_classes() -> None:
-    """Search the classes of each machine once. Else that takes a third of the time of a history."""
-
-    def remembering(search: Callable[[ClassTable], Classes]) -> Callable[[ClassTable], Classes]:
-        found: dict[type, Classes] = {}
-
-        def search_once(table: ClassTable) -> Classes:
-            if table.machine not in found:
-                found[table.machine] = search(table)
-            return dict(found[table.machine])
-
-        return search_once
-
-    ClassTable._collect = remembering(ClassTable._collect)
-    ClassTable._collect_ordinary = remembering(ClassTable._collect_ordinary)
-
-
 def seed_range(text: str) -> range:
     first, _, last = text.partition("..")
     return range(int(first), int(last or first) + 1)
@@ -183,8 +163,6 @@ def main() -> int:
     if not (options.seeds or options.from_commit):
         parser.error("give --seeds or --from-commit")
     logging.disable(logging.CRITICAL)
-    if options.switches:
-        remember_classes()
     began_s, reports = time.monotonic(), []
     for report in run_all(options):
         reports.append(report)

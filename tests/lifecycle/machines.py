@@ -24,6 +24,7 @@ from consensus import (
 from consensus.testing.lifecycle import Subject
 from statemachines import Counter, Database, Locks, Map, Queue, SqliteMachine
 from tests.lifecycle import host_machines, slow_queries, transactions  # noqa: F401  (operations)
+from tests.lifecycle.shop import Shop
 
 
 class Kind(enum.Enum):
@@ -337,4 +338,5 @@ def subjects() -> list[Subject]:
         Subject(ledger(2), earlier=ledger(1), rolling=False, arguments=plain),
         *host_machines.subjects(),
         slow_queries.subject(),
+        Subject(Shop),
     ]

@@ -1,17 +1,21 @@
-"""Arguments that earlier commands have returned, and commands that never succeed."""
+"""Arguments that earlier commands have returned, and what a test reports."""
 
 from __future__ import annotations
 
+import logging
 import time
 import warnings
 from dataclasses import dataclass
+from functools import cached_property
+from ipaddress import IPv4Network
 from uuid import UUID
 
 import pytest
 
 from consensus import MethodMachine, command, context
-from consensus.testing.lifecycle import check_lifecycle
+from consensus.testing.lifecycle import History, Setup, Step, check_lifecycle
 from consensus.testing.lifecycle.registry import OPERATIONS
+from consensus.testing.lifecycle.values import canonical
 
 pytestmark = pytest.mark.slow
 
@@ -58,3 +62,41 @@ def test_a_command_that_never_succeeds_is_reported_and_fails_no_test(action) -> 
     (warning,) = [each for each in reported if "never succeeded" in str(each.message)]
     assert "untested: open." in str(warning.message)
     assert warning.filename == __file__
+
+
+@dataclass
+class Range:
+    end: int
+
+    @cached_property
+    def size(self) -> int:
+        return self.end + 1
+
+
+class Lazy:
+    def __init__(self, end: int) -> None:
+        self.end = end
+
+    @property
+    def size(self) -> int:
+        return vars(self).setdefault("_size", self.end + 1)
+
+    def __getstate__(self) -> dict[str, int]:
+        return {"end": self.end}
+
+
+@pytest.mark.parametrize(
+    ("kind", "attribute"), [(Range, "size"), (Lazy, "size"), (IPv4Network, "broadcast_address")]
+)
+def test_a_cached_attribute_does_not_change_a_value(kind, attribute) -> None:
+    getattr(used := kind(1), attribute)
+    assert canonical(used) == canonical(kind(1)) != canonical(kind(2))
+
+
+@pytest.mark.parametrize("level", [logging.WARNING, logging.INFO])
+def test_members_log_only_if_the_program_asks_for_more_than_warnings(level, caplog) -> None:
+    step = Step("command", machine="Door", method="open", arguments={}, timeout_s=30)
+    with caplog.at_level(level, "consensus"):
+        check_lifecycle(Door, replay=History(Setup(), [step]))
+        assert logging.getLogger("consensus").level == level
+    assert ("a command raised an exception" in caplog.text) == (level == logging.INFO)

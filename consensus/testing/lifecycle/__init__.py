@@ -10,10 +10,12 @@
 
 from __future__ import annotations
 
+import contextlib
+import logging
 import sys
 import warnings
 from collections import Counter
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Any
 
 from consensus.testing.lifecycle.arguments import Strategies
@@ -48,7 +50,8 @@ def check_lifecycle(
 ) -> None:
     """Run a machine through random calls, faults and operations, and check the guarantees.
 
-    A warning names the commands that never succeeded. It does not fail the test.
+    A warning names the commands that never succeeded. It does not fail the test. The members log
+    nothing unless the level is ``INFO`` or lower, as with pytest's ``--log-level=INFO``.
 
     The test has these limits:
 
@@ -60,6 +63,8 @@ def check_lifecycle(
     - The test does not call ``tick`` and migrations, which the members propose themselves.
     - If the members cannot decide about a failed command because one has restarted or is gone, the
       test skips that command, as an operator would. It starts an absent member for a vote.
+    - It does not check the timers of a history in which it has skipped a command, and does not wait
+      for a timer that is more than 400 days away.
     - The election timeout is 250 ms, and up to six times as long on a host with a high load
       average.
     - The files are in ``/dev/shm`` unless ``TMPDIR`` is set.
@@ -88,10 +93,12 @@ def check_lifecycle(
     lifecycle = Lifecycle(subject, without=without, **options)
     counts = Counter[str]()
     for seed in seeds if replay is None else [None]:
-        result = lifecycle.replay(replay) if replay else lifecycle.explore(seed or 0, steps)
+        with _without_log_lines():
+            result = lifecycle.replay(replay) if replay else lifecycle.explore(seed or 0, steps)
+            if result.violation is not None and not replay:
+                result = lifecycle.shrink(result, shrink_s)
         if result.violation is not None:
             found = "" if replay else f"Seed {seed} has found it. "
-            result = result if replay else lifecycle.shrink(result, shrink_s)
             raise AssertionError(
                 f"{result.violation}\n\n{found}To run the steps again, pass\n\n"
                 f"replay={result.history}"
@@ -99,6 +106,17 @@ def check_lifecycle(
         counts.update(result.counts)
     if counts and replay is None:
         _report_untested(subject, counts)
+
+
+@contextlib.contextmanager
+def _without_log_lines() -> Iterator[None]:
+    """Drop the members' warnings about the faults, unless the program logs more than warnings."""
+    with contextlib.ExitStack() as cleanup:
+        for logger in map(logging.getLogger, ("consensus", "statemachines")):
+            if logger.getEffectiveLevel() >= logging.WARNING:
+                cleanup.callback(logger.setLevel, logger.level)
+                logger.setLevel(logging.CRITICAL + 1)
+        yield
 
 
 def _report_untested(subject: Subject, counts: Counter[str]) -> None:

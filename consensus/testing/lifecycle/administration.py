@@ -10,7 +10,7 @@ from consensus import errors
 from consensus.group.node import Node
 from consensus.problems import Code, Problem
 from consensus.testing.lifecycle.history import Violation
-from consensus.testing.lifecycle.invariants import check_invariants
+from consensus.testing.lifecycle.invariants import check_invariants, wait_for_timers
 from consensus.testing.lifecycle.records import Backup
 from consensus.testing.lifecycle.registry import Choices, Work, operation
 from consensus.testing.lifecycle.run import TIMEOUT_S, MemberState, Run, Skip
@@ -216,7 +216,9 @@ def upgrade_group(run: Run) -> None:
     has_earlier = any(each.earlier for each in run.members.values())
     if not (has_earlier and _has_releases(run, rolling=False)):
         raise Skip
+    run.timeline.stand_still()
     run.settle()
+    wait_for_timers(run)  # or some members would run one with each release
     label = _label(run, earlier=False)
     needs_switch = label != _label(run, earlier=True)
     if needs_switch:

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import inspect
 import math
-import types
 import typing
 import warnings
 from collections.abc import Callable, Mapping, Sequence
@@ -13,6 +11,13 @@ from typing import Any, Final
 
 from consensus.codec.kinds.models import is_model
 from consensus.errors import ConfigError
+from consensus.runtime.annotations import (
+    alternatives_of,
+    hints_of,
+    signature_of,
+    unaliased,
+    written_annotations,
+)
 from consensus.runtime.extras import needs_extra
 
 with needs_extra("testing"):
@@ -82,13 +87,10 @@ class Examples:
         if isinstance(given, st.SearchStrategy):
             self._strategy = given
             return
-        parameters = dict(list(inspect.signature(function).parameters.items())[1:])
+        parameters = dict(list(signature_of(function).parameters.items())[1:])
         if unknown := given.keys() - parameters.keys():
             raise ConfigError(f"{function.__qualname__} has no argument {min(unknown)!r}")
-        try:
-            hints = typing.get_type_hints(function)
-        except (NameError, TypeError):
-            hints = {}
+        hints = hints_of(function)
         strategies = dict(given)
         for name, parameter in parameters.items():
             if name in given or parameter.kind in (parameter.VAR_POSITIONAL, parameter.VAR_KEYWORD):
@@ -143,8 +145,8 @@ def of_argument(name: str, strategy: st.SearchStrategy[Any]) -> st.SearchStrateg
 
 
 def _alternatives(hint: Any) -> tuple[Any, ...]:
-    is_union = typing.get_origin(hint) in (typing.Union, types.UnionType)
-    kinds = typing.get_args(hint) if is_union else (hint,)
+    # The program may have registered a strategy for a ``NewType``.
+    kinds = (hint,) if isinstance(hint, typing.NewType) else alternatives_of(unaliased(hint))
     return tuple(Any if kind is object else kind for kind in kinds)
 
 
@@ -176,7 +178,7 @@ def _strategy_of_kind(kind: Any) -> st.SearchStrategy[Any]:
 
 
 def _is_record(kind: type) -> bool:
-    return any(inspect.get_annotations(base) for base in kind.__mro__)
+    return any(written_annotations(base) for base in kind.__mro__)
 
 
 @st.composite
@@ -184,8 +186,8 @@ def _records(draw: st.DrawFn, record: type) -> Any:
     try:
         return draw(st.from_type(record))  # the program may have registered a strategy
     except hypothesis.errors.InvalidArgument:  # Hypothesis has no values for a field with ``Any``
-        hints = typing.get_type_hints(record)
-        names = hints if issubclass(record, dict) else inspect.signature(record).parameters
+        hints = hints_of(record)
+        names = hints if issubclass(record, dict) else signature_of(record).parameters
         fields = {name: _strategy_of(hints[name]) for name in names if name in hints}
         return record(**draw(st.fixed_dictionaries(fields)))
 

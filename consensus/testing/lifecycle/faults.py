@@ -8,6 +8,7 @@ from consensus.group.durable import CHECKPOINT_FILE
 from consensus.testing import disks
 from consensus.testing.lifecycle.registry import Choices, operation
 from consensus.testing.lifecycle.run import TOLERATED_DELAY, MemberState, Run, Skip
+from consensus.testing.lifecycle.timers import next_timer_ms
 
 _DOWN: Final = [False, False, True]
 
@@ -77,6 +78,28 @@ def partition(run: Run, member: int | str = 0, size: int = 1) -> None:
     run.faults[""] = "partition"
 
 
+@operation(
+    2,
+    member=Choices.member_or_leader,
+    direction=["to", "from"],
+    peer=[None, None, 0, 1],
+)
+def silence(
+    run: Run, member: int | str = 0, direction: str = "to", peer: int | None = None
+) -> None:
+    """Let no data arrive that go "to" a member or come "from" it. Its connections stay open.
+
+    With ``peer``, that affects only its link to one of the other members.
+    """
+    name = run.member(member).name
+    if not (others := [each for each in run.members if each != name]):
+        raise Skip
+    if peer is not None:
+        others = [others[peer % len(others)]]
+    run.silence({(other, name) if direction == "to" else (name, other) for other in others})
+    run.faults[""] = "silence"
+
+
 @operation(1, member=Choices.member_or_leader, share=[0.02, 0.04, 0.1, 0.6])
 def slow_link(run: Run, member: int | str = 0, share: float = 0.04) -> None:
     """Delay the data from and to a member by a share of the election timeout."""
@@ -85,9 +108,9 @@ def slow_link(run: Run, member: int | str = 0, share: float = 0.04) -> None:
 
 @operation(12)
 def heal(run: Run) -> None:
-    """End the partition, or else the delays with which a member cannot work."""
-    if run.faults.pop("", None):
-        run.group.heal(wait=False)
+    """End the partition and the silence, or else the delays with which a member cannot work."""
+    if "" in run.faults:
+        run.heal()
         return
     if not (slow := [name for name, share in run.delays.items() if share > TOLERATED_DELAY]):
         raise Skip
@@ -139,8 +162,24 @@ def damage_state(run: Run, member: int = 0) -> None:
 @operation(1.5, seconds=[1, 2, 5])
 def advance_clock(run: Run, seconds: float = 1) -> None:
     """Advance the time of commands. Expiries become due, and the members compare their states."""
-    run.group.clock.advance(seconds)
-    run.times.append(run.group.clock.now())
+    run.timeline.advance(seconds)
+
+
+@operation(20, speed=[1, 1, 5])
+def let_time_flow(run: Run, speed: float = 1) -> None:
+    """Advance the time of commands during the other steps, by ``speed`` seconds in each second."""
+    if run.timeline.is_flowing:
+        raise Skip
+    run.timeline.flow(speed)
+
+
+@operation(2, member=Choices.member)
+def reach_timer(run: Run, member: int = 0) -> None:
+    """Advance the time of commands to the next timer that a member knows."""
+    due_ms = run.replica(run.member(member))._run(next_timer_ms)
+    if due_ms is None or not run.timeline.can_reach(due_ms):
+        raise Skip
+    run.timeline.advance_to(due_ms)
 
 
 @operation(0.7)

@@ -18,6 +18,7 @@ GUARANTEES: Final = {
     7: "nobody else has a grant while its holder may rely on it",
     8: "streams never go back, and end only for a documented reason",
     9: "members report differences, and only differences",
+    10: "a timer runs once, when it is due",
 }
 
 

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import contextlib
 import re
+from collections import Counter
 from collections.abc import Mapping
 from functools import partial
 
 from consensus import errors
 from consensus.calls.wakeups import IN_LINE
+from consensus.problems import Code, Problem
 from consensus.testing.lifecycle.calls import attempt, prepare, target_of
 from consensus.testing.lifecycle.history import Violation
 from consensus.testing.lifecycle.model import state_hashes
@@ -17,19 +19,22 @@ from consensus.testing.lifecycle.registry import INVARIANTS, invariant
 from consensus.testing.lifecycle.replay import ModelReplay, matches
 from consensus.testing.lifecycle.run import TIMEOUT_S, MemberState, Run, Skip
 from consensus.testing.lifecycle.subject import Subject
+from consensus.testing.lifecycle.timers import name_of, next_timer_ms, pending_timers
 
 
 class _LogHasGrown(Exception):
     """A member has applied a command that the models have not received."""
 
 
-def check_invariants(run: Run) -> None:
+def check_invariants(run: Run) -> ModelReplay:
     """End all faults, read every member, and check the group against the models."""
+    run.timeline.stand_still()
     for extension in run.extensions.values():
         extension.end()
     run.settle()
     for extension in run.extensions.values():
         extension.conclude()
+    wait_for_timers(run)
     for member in run.members.values():
         for subject in run.subjects.values():
             read_machine(run, member, subject)
@@ -39,10 +44,35 @@ def check_invariants(run: Run) -> None:
             for name, subject in run.subjects.items():
                 model = run.new_model(subject)
                 models[name] = cleanup.enter_context(contextlib.closing(model))
-            replay = ModelReplay(run.records, models, run.times)
+            replay = ModelReplay(run.records, models, run.timeline.times)
             for check in INVARIANTS:
                 check(run, replay)
-            return run.check_members()
+            run.check_members()
+            return replay
+
+
+def check_pending_timers(run: Run, replay: ModelReplay) -> None:
+    """Advance the time until the pending timers are due, and check the group again.
+
+    The first check is needed too, because timers often delete a part of the state.
+    """
+    pending = [each for model in replay.models.values() for each in model.timers.pending]
+    if times_ms := [each.latest_ms for each in pending if run.timeline.can_reach(each.latest_ms)]:
+        run.timeline.advance_to(max(times_ms))
+        check_invariants(run)
+
+
+def wait_for_timers(run: Run) -> None:
+    """Wait until no member has a timer that is due. The time must stand still."""
+
+    def due() -> str:
+        for name, replica in list(run.group.replicas.items()):
+            due_ms = replica._run(next_timer_ms)
+            if due_ms is not None and due_ms <= run.group.clock.now_ms():
+                return f"{name} has a timer that is due"
+        return ""
+
+    run.until(10, "timer does not run", due)
 
 
 def read_machine(run: Run, member: MemberState, subject: Subject) -> None:
@@ -93,19 +123,58 @@ def an_absent_member_prevents_no_backup(run: Run, replay: ModelReplay) -> None:
         run.until(4, "no backup beside an absent member", save)
 
 
-@invariant
-def states_agree_with_the_model(run: Run, replay: ModelReplay) -> None:
-    def behind(member: MemberState) -> str:
+def _wait_applied(run: Run, member: MemberState, index: int) -> None:
+    def behind() -> str:
         replica = run.group.replicas[member.name]
-        if replica.status().applied_index < replay.last_index:
+        if replica.status().applied_index < index:
             replica.wait_ready(TIMEOUT_S)
-            return f"{member.name} has not applied index {replay.last_index}"
+            return f"{member.name} has not applied index {index}"
         return ""
 
+    run.until(4, "group does not recover", behind)
+
+
+@invariant
+def timers_agree_with_the_model(run: Run, replay: ModelReplay) -> None:
+    """Each run had a due timer, each member has all other timers, and none of those is due."""
+    models = [model.timers for model in replay.models.values()]
+    if run.records.skipped or not all(timers.are_known for timers in models):
+        return  # the model cannot tell what a skipped command has left
+    for timers in models:
+        if timers.wrong_runs:
+            raise Violation(10, "timer runs early or again", timers.wrong_runs[0])
+    pending = [each for timers in models for each in timers.pending]
+    expected = Counter(name_of(each.timer) for each in pending)
+
+    def compare(member: MemberState) -> str:
+        found = run.group.replicas[member.name]._run(pending_timers)
+        check_log(run, replay)
+        if found is None:
+            return f"{member.name} runs a timer"
+        if lost := expected - found:
+            raise Violation(10, "lost timer", f"{member.name} lacks {min(lost)}")
+        if surplus := found - expected:
+            raise Violation(10, "surplus timer", f"{member.name} still has {min(surplus)}")
+        return ""
+
+    def overdue() -> str:
+        check_log(run, replay)
+        now_ms = run.group.clock.now_ms()
+        return ", ".join(name_of(each.timer) for each in pending if each.latest_ms <= now_ms)
+
+    for member in list(run.members.values()):
+        _wait_applied(run, member, replay.last_index)
+        run.until(10, "timer does not run", partial(compare, member))
+    if not run.records.first_index:  # a restore postpones timers
+        run.until(10, "timer does not run", overdue)
+
+
+@invariant
+def states_agree_with_the_model(run: Run, replay: ModelReplay) -> None:
     expected = {name: state_hashes(model.machine) for name, model in replay.models.items()}
     is_upgraded = run.records.upgraded_after is not None
     for member in list(run.members.values()):
-        run.until(4, "group does not recover", partial(behind, member))
+        _wait_applied(run, member, replay.last_index)
         if member.earlier and is_upgraded:  # its class may have other attributes than the model's
             continue
         found = member_hashes(run, member)
@@ -166,7 +235,15 @@ def equal_members_report_no_problem(run: Run, replay: ModelReplay) -> None:
 
 
 def problems(run: Run) -> str:
-    """Return the problems that the members report, except those about absent members."""
+    """Return the problems that the members report, except for absent members and failed timers.
+
+    The command of a timer may raise an exception, like any command with random arguments.
+    """
     found = [(name, replica.status().problems) for name, replica in run.group.replicas.items()]
-    reported = [f"{name}: {text}" for name, texts in found for text in texts]
+    reported = [
+        f"{name}: {text}"
+        for name, texts in found
+        for text in texts
+        if Problem.of(text).code is not Code.TIMER_FAILING
+    ]
     return "; ".join(it for it in reported if {*re.findall(r"\w+", it)}.isdisjoint(run.absent))

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import copy
 import functools
-import inspect
 import tempfile
 from collections.abc import Callable, Hashable, Mapping
 from datetime import datetime
@@ -12,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from consensus import context
+from consensus.codec.current import WATCHED, TableUser
 from consensus.group.checks.hashing import complete_steps
 from consensus.machines.adapter import adapter_of
 from consensus.machines.calls.encoding import decode_call
@@ -20,11 +20,14 @@ from consensus.machines.outcomes.errors import UncertainFailure
 from consensus.machines.outcomes.results import ErrorResult, decode_result
 from consensus.machines.running import running_command
 from consensus.machines.timers.pending import CHANGE
+from consensus.runtime.annotations import signature_of
 from consensus.runtime.releases import Release
 from consensus.statemachine import NodeContext, StateMachine, read_chunks, run_steps
+from consensus.testing.lifecycle.classes import remember_classes
 from consensus.testing.lifecycle.records import Answer, RecordedCall
 from consensus.testing.lifecycle.subject import Release as MachineRelease
 from consensus.testing.lifecycle.subject import Subject, create, derive
+from consensus.testing.lifecycle.timers import ExpectedTimers
 from consensus.testing.lifecycle.values import canonical
 from consensus.types import Entry, Position
 
@@ -53,6 +56,7 @@ class Model:
         self.subject = subject
         self.events: list[tuple[int, Answer]] = []
         """The emitted events, with the indexes of their commands."""
+        self.timers = ExpectedTimers(subject.name)
         self._directory = directory
         self._position = Position()
         self._version = 1
@@ -90,14 +94,18 @@ class Model:
         try:
             (result,) = adapter_of(self.machine).apply_batch([entry])
         except Exception as error:
+            self.timers.fail_by_vote(entry)
             return Answer.of_error(error.error if isinstance(error, UncertainFailure) else error)
         return answer(result)
 
     def _answer_call(self, adapter: MethodAdapter, entry: Entry, result: Any) -> Answer:
         self._version = adapter.versions.active
+        self.timers.are_known &= id(self.machine) in _EMITTED  # a command can hide ``apply``
         emitted = _EMITTED.pop(id(self.machine), [])
         for text in emitted if type(result) is not ErrorResult else ():
-            if not text.startswith(CHANGE):  # the runs of timers are in the log
+            if text.startswith(CHANGE):
+                self.timers.change(text, self._table.codec.classes)
+            else:
                 self.events.append((entry.index, Answer.of(self._table.codec.loads(text))))
         try:
             is_text = type(result) is ErrorResult or decode_call(entry.command).encode_result
@@ -105,14 +113,22 @@ class Model:
         except Exception as error:
             return Answer.of_error(error)
 
-    def query(self, call: RecordedCall, time: datetime) -> Answer:
-        """Return the answer to a query in the current state."""
+    def query(self, call: RecordedCall, time: datetime) -> tuple[Answer, bool]:
+        """Return the answer to a query in the current state, and whether it has read the time."""
+        queries: list[TableUser] = []
+        token = WATCHED.set(queries)
+        try:
+            with context.testing(time, self._version):
+                return self._answer_query(call), any(query.reads_clock for query in queries)
+        finally:
+            WATCHED.reset(token)
+
+    def _answer_query(self, call: RecordedCall) -> Answer:
         arguments = copy.deepcopy(call.arguments)
         try:
             if self.subject.is_plain:
                 return Answer.of(self.machine.query(arguments["data"]))
-            with context.testing(time, self._version):
-                return Answer.of(getattr(self.machine, call.method)(**arguments))
+            return Answer.of(getattr(self.machine, call.method)(**arguments))
         except Exception as error:
             return Answer.of_error(error)
 
@@ -141,6 +157,7 @@ class Model:
         subclass = (lambda kind: kind) if self.subject.is_plain else _emitting
         machine = create(release, subclass)
         adapter = adapter_of(machine)
+        remember_classes(machine)
         if adapter.is_durable:
             adapter.open_storage(Path(tempfile.mkdtemp(dir=self._directory)))
         else:  # hashes may depend on the state that the adapter sees when it is attached
@@ -151,5 +168,5 @@ class Model:
 
 @functools.cache
 def _defaults(function: Any) -> dict[str, Any]:
-    parameters = inspect.signature(function).parameters.values()
+    parameters = signature_of(function).parameters.values()
     return {each.name: each.default for each in parameters if each.default is not each.empty}

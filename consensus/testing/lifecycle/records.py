@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 import attrs
 
 from consensus.errors import CommandFailed, Refused
+from consensus.machines.timers.pending import Timer
 from consensus.runtime.releases import Release
 from consensus.testing.lifecycle.history import Violation
 from consensus.testing.lifecycle.values import as_json, canonical, short
@@ -120,6 +121,8 @@ class Records:
     """The release of Raftyard that was active at each entry of a ``MethodMachine``."""
     classes: dict[int, list[type]] = attrs.Factory(dict)
     """The classes of the machines that have received each entry, in the order of time."""
+    timer_runs: dict[int, Timer] = attrs.Factory(dict)
+    """The entries that are runs of timers, and not calls."""
     paused_s: dict[int, float] = attrs.Factory(dict)
     """When the test first saw a member that was paused at an index."""
     skipped: set[int] = attrs.Factory(set)
@@ -165,4 +168,5 @@ class Records:
         upgraded = None if self.upgraded_after is None else min(self.upgraded_after, index)
         releases = {at: each for at, each in self.releases.items() if at <= index}
         classes = {at: kinds for at, kinds in self.classes.items() if at <= index}
-        return Records(log, index, index, upgraded, releases, classes)
+        timer_runs = {at: timer for at, timer in self.timer_runs.items() if at <= index}
+        return Records(log, index, index, upgraded, releases, classes, timer_runs)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import bisect
 import math
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable, Sequence
@@ -51,6 +52,11 @@ class ModelReplay:
         """The lowest index that an answered call can have seen."""
         self._queries = [call for call in records.calls if not call.is_command and call.answers]
         self._queries += [each.call for each in records.subscriptions if each.call.method]
+        self._identities = {
+            call: models[call.machine].identify(call.method, call.arguments)
+            for call in self._queries
+        }
+        self._floors = {call: self._floor(call) for call in self._queries}
         log = sorted(records.log.copy().items())
         self.last_index = log[-1][0] if log else 0
         for name, model in models.items():
@@ -69,11 +75,13 @@ class ModelReplay:
             if entry is None:
                 return
             first = entry.index
+            if timer := self.records.timer_runs.get(first):
+                model.timers.run(timer, entry)
             answer = model.apply(entry, self.records.releases.get(first, NEWEST_RELEASE))
             if first in self.records.skipped and answer.is_error:
                 answer = answer._replace(alternative=Answer.of_error(Refused()).exact)
             method, arguments = model.call_in(entry)
-            if first > self.records.first_index and method in model.subject.examples:
+            if first > self.records.first_index and not timer and method in model.subject.examples:
                 text = f"{model.subject.name}.{method}({short(arguments)}) at index {first}"
                 key = model.identify(method, arguments)
                 self._applied[key].append(ModelResult(first, text, answer))
@@ -81,16 +89,41 @@ class ModelReplay:
     def _answer_queries(self, model: Model, first: int, last: float) -> None:
         if last < self.records.first_index:
             return
-        known: dict[Hashable, Answer] = {}
+        known: dict[tuple[Hashable, datetime | None], Answer] = {}
+        """By the call and the time, or None if the query does not read the time."""
         for call in self._queries:
             if call.machine != model.subject.name or (call.ended and call.ended.last_index < first):
                 continue
-            answers = []
-            for time in self._times:
-                if call.began.time <= time and not (call.ended and call.ended.time < time):
-                    key = model.identify(call.method, call.arguments), time
-                    answers.append(known.get(key) or known.setdefault(key, model.query(call, time)))
+            if last < self._floors[call]:
+                continue
+            identity, answers = self._identities[call], []
+            for time in self._times_of(call):
+                if (identity, None) not in known and (identity, time) not in known:
+                    answer, reads_time = model.query(call, time)
+                    known[identity, time if reads_time else None] = answer
+                if timeless := known.get((identity, None)):
+                    answers.append(timeless)
+                    break
+                answers.append(known[identity, time])
             self.spans[call].append(Span(first, last, answers))
+
+    def _times_of(self, call: RecordedCall) -> Sequence[datetime]:
+        start = bisect.bisect_left(self._times, call.began.time)
+        end = bisect.bisect_right(self._times, call.ended.time) if call.ended else None
+        return self._times[start:end]
+
+    def _floor(self, query: RecordedCall) -> int:
+        """Return a lower bound of ``lowest_index`` for a query, which needs no answer of a model.
+
+        A command that was acknowledged before the query follows all that was applied at its start.
+        """
+        earlier = [
+            call.began.last_index
+            for call in self.records.calls
+            if call.is_command and call.outcome is CallOutcome.ACKNOWLEDGED
+            if call.ended and call.ended.order < query.began.order
+        ]
+        return max(earlier, default=0) if query.is_linearizable else 0
 
     def lowest_index(self, order: int) -> int:
         """Return an index that some caller had seen before the moment ``order``."""

@@ -26,10 +26,13 @@ from consensus.statemachine import StateMachine
 from consensus.testing import disks
 from consensus.testing.group import Machines, ReplicaGroup
 from consensus.testing.lifecycle.callers import CALLERS, CallTarget
+from consensus.testing.lifecycle.classes import forget_classes, remember_classes
 from consensus.testing.lifecycle.history import Setup, Violation
 from consensus.testing.lifecycle.model import Model
 from consensus.testing.lifecycle.records import Moment, Records
 from consensus.testing.lifecycle.subject import OBSERVERS, Release, Subject, create_observed
+from consensus.testing.lifecycle.timeline import SharedClock, Timeline
+from consensus.testing.lifecycle.timers import running_timer
 from consensus.types import Consistency, Entry
 
 OPTIONS: Final = {"election_timeout_ms": 250, "heartbeat_interval_ms": 50, "checking": False}
@@ -107,6 +110,8 @@ class _Observer:
         self.has_applied = True
         if isinstance(adapter := adapter_of(self.machine), MethodAdapter):
             self.records.add_release(adapter.time.release, entries)
+            if timer := running_timer(adapter, entries[0].index):
+                self.records.timer_runs[entries[0].index] = timer
         self.records.add_class(type(self.machine), entries)
         self.records.add_entries(self.name, entries)
         self.run.before_applying(self.machine, entries)
@@ -151,11 +156,16 @@ class Run:
         """The operation that has caused each lasting fault, by member; "" is the network."""
         self.delays: dict[str, float] = {}
         """The arguments of ``delay``."""
+        self.silent: set[tuple[str, str]] = set()
+        """The senders and receivers of the lasting ``silence``."""
         self.overlapping: set[str] = set()
         """The operations during which the current step takes effect."""
         self.has_ended = False
         self.counts: Counter[str] = Counter()
         self._options = {**OPTIONS, **_raft_timing(options), **options}
+        self.election_s: float = self._options["election_timeout_ms"] / 1000
+        self._options["clock"] = options.get("clock") or SharedClock()
+        self.timeline = Timeline(self._options["clock"])
         self._threads: list[threading.Thread] = []
         self._observers: list[_Observer] = []
         self._removed: list[str] = []
@@ -171,6 +181,7 @@ class Run:
             parent = None if "TMPDIR" in os.environ else memory_directory()
             temporary = tempfile.TemporaryDirectory(prefix="raftyard-", dir=parent)
             self.directory = Path(cleanup.enter_context(temporary))
+            cleanup.callback(forget_classes)
             cleanup.callback(self._end)
             self.group = ReplicaGroup(
                 *self._machines(None),
@@ -184,7 +195,6 @@ class Run:
             self.group._options_of = self._options_of
             cleanup.enter_context(self.group)
             cleanup.callback(self._stop)
-            self.times = [self.group.clock.now()]
             self._adopt_founders()
             for _ in range(setup.size - setup.founders):
                 self.join(self.group.names[0])
@@ -196,6 +206,7 @@ class Run:
         self._cleanup.close()
 
     def _stop(self) -> None:
+        self.timeline.stand_still()
         self.close_streams()
         self.group.stop(crash=True)
         self.group.problems()  # an invariant has checked them
@@ -227,6 +238,7 @@ class Run:
     def _machines(self, member: MemberState | None) -> Machines:
         def new_machine(subject: Subject) -> StateMachine:
             machine = create_observed(self.release_of(subject, member))
+            remember_classes(machine)
             records = Records() if member and member.has_lost_disk else self.records
             self._observers.append(_Observer(self, subject.name, machine, records))
             OBSERVERS[id(machine)] = self._observers[-1]
@@ -321,8 +333,31 @@ class Run:
 
     def delay(self, name: str, share: float) -> None:
         """Delay the links of a member by a share of the election timeout."""
-        self.group._network.delay(name, share * self._options["election_timeout_ms"] / 1000)
+        self.group._network.delay(name, share * self.election_s)
         self.delays[name] = share
+
+    def silence(self, directions: set[tuple[str, str]]) -> None:
+        """Hold back the data from these senders to these receivers, and no other data."""
+        self.silent = directions
+        self.group._network.silence(directions)
+
+    def withhold(self, receiver: str) -> None:
+        """Also hold back all data to a member, until ``end_withholding``."""
+        self.group._network.silence(self.silent | {(name, receiver) for name in self.members})
+
+    def end_withholding(self) -> None:
+        self.silence(self.silent)
+
+    def heal(self) -> None:
+        """End the partition and the silence."""
+        self.faults.pop("", None)
+        self.silence(set())
+        self.group.heal(wait=False)
+
+    def majority(self) -> list[str]:
+        """Return the members that can probably answer a call now."""
+        counts = Counter(name for direction in self.silent for name in direction)
+        return [name for name in self.group.majority() if counts[name] < 2]
 
     def count_outcomes(self) -> None:
         commands = [call for call in self.records.calls if call.is_command]
@@ -371,7 +406,11 @@ class Run:
         """Return the operations that have not ended, or whose fault lasts."""
         self._threads = [thread for thread in self._threads if thread.is_alive()]
         streams = {"watch" if it.call.method else "subscribe" for it in self.records.subscriptions}
-        lasting = {"add_absent": self.absent, "slow_link": any(self.delays.values())}
+        lasting = {
+            "add_absent": self.absent,
+            "slow_link": any(self.delays.values()),
+            "let_time_flow": self.timeline.is_flowing,
+        }
         faults = {*self.faults.values(), *filter(lasting.get, lasting)}
         return {*(thread.name for thread in self._threads), *faults, *streams}
 
@@ -448,8 +487,7 @@ class Run:
 
     def settle(self) -> None:
         """End all faults, and wait until the operations have ended and all members are ready."""
-        self.faults.pop("", None)
-        self.group.heal(wait=False)
+        self.heal()
         for name, share in self.delays.items():
             self.delay(name, min(share, TOLERATED_DELAY))
         self.forget_removed()

@@ -21,16 +21,26 @@ from consensus.testing.lifecycle import (
     faults,
     reading,
     unattended,
+    under_way,
 )
+from consensus.testing.lifecycle.classes import search_again
 from consensus.testing.lifecycle.history import History, Setup, Step, Violation
-from consensus.testing.lifecycle.invariants import check_invariants
+from consensus.testing.lifecycle.invariants import check_invariants, check_pending_timers
 from consensus.testing.lifecycle.registry import OPERATIONS, Choices
 from consensus.testing.lifecycle.run import TIMEOUT_S, Run, Skip
 from consensus.testing.lifecycle.subject import Subject
 
 SECRET_EVERY: Final = 6
 """The members have a secret in one of so many histories."""
-OPERATION_MODULES: Final = (calls, reading, faults, administration, unattended, divergence)
+OPERATION_MODULES: Final = (
+    calls,
+    under_way,
+    reading,
+    faults,
+    administration,
+    unattended,
+    divergence,
+)
 """Importing them fills ``OPERATIONS``."""
 
 PATIENCE_S: Final = 60.0
@@ -52,6 +62,12 @@ FAVOURED: Final = (
     ("upgrade_member", "roll_back", "watch", "subscribe"),
 )
 """Operations that are four times as frequent in some histories."""
+FAULTS: Final = (
+    *("stop", "crash", "lose_power", "lose_disk", "damage_state", "partition", "silence"),
+    *("slow_link", "transfer_leadership", "rebuild", "remove", "snapshot"),
+)
+"""Most of these steps follow ``begin_calls``."""
+BUSY_SHARE: Final = 0.75
 _LAST: Final = "diverge"
 
 
@@ -94,8 +110,11 @@ class Lifecycle:
             raise ConfigError(f"without: {min(unknown)!r} is not one of {', '.join(OPERATIONS)}")
         self.subjects = {subject.name: subject for subject in subjects}
         self._without = {*without} - {"command"}
+        if "advance_clock" in without:
+            self._without |= {"let_time_flow", "reach_timer"}
         self._patience_s = patience_s
         self._options = options
+        search_again()
 
     def explore(self, seed: int, steps: int) -> Result:
         """Run the history of a seed, until that many steps were possible."""
@@ -114,8 +133,11 @@ class Lifecycle:
         choices = Choices(random, subjects, seed // SEEDS_PER_EXAMPLES)
         for examples in (each for subject in subjects for each in subject.examples.values()):
             examples.draw(choices.examples_seed)  # Hypothesis changes settings of the whole process
-        diverges = random.random() < 0.1 and _LAST not in self._without
-        last = [Step(_LAST, **OPERATIONS[_LAST].draw(choices))] if diverges else []
+        last = []
+        if "stop" not in self._without:  # so that a snapshot must hold what the history has left
+            last.append(Step("stop", member=choices.member()))
+        if random.random() < 0.1 and _LAST not in self._without:
+            last.append(Step(_LAST, **OPERATIONS[_LAST].draw(choices)))
         return self._run(setup, self._generate(choices), self._patience_s, steps, last)
 
     def replay(self, history: History, patience_s: float | None = None) -> Result:
@@ -136,7 +158,21 @@ class Lifecycle:
         overlap_share = random.choice([0.1, 0.4, 0.8])
         while True:
             (name,) = random.choices(list(weights), list(weights.values()))
-            yield draw_step(name, choices, overlap_share)
+            yield from self._with_calls(draw_step(name, choices, overlap_share), choices)
+
+    def _with_calls(self, step: Step, choices: Choices) -> Iterator[Step]:
+        """Yield a step. Most faults follow calls, which often go to the member that is hit."""
+        random = choices.random
+        is_busy = step.operation in FAULTS and random.random() < BUSY_SHARE
+        if is_busy and "begin_calls" not in self._without:
+            calls = draw_step("begin_calls", choices, 0)
+            target = step.arguments.get("member", 0)
+            if target != "all" and random.random() < 0.6:
+                calls.arguments["member"] = target
+            if "silence" in self._without:
+                calls.arguments.pop("withhold", None)
+            yield calls
+        yield step
 
     def _new_run(self, subjects: Sequence[Subject], setup: Setup, patience_s: float) -> Run:
         return Run(subjects, setup, patience_s, self._options)
@@ -165,7 +201,9 @@ class Lifecycle:
                     if step.operation == _LAST:
                         break
                 else:
-                    check_invariants(run)
+                    replay = check_invariants(run)
+                    if "advance_clock" not in self._without:
+                        check_pending_timers(run, replay)
         except Violation as error:
             violation = error
         run.counts.update(f"machine {subject.name}" for subject in subjects)
@@ -227,6 +265,14 @@ def draw_step(name: str, choices: Choices, overlap_share: float) -> Step:
 
 def _perform(run: Run, step: Step) -> bool:
     """Begin a step and wait for it; return False if it is not possible now."""
+    try:
+        return _begin_and_wait(run, step)
+    finally:
+        if step.operation != "begin_calls":
+            run.end_withholding()
+
+
+def _begin_and_wait(run: Run, step: Step) -> bool:
     run.forget_removed()
     run.check_members()
     run.overlapping = run.in_progress()
@@ -244,7 +290,7 @@ def _perform(run: Run, step: Step) -> bool:
         thread.join(step.overlap_ms / 1000)
     else:
         place = step.arguments.get("member", 0)
-        majority = run.group.majority()
+        majority = run.majority()
         is_served = run.member(place).name in majority if isinstance(place, int) else majority
         thread.join(WAIT_S if is_served else BLOCKED_S)
     return True

@@ -12,6 +12,7 @@ from typing import Any, Final, Protocol, cast
 from consensus.errors import ConfigError
 from consensus.machines.adapter import adapter_of
 from consensus.methods import MethodMachine
+from consensus.runtime.annotations import signature_of
 from consensus.statemachine import StateMachine
 from consensus.testing.lifecycle.arguments import Examples, SearchStrategy, Strategies, of_argument
 from consensus.types import Entry
@@ -104,7 +105,7 @@ class Subject:
             return True
         kind = class_of(self.earlier)
         try:
-            inspect.signature(getattr(kind, method)).bind(None, **arguments)
+            signature_of(getattr(kind, method)).bind(None, **arguments)
         except (AttributeError, TypeError):
             return False
         return _kind_of(kind, method) is not None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import copyreg
 import dataclasses
 import enum
@@ -10,11 +11,15 @@ import math
 import uuid
 from collections import deque
 from collections.abc import Hashable, Iterator, Mapping, MappingView
+from functools import cached_property
 from typing import Any, Final
+
+from consensus.codec.kinds.models import is_model
 
 TEXT_MAX: Final = 200
 _LONG: Final = 30
 _PARTS_MAX: Final = 20
+_EQUAL_BY_REPR: Final = ("fractions", "ipaddress", "pathlib", "uuid")
 
 
 def canonical(value: Any) -> Hashable:
@@ -34,7 +39,7 @@ def canonical(value: Any) -> Hashable:
         return kind, tuple(map(canonical, value))
     slots: list[str] = copyreg._slotnames(type(value))  # type: ignore[attr-defined]
     is_builtin = not (slots or hasattr(value, "__dict__"))
-    if is_builtin or type(value).__module__.partition(".")[0] in ("uuid", "pathlib", "fractions"):
+    if is_builtin or type(value).__module__.partition(".")[0] in _EQUAL_BY_REPR:
         return kind, repr(value)
     return kind, canonical(_fields(value))
 
@@ -55,8 +60,22 @@ def parts_of(value: Any) -> Iterator[Any]:
 
 
 def _fields(value: Any) -> dict[str, Any]:
-    slots: list[str] = copyreg._slotnames(type(value))  # type: ignore[attr-defined]
-    return {name: getattr(value, name, None) for name in slots} | getattr(value, "__dict__", {})
+    """Return the attributes of an object, without those in which it only caches something."""
+    kind = type(value)
+    has_own_state = getattr(kind, "__getstate__", None) is not object.__getstate__
+    fields = None
+    if has_own_state and not is_model(kind):
+        with contextlib.suppress(TypeError):  # the object refuses to be copied
+            fields = value.__getstate__()
+    if not isinstance(fields, dict):
+        slots: list[str] = copyreg._slotnames(kind)  # type: ignore[attr-defined]
+        fields = {name: getattr(value, name, None) for name in slots}
+        fields |= getattr(value, "__dict__", {})
+    return {name: each for name, each in fields.items() if not _is_cached(kind, name)}
+
+
+def _is_cached(kind: type, name: str) -> bool:
+    return any(isinstance(vars(base).get(name), cached_property) for base in kind.__mro__)
 
 
 def as_json(value: Any) -> Hashable | None:

@@ -47,7 +47,6 @@ class SwitchRun(Run):
         # A recovery can take several remedies, each with restarts and elections.
         slowdown = self._options["election_timeout_ms"] / OPTIONS["election_timeout_ms"]
         self.patience_s *= min(slowdown, PATIENCE_FACTOR_MAX)
-        self.election_s = self._options["election_timeout_ms"] / 1000
         first = Program("v1" if has_labels and not self.setup.earlier else "")
         self.programs = [first]
         """The programs in the order of their publication."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from random import Random
 from typing import Any
 
@@ -31,7 +31,7 @@ CALLS = {"command": 10, "keyed_command": 2, "repeat_key": 2, "query": 3, "advanc
 FAULTS = (
     "stop crash crash lose_power lose_power start partition heal slow_link lose_disk damage_state "
     "snapshot snapshot transfer_leadership join remove rebuild backup restore watch subscribe "
-    "keep_reading abort_switch"
+    "keep_reading abort_switch silence let_time_flow let_time_flow"
 )
 WEIGHTS = {**CALLS, **{name: FAULTS.split().count(name) for name in FAULTS.split()}}
 STEPS_PER_CHANGE = 20
@@ -64,7 +64,7 @@ class Switches(Lifecycle):
         for subject in subjects:
             for examples in subject.examples.values():
                 examples.draw(choices.examples_seed)
-        drawn = _changes(choices, max(1, steps // STEPS_PER_CHANGE))
+        drawn = _changes(choices, max(1, steps // STEPS_PER_CHANGE), self._with_calls)
         allowed = (step for step in drawn if step.operation not in self._without)
         return self._run(setup, allowed, self._patience_s)
 
@@ -75,7 +75,9 @@ class Switches(Lifecycle):
         return run
 
 
-def _changes(choices: Choices, count: int) -> Iterator[Step]:
+def _changes(
+    choices: Choices, count: int, with_calls: Callable[..., Iterator[Step]]
+) -> Iterator[Step]:
     random = choices.random
     yield from _commands(choices)
     for remaining in reversed(range(count)):
@@ -84,7 +86,7 @@ def _changes(choices: Choices, count: int) -> Iterator[Step]:
             if name.startswith("begin") and random.random() < 0.7:
                 yield Step("await_begin")
             for other in random.choices([*WEIGHTS], [*WEIGHTS.values()], k=random.randrange(4)):
-                yield _short_step(other, choices, 1)
+                yield from with_calls(_short_step(other, choices, 1), choices)
         if not remaining or random.random() < 0.7:
             yield draw_step("end_switch", choices, 0)
         yield from _commands(choices)
