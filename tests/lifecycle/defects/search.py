@@ -1,0 +1,46 @@
+"""Runs the histories of a generated test while a defect is planted."""
+
+from __future__ import annotations
+
+import functools
+import time
+from collections.abc import Callable, Iterable, Iterator
+from typing import NamedTuple
+
+from consensus.testing.lifecycle import Lifecycle, Subject, Violation
+from tests.lifecycle.machines import subjects
+from tests.lifecycle.shop import Shop
+from tests.lifecycle.switches.search import Switches
+from tests.mutation import Mutant, applied
+
+SEEDS = range(30)
+STEPS = 50
+RECOVERY = 4
+"""The guarantee that a group recovers. A timeout there says nothing about the planted defect."""
+PATIENCE_S = 20
+
+TESTS: dict[str, Callable[[], Lifecycle]] = {
+    "shop": functools.cache(lambda: Lifecycle(Subject(Shop), patience_s=PATIENCE_S)),
+    "machines": functools.cache(lambda: Lifecycle(*subjects(), patience_s=PATIENCE_S)),
+    "switches": functools.cache(lambda: Switches(patience_s=PATIENCE_S)),
+}
+"""The histories of ``check_lifecycle(Shop)``, and two kinds of ``python -m tests.lifecycle``."""
+
+
+class Finding(NamedTuple):
+    """A violation, with the histories and the CPU time since the beginning of the search."""
+
+    seed: int
+    histories: int
+    cpu_s: float
+    violation: Violation
+
+
+def findings(mutant: Mutant, test: str, seeds: Iterable[int]) -> Iterator[Finding]:
+    """Yield a finding for each seed whose history exposes the defect."""
+    began_s = time.process_time()
+    for histories, seed in enumerate(seeds, 1):
+        with applied(mutant):
+            violation = TESTS[test]().explore(seed, STEPS).violation
+        if violation and violation.guarantee != RECOVERY:
+            yield Finding(seed, histories, time.process_time() - began_s, violation)

@@ -1,0 +1,160 @@
+"""Defects that are planted in the framework, to test the generated histories."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from consensus.calls.dispatcher import Dispatcher
+from consensus.codec.table.mapping import UsedTables
+from consensus.codec.table.rows import Rows
+from consensus.group.calls.records import CallRecords
+from consensus.group.events.history import EventHistory
+from consensus.group.machine import GroupMachine
+from consensus.group.program.switch import rules
+from consensus.group.time.schedule import Schedule
+from consensus.machines.commands.runner import CommandRunner
+from consensus.machines.timers.pending import Timers
+from consensus.node.reads import LinearizableReads
+from tests.mutation import Mutant
+
+
+class Defect(NamedTuple):
+    """A mutant, and where the gate begins to search for it.
+
+    Args:
+        test: a key of ``TESTS``.
+        seed: a seed of that test which has the steps that expose the defect. If the generator
+            changes, the search goes on with the next seeds, and only takes longer.
+    """
+
+    area: str
+    mutant: Mutant
+    test: str = "shop"
+    seed: int = 0
+
+
+DOUBLED_CALL = Mutant(
+    "a repeated call gets a new sequence number",
+    Dispatcher._with_headers,
+    "first_sent_ms = batch.first_sent_ms",
+    "first_sent_ms = None",
+)
+LOST_TIMERS = Mutant("a loaded snapshot drops the timers", Schedule._load, "in rows:", "in ():")
+
+DEFECTS = [
+    Defect("calls", DOUBLED_CALL),
+    Defect(
+        "calls",
+        Mutant(
+            "the key of another call is not refused",
+            CallRecords.admit,
+            'return refusal_result("the idempotency key was used for another call")',
+            "pass",
+        ),
+    ),
+    Defect(
+        "reads",
+        Mutant(
+            "a query shares an earlier ReadIndex",
+            LinearizableReads._run,
+            "self._finish()",
+            "self._finish(); self._current, self._next = self._next, {}; self._finish()",
+        ),
+    ),
+    Defect(
+        "reads",
+        Mutant(
+            "a query does not wait for its index",
+            LinearizableReads._run,
+            "await self._applier.wait_applied(index)",
+            "pass",
+        ),
+    ),
+    Defect("timers", LOST_TIMERS),
+    Defect(
+        "timers",
+        Mutant("a key does not replace its timer", Timers._change, "self.remove(number)", "pass"),
+    ),
+    Defect(
+        "timers",
+        Mutant("a periodic timer runs only once", Timers.take, "if timer.every_ms:", "if False:"),
+    ),
+    Defect(
+        "timers",
+        Mutant(
+            "a timer is due a second early",
+            Timers._change,
+            "self.add(self.changes, timer)",
+            "self.add(self.changes, timer._replace(due_ms=timer.due_ms - 1000))",
+        ),
+    ),
+    Defect(
+        "events",
+        Mutant(
+            "a loaded snapshot drops the events",
+            EventHistory._load,
+            "history.extend(events)",
+            "pass",
+        ),
+    ),
+    Defect(
+        "events",
+        Mutant(
+            "a failed command keeps its events",
+            CommandRunner.run,
+            "del running.events[events:]",
+            "running.undo_timers(events)",
+        ),
+    ),
+    Defect(
+        "snapshots",
+        Mutant(
+            "a snapshot does not replace the machines' states",
+            GroupMachine.restore_steps,
+            "replace_machines()",
+            "pass",
+        ),
+    ),
+    Defect(
+        "snapshots",
+        Mutant(
+            "a loaded snapshot drops the idempotency keys",
+            CallRecords._load,
+            "self._keys.update(items)",
+            "pass",
+        ),
+    ),
+    Defect(
+        "tables",
+        Mutant("the last rows of a table are not stored", Rows.groups, "if texts:", "if False:"),
+    ),
+    Defect(
+        "tables",
+        Mutant(
+            "an atomic command that fails keeps its rows",
+            UsedTables.undo,
+            "for table in self.tables:",
+            "for table in ():",
+        ),
+    ),
+    Defect(
+        "switch",
+        Mutant(
+            "a member applies the commands of another program",
+            rules.may_apply,
+            "own_label == state.label",
+            "True",
+        ),
+        "switches",
+    ),
+    Defect(
+        "switch",
+        Mutant(
+            "Migrate does not wait for the trial",
+            rules.may_migrate,
+            "not own.awaits_trial",
+            "True",
+        ),
+        "switches",
+    ),
+]

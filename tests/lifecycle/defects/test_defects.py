@@ -1,0 +1,35 @@
+"""The generated histories find each planted defect of the framework."""
+
+from __future__ import annotations
+
+import pytest
+
+from consensus.testing.lifecycle import check_lifecycle
+from tests.lifecycle.defects.search import SEEDS, findings
+from tests.lifecycle.defects.table import DEFECTS, DOUBLED_CALL, LOST_TIMERS, Defect
+from tests.lifecycle.shop import Shop
+from tests.mutation import Mutant, applied
+
+OF_USERS = [DOUBLED_CALL, LOST_TIMERS]
+"""The defects that the defaults of ``check_lifecycle`` must find."""
+OTHERS = [defect for defect in DEFECTS if defect.mutant not in OF_USERS]
+
+
+def test_each_defect_fits_the_code() -> None:
+    for defect in DEFECTS:
+        with applied(defect.mutant):  # raises if the piece of code has changed
+            pass
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("defect", OTHERS, ids=lambda defect: defect.mutant.name)
+def test_a_fixed_seed_finds_the_defect(defect: Defect) -> None:
+    seeds = [*SEEDS[defect.seed :], *SEEDS[: defect.seed]]
+    assert next(findings(defect.mutant, defect.test, seeds), None)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("mutant", OF_USERS, ids=lambda mutant: mutant.name)
+def test_the_default_seeds_of_a_user_find_the_defect(mutant: Mutant) -> None:
+    with applied(mutant), pytest.raises(AssertionError, match="has found it"):
+        check_lifecycle(Shop, shrink_s=0)
