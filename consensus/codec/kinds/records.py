@@ -7,16 +7,17 @@ import dataclasses
 import enum
 import functools
 import types
-from collections.abc import Callable, Container, Mapping
+from collections.abc import Callable, Container, Iterable, Mapping
 from typing import Any, Final
 
 import attrs
 
-from consensus.codec.corrections import are_models_completed
+from consensus.codec.corrections import are_models_completed, release_of_values
 from consensus.codec.kinds import models
 from consensus.codec.kinds.defaults import Default, private_attributes_of
 from consensus.codec.kinds.defaults import declared_defaults as declared_defaults
 from consensus.codec.kinds.defaults import fields_of as fields_of
+from consensus.runtime.releases import RELEASE_0_7
 
 UNSET: Final = "__unset__"
 """Key of the fields that have no value, which distinguishes them from fields of a later release."""
@@ -189,7 +190,7 @@ def content_of(record: Any, *, for_hash: bool = False) -> dict[str, Any]:
     content.update(attributes)
     if not attributes.keys() <= layout.fields.keys():
         for name in attributes:
-            if name in _NOT_STATE:
+            if name in _NOT_STATE or (layout.is_model and _is_bookkeeping(name)):
                 del content[name]
             elif name.startswith("__") and _is_reserved(type(record), name):
                 raise TypeError(f"the attribute {name} cannot be replicated: it begins with '__'")
@@ -202,6 +203,11 @@ def content_of(record: Any, *, for_hash: bool = False) -> dict[str, Any]:
         if deleted and not for_hash and are_models_completed():
             content[UNSET] = [*content.get(UNSET, ()), *deleted]
     return _renamed(content, layout.stored_names) if layout.stored_names else content
+
+
+def _is_bookkeeping(name: str) -> bool:
+    """Return whether a name is that of the private attributes in a ``RootModel``'s ``__dict__``."""
+    return name == "__pydantic_private__" and release_of_values() >= RELEASE_0_7
 
 
 def _is_reserved(kind: type, name: str) -> bool:
@@ -331,7 +337,16 @@ def fill(record: Any, content: dict[str, Any]) -> Any:
         for name in content:
             if name in layout.managed:
                 _fill_managed(record, name, content[name], name in layout.fields)
+        if kind.__dictoffset__ and release_of_values() >= RELEASE_0_7:
+            _put_in_order(vars(record), content)
     return record
+
+
+def _put_in_order(attributes: dict[str, Any], order: Iterable[str]) -> None:
+    """Undo the late assignment of managed attributes, whose order ``model_dump`` shows."""
+    ordered = {name: attributes[name] for name in order if name in attributes} | attributes
+    attributes.clear()
+    attributes.update(ordered)
 
 
 def _no_default(kind: type, name: str) -> TypeError:
