@@ -17,6 +17,7 @@ from consensus.calls.options import CallOptions
 from consensus.calls.streams import Stream
 from consensus.codec import SCALARS
 from consensus.errors import InvalidCommand, Unsupported
+from consensus.machines.calls.contradictions import warn_caller
 from consensus.machines.calls.encoding import Call
 from consensus.machines.calls.signatures import Method
 from consensus.machines.calls.sizes import as_sent
@@ -178,6 +179,8 @@ class MachineChannel(Channel):
             raise InvalidCommand(f"{self.machine.__name__}.{method.name}: {error}") from None
 
     def watch(self, method: Method, arguments: Arguments, options: CallOptions) -> Stream[Any]:
+        if warning := method.annotated.contradiction(arguments):
+            warn_caller(warning)
         table = self.machine._raftyard_methods
         poll = Poll("query", request=self.watched_request(method, arguments))
         return self.subscribe(poll, options, lambda result: decode_result(result, table))
@@ -211,6 +214,8 @@ class MachineChannel(Channel):
             call = method.logged_call(arguments) if checked else method.oldest_names(arguments)
             call.encode_result = as_text
             if len(self._templates) < TEMPLATES_MAX and (template := template_of(call)):
+                if warning := method.annotated.contradiction(arguments, shape):
+                    template = _with_warning(template, warning)
                 known = self._templates[shape] = template, checked
         if known is not None:
             try:
@@ -220,7 +225,10 @@ class MachineChannel(Channel):
             except ValueError as error:
                 if "integer string conversion" not in str(error):  # too many digits for JSON
                     raise
-        call = method.oldest_names(self.bind(method, args, named))
+        arguments = self.bind(method, args, named)
+        if warning := method.annotated.contradiction(arguments, shape):
+            warn_caller(warning)
+        call = method.oldest_names(arguments)
         call.encode_result = as_text
         return as_sent(call.encode(self.machine._raftyard_methods.codec)), False
 
@@ -229,6 +237,17 @@ class MachineChannel(Channel):
         if self._own_member and options.idempotency_key is None and type(result) is not ErrorResult:
             return result
         return decode_result(result, self.machine._raftyard_methods)
+
+
+def _with_warning(template: Template, warning: str) -> Template:
+    """Return a template that warns at each use, because callers in other places share it."""
+
+    def write(values: Values) -> bytes:
+        request = template(values)
+        warn_caller(warning)
+        return request
+
+    return write
 
 
 def template_of(call: Call) -> Template | None:

@@ -6,6 +6,7 @@ precision of ``decimal``, and what it sets does not reach the next call.
 
 from __future__ import annotations
 
+import contextlib
 import copy
 import itertools
 import time
@@ -20,6 +21,7 @@ import attrs
 
 from consensus.codec.current import CURRENT, TableUser
 from consensus.errors import InvalidCommand
+from consensus.machines.calls.contradictions import warn_caller
 from consensus.machines.calls.encoding import decode_call
 from consensus.machines.calls.signatures import MethodTable
 from consensus.machines.timers.pending import CHANGE, Duration, Timers, duration_ms
@@ -113,10 +115,15 @@ class RunningCommand(RunningCall):
                 "its arguments, as in context.schedule(self.close, lot, after=60)"
             )
         try:
-            call = found.oldest_names(found.name_arguments(args, named))
-            return table.prepare(call.encode(table.codec)).decode()
+            arguments = found.name_arguments(args, named)
+            logged = table.prepare(found.oldest_names(arguments).encode(table.codec))
         except InvalidCommand as error:
             raise TypeError(str(error)) from None
+        if warning := found.annotated.contradiction(arguments):
+            # One member's filter of warnings must not change the result of a command.
+            with contextlib.suppress(RuntimeWarning):
+                warn_caller(warning)
+        return logged.decode()
 
     def add(self, text: str) -> None:
         """Add an encoded event, or a change of a timer."""

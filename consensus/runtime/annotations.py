@@ -1,7 +1,7 @@
 """Reads the annotations of a program. Nothing here raises for a name that cannot be resolved.
 
 Such a name may be defined further down, or be imported only for type checkers. Since Python 3.14,
-``inspect.signature`` and ``__annotations__`` raise ``NameError`` for it.
+``inspect.signature``, ``inspect.getmembers`` and ``__annotations__`` raise ``NameError`` for it.
 """
 
 from __future__ import annotations
@@ -61,6 +61,11 @@ def signature_of(function: Callable[..., Any], *, follow_wrapped: bool = True) -
             return inspect.signature(function, **options)
         options["annotation_format"] = annotationlib.Format.STRING
     return inspect.signature(function, **options)
+
+
+def members_of(kind: type) -> dict[str, Any]:
+    """Return the attributes of a class in alphabetical order, without its annotations."""
+    return {name: getattr(kind, name, None) for name in dir(kind) if name != "__annotations__"}
 
 
 def written_annotations(owner: Any) -> dict[str, Any]:
@@ -167,6 +172,18 @@ def alternatives_of(hint: Any) -> tuple[Any, ...]:
     """Return the parts of a union; any other annotation is its own single part."""
     is_union = typing.get_origin(hint) in (typing.Union, types.UnionType)
     return typing.get_args(hint) if is_union else (hint,)
+
+
+def type_text(annotation: Any) -> str:
+    """Return an annotation as a program would write it, without the names of modules."""
+    kind, parts = typing.get_origin(annotation), typing.get_args(annotation)
+    if kind in (typing.Union, types.UnionType):
+        return " | ".join(map(type_text, parts))
+    if parts:
+        return f"{type_text(kind)}[{', '.join(map(type_text, parts))}]"
+    if annotation is type(None):
+        return "None"
+    return getattr(annotation, "__name__", "..." if annotation is ... else repr(annotation))
 
 
 class ClassSearch:

@@ -36,6 +36,7 @@ from consensus.runtime.annotations import (
     is_typed_dict,
     signature_of,
     standard_types,
+    type_text,
     unaliased,
 )
 
@@ -301,18 +302,6 @@ def choices_of(annotation: Any) -> dict[Any, Any] | None:
     else:
         return None
     return {_json_of_choice(each): each for each in values}
-
-
-def type_text(annotation: Any) -> str:
-    """Return an annotation as a program would write it, without the names of modules."""
-    kind, parts = typing.get_origin(annotation), typing.get_args(annotation)
-    if kind in (typing.Union, types.UnionType):
-        return " | ".join(map(type_text, parts))
-    if parts:
-        return f"{type_text(kind)}[{', '.join(map(type_text, parts))}]"
-    if annotation is type(None):
-        return "None"
-    return getattr(annotation, "__name__", "..." if annotation is ... else repr(annotation))
 
 
 def standard_annotation(text: str) -> Any:

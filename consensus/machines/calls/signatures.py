@@ -17,9 +17,15 @@ import attrs
 from consensus.codec import ClassTable, InvalidValue, Level, ValueCodec
 from consensus.codec.state.sharing import is_mutable
 from consensus.errors import InvalidCommand
+from consensus.machines.calls.contradictions import AnnotatedArguments
 from consensus.machines.calls.encoding import Call, decode_call, encode_call
 from consensus.machines.overrides import MARK
-from consensus.runtime.annotations import alternatives_of, complete_hints_of, signature_of
+from consensus.runtime.annotations import (
+    alternatives_of,
+    complete_hints_of,
+    members_of,
+    signature_of,
+)
 
 BODY: Final = "_raftyard_body"
 """Attribute of a decorated method that holds itself and the undecorated function."""
@@ -63,6 +69,8 @@ class Method:
     signature: inspect.Signature
     types: Mapping[str, tuple[type, ...]]
     """Types that are checked, by argument."""
+    annotated: AnnotatedArguments = attrs.field(eq=False)
+    """For the warning about other types."""
     required: frozenset[str]
     by_name: frozenset[str]
     by_position: tuple[str, ...]
@@ -109,6 +117,7 @@ class Method:
             function,
             signature,
             types={each: kinds for each, kinds in json_types.items() if kinds != _ANY_TYPE},
+            annotated=AnnotatedArguments(function, mark.former_arguments),
             required=frozenset(
                 each.name
                 for each in parameters
@@ -249,8 +258,8 @@ class MethodTable:
         self._machine = machine.__name__
         self._methods = {
             name: Method.of(machine, name, function, self.codec)
-            for name, function in inspect.getmembers(machine, inspect.isfunction)
-            if hasattr(function, MARK)
+            for name, function in members_of(machine).items()
+            if inspect.isfunction(function) and hasattr(function, MARK)
         }
         self._by_any_name = dict(self._methods)
         for method in self:
