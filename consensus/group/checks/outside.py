@@ -191,5 +191,5 @@ def _variables(machine: type, commands: Collection[str]) -> list[Variable]:
         each
         for _, each in sorted(variables.items())
         if not each.name.startswith("__")
-        and not hasattr(type(each.namespace.get(each.name)), "__get__")
+        and not hasattr(type(resolve_lazy(each.namespace.get(each.name))), "__get__")
     ]

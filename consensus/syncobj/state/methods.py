@@ -7,7 +7,7 @@ from typing import Any, Final
 
 import attrs
 
-from consensus.runtime.annotations import signature_of
+from consensus.runtime.annotations import members_of, signature_of
 from consensus.syncobj.errors import SyncObjException
 
 SHAPES_MAX: Final = 256
@@ -48,8 +48,7 @@ class VersionedMethods:
     def __init__(self, objects: Sequence[object]) -> None:
         found = {}
         for number, owner in enumerate(objects):
-            for attribute in dir(type(owner)):
-                call: Any = getattr(type(owner), attribute, None)
+            for call in members_of(type(owner)).values():
                 if getattr(call, "replicated", None) is True:
                     name = f"{call.origName}_v{call.ver}"
                     found[call.ver, number, name] = getattr(type(owner), name, call)

@@ -1,0 +1,77 @@
+"""What else reads a program copes with names that do not exist, or not yet."""
+
+import importlib
+import sys
+
+import pytest
+
+from consensus.group.checks.outside import _variables
+from consensus.hosting.program.loading import load_machine
+from consensus.machines.source.command_code import CommandCode
+from consensus.machines.source.fingerprints import fingerprint
+from consensus.syncobj.state.methods import VersionedMethods
+
+DEFERRED = """
+from consensus import MethodMachine, command
+from consensus.syncobj import SyncObjConsumer, replicated
+
+class Shop(MethodMachine):
+    stock: Absent
+    def __init__(self, directory: Absent): ...
+    @command
+    def buy(self, item: Absent): ...
+    def close(self) -> Absent: ...
+
+class Consumer(SyncObjConsumer):
+    stock: Absent
+    @replicated
+    def buy(self, item: Absent): ...
+"""
+LAZY = """
+from consensus import MethodMachine, command
+{keyword} from forms_prices import price
+
+class Shop(MethodMachine):
+    @command
+    def buy(self):
+        return price()
+"""
+
+
+@pytest.fixture
+def load(tmp_path, monkeypatch):
+    """Return a function that writes a module and imports it."""
+
+    def load(name, source):
+        (tmp_path / f"{name}.py").write_text(source)
+        importlib.invalidate_caches()
+        return importlib.import_module(name)
+
+    monkeypatch.syspath_prepend(tmp_path)
+    yield load
+    for name in [name for name in sys.modules if name.startswith("forms_")]:
+        del sys.modules[name]
+
+
+def test_a_name_that_never_exists_stops_no_constructor_override_or_consumer(load, tmp_path):
+    future = "" if sys.version_info >= (3, 14) else "from __future__ import annotations"
+    module = load("forms_deferred", future + DEFERRED)
+    machine = load_machine("forms_deferred:Shop", tmp_path / "data")
+    assert machine._raftyard_adapter.own.close
+    (method,) = VersionedMethods([module.Consumer()]).by_key.values()
+    with pytest.raises(TypeError, match="item"):
+        method.check_arguments((), {})
+
+
+@pytest.mark.skipif(sys.version_info < (3, 15), reason="lazy imports need Python 3.15")
+def test_a_lazy_import_counts_as_code_of_a_command_before_its_first_use(load, tmp_path):
+    (tmp_path / "forms_prices.py").write_text("RATES = [1]\ndef price():\n    return RATES[0]\n")
+
+    def facts(name, keyword):
+        shop = load(name, LAZY.format(keyword=keyword).replace("\n from", "\nfrom")).Shop
+        watched = {each.name for each in _variables(shop, ["buy"])}
+        return fingerprint(shop, "buy"), CommandCode(shop._raftyard_methods).hashes, watched
+
+    lazy = facts("forms_lazy", "lazy")
+    assert "RATES" in lazy[1]
+    assert lazy == facts("forms_eager", "")

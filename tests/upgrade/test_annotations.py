@@ -1,0 +1,21 @@
+"""Classes behind aliases, and the order of fields, change no result before the activation."""
+
+import pytest
+
+from tests.upgrade.outputs import output_of
+from tests.upgrade.releases import PRESENT, released
+
+RELEASE_0_6_0 = "0577536"
+
+
+def lines_of(release, active):
+    return output_of(release, "-m", "tests.upgrade.annotations_program", active).splitlines()
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(300)
+def test_commands_have_the_results_of_the_active_release():
+    before = lines_of(released(RELEASE_0_6_0), "6")
+    assert "does not know the class Cash" in before[0]
+    assert lines_of(PRESENT, "6") == before
+    assert lines_of(PRESENT, "7")[:4] == ["None", "None", '{"fax":"","email":""}', "not checked"]
