@@ -251,8 +251,9 @@ def test_sqlite_beside_a_machine_in_memory(member, tmp_path):
 
 
 @pytest.mark.slow
-def test_a_failed_and_a_skipped_command_are_replayed_as_the_group_decided(members, tmp_path):
-    group = members(Shelf, names="a")
+def test_a_failed_and_a_skipped_command_are_replayed_as_the_group_decided(members):
+    group = members(Shelf, size=1)
+    directory = group["a"].directory
     WEAK["a"] = 2
     with pytest.raises(MemoryError):
         group.proxies["a"].add_many(5)
@@ -260,18 +261,18 @@ def test_a_failed_and_a_skipped_command_are_replayed_as_the_group_decided(member
     group.proxies["a"].add("skipped")
     group.proxies["a"].add("last")
     group.stop()
-    shutil.rmtree(tmp_path / "a" / "snap")
-    run("skip", skipped, "--data-dir", tmp_path / "a", "--force")
+    shutil.rmtree(directory / "snap")
+    run("skip", skipped, "--data-dir", directory, "--force")
     group.start()
     group["a"].wait_ready()
     assert group.states() == [[0, 1, "last"]]
     group.stop()
-    logged = read_log(tmp_path / "a")
+    logged = read_log(directory)
     assert [each.verdict for each in logged if each.kind == "call"] == ["failed", "skipped", None]
     assert {each.arguments["outcome"] for each in logged if each.kind == "vote"} >= {"failed"}
-    with Replay(on_member(Shelf, "a"), tmp_path / "a", index=0) as replay:
+    with Replay(on_member(Shelf, "a"), directory, index=0) as replay:
         assert [*replay] == logged
         assert replay.machine.items == [0, 1, "last"]
     machine = f"{Shelf.__module__}:Shelf"
-    done = run("state", "--data-dir", tmp_path / "a", "--machine", machine, "--index", 1, code=1)
+    done = run("state", "--data-dir", directory, "--machine", machine, "--index", 1, code=1)
     assert "--skip 1" in done.stderr, "with more memory the command has another effect"

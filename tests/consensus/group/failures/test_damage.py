@@ -11,7 +11,6 @@ from consensus.errors import DataDamaged
 from consensus.group import discarded
 from consensus.machines.adapter import adapter_of
 from consensus.statemachine import BytesSnapshot
-from tests.consensus.group.failures.conftest import Members
 from tests.consensus.group.failures.machines import Shelf, Table
 from tests.waiting import wait_until_sync
 
@@ -113,7 +112,7 @@ def test_members_that_are_all_damaged_name_the_damage_the_files_and_the_remedy(m
         wait_until_sync(lambda name=name: kept(group, name), 60)
         group.stop()
     group.start()
-    for name, replica in group.items():
+    for name, replica in group.replicas.items():
         text = " ".join(replica.health(0.1).problems)
         for part in "A page is damaged", str(*kept(group, name)), "--force-new-cluster":
             assert part in text
@@ -166,7 +165,7 @@ def test_a_member_that_has_lost_a_state_does_not_replay_its_log(members, machine
 
 @slow
 def test_the_only_member_replays_its_log_after_it_has_lost_a_state(members):
-    group = members(Table, names="a")
+    group = members(Table, size=1)
     group.proxies["a"].add("old")
     group.stop()
     damage_beginning(group.directory / "a/checkpoint")
@@ -175,29 +174,26 @@ def test_the_only_member_replays_its_log_after_it_has_lost_a_state(members):
 
 
 @slow
-def test_a_founder_that_starts_late_takes_the_state(tmp_path):
-    group = Members(tmp_path, [Shelf], "abc")
-    try:
-        group.start("b", "a")
-        group.proxies["a"].add("old")
-        group.machines = [changed(Shelf)]
-        group.start("c")
-        assert group.proxies["c"].read() == ["old"]
-    finally:
-        group.stop()
+def test_a_founder_that_starts_late_takes_the_state(members):
+    group = members(Shelf, start=False)
+    group.start("b", "a")
+    group.proxies["a"].add("old")
+    group.machines = [changed(Shelf)]
+    group.start("c")
+    assert group.proxies["c"].read() == ["old"]
 
 
 @slow
 @pytest.mark.parametrize("deletes_files", [False, True])
 def test_a_checkpoint_that_a_snapshot_covers_is_no_lost_state(members, deletes_files, caplog):
     group = members(Shelf, Table, snapshot_entries=5)
-    group.all["a"][1].add("row")
-    for machines, options in ([Shelf], {"skip_calls": ["Table"]}), ([Shelf, Table], {}):
+    group.callers["a"][1].add("row")
+    for machines, skipped in ([Shelf], ["Table"]), ([Shelf, Table], []):
         group.stop()
         for name in "abc" if deletes_files else "":
             shutil.rmtree(group.directory / name / "machines", ignore_errors=True)
         group.machines = machines
-        group.start(**options)
+        group.start(skip_calls=skipped)
         for _ in range(30):
             count = group.proxies["a"].add("item")
     assert count == 60

@@ -20,6 +20,7 @@ from consensus.engines.local import LocalEngine
 from consensus.group.failures.votes import Vote
 from consensus.testing.machines import RecordingMachine
 from tests.consensus.group.failures.machines import WEAK, Shelf, Table
+from tests.consensus.hosting.conftest import hosts as hosts
 from tests.consensus.hosting.hosts import addresses
 
 DEEP = "[" * 500_000
@@ -29,7 +30,7 @@ slow = pytest.mark.slow
 @pytest.mark.parametrize("names", ["a", "abc"])
 @pytest.mark.slow_variants
 def test_an_error_of_all_members_reaches_the_caller(members, names):
-    group = members(Shelf, names=names)
+    group = members(Shelf, size=len(names))
     shelf, term = group.proxies["a"], group["a"].status().engine.term
     shelf.add("before")
     with pytest.raises(RecursionError) as raised:
@@ -48,11 +49,11 @@ async def test_a_node_without_a_host_or_a_disk_decides_too():
 
 
 @slow
-def test_members_on_pysyncobj_decide_too(members):
-    group = members(Shelf, engine="pysyncobj")
+def test_members_on_pysyncobj_decide_too(hosts):
+    hosts.start_all(addresses("abc"), machine=Shelf, engine="pysyncobj")
     with pytest.raises(RecursionError):
-        group.proxies["a"].parse(DEEP)
-    assert group.proxies["b"].add("after") == 1
+        hosts.notes["a"].parse(DEEP)
+    assert hosts.notes["b"].add("after") == 1
 
 
 def test_an_error_that_the_command_has_handled_needs_no_vote(members):
@@ -148,10 +149,10 @@ def test_the_group_waits_for_a_member_that_is_down(members, restart):
 def test_a_member_that_joins_during_the_vote_abstains(members):
     group = members(Shelf)
     group.proxies["a"].add("before")
-    joined = group["a"].add_member("d", addresses("d")["d"], learner=True)
+    group.add_learner("d")
     index = group.send("a", "parse", DEEP)
     group.wait_paused(index, "d may have applied it and did not answer")
-    group.start("d", members=joined, join=True)
+    group.start("d")
     assert group.states() == [["before"]] * 4
 
 
@@ -165,7 +166,7 @@ def test_failures_of_concurrent_calls_in_several_machines(members):
         waiting = [
             call
             for number in range(4)
-            for machine in group.all[name]
+            for machine in group.callers[name]
             for call in (machine.add.aio(f"{name}{number}"), machine.add_many.aio(3))
         ]
         return await asyncio.gather(*waiting, return_exceptions=True)
@@ -178,7 +179,7 @@ def test_failures_of_concurrent_calls_in_several_machines(members):
     assert shelves[0] == shelves[1] == shelves[2]
     expected = sorted(f"{name}{number}" for name in "abc" for number in range(4))
     assert sorted(item for item in shelves[0] if isinstance(item, str)) == expected
-    assert [sorted(group.all[name][1].read()) for name in "abc"] == [expected] * 3
+    assert [sorted(group.callers[name][1].read()) for name in "abc"] == [expected] * 3
 
 
 def fail_together(group, weak):

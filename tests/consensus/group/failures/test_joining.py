@@ -2,11 +2,9 @@
 
 import pytest
 
-from consensus import Replica
 from consensus.group.failures import voter
 from consensus.group.failures.service import FailureService
-from tests.consensus.group.failures.machines import WEAK, Shelf, on_member
-from tests.consensus.hosting.hosts import addresses
+from tests.consensus.group.failures.machines import WEAK, Shelf
 from tests.waiting import wait_until_sync
 
 
@@ -20,17 +18,14 @@ def test_a_joining_member_votes_once_and_names_the_pause(members, monkeypatch):
 
     monkeypatch.setattr(FailureService, "answer", counting)
     monkeypatch.setattr(voter, "ASK_INTERVAL_S", 0.05)
-    group = members(Shelf)
+    group = members(Shelf, ports=True)
     group.proxies["a"].add("before")
     group.stop("c")
     WEAK.update(a=1, b=1, c=1)
     index = group.send("a", "add_many", 3)
     group.wait_paused(index, "c may have applied it")
     group["a"].remove_member("c")
-    join = group.addresses["a"]
-    group["d"] = Replica("d", addresses("d"), group.directory / "d", join=join, **group.options)
-    group.proxies["d"] = group["d"].replicate(on_member(Shelf, "d"))
-    group["d"].start()
+    group.join("d", through="a")
 
     def votes():
         return [each for each in questions if each]

@@ -56,7 +56,7 @@ def test_a_timer_that_fails_on_some_members_runs_once(members, weak):
     WEAK.update(dict.fromkeys(weak, 1))
     group.proxies["c"].add_later(2)
     items = [0] if weak == "abc" else [0, 1]
-    for name in group:
+    for name in group.names:
         wait_until_sync(lambda name=name: bool(group.proxies[name].read()), WAIT_S)
     group.proxies["c"].add("next")
     assert group.states() == [[*items, "next"]] * 3
@@ -94,7 +94,7 @@ def test_members_count_a_vote_alike_with_and_without_a_snapshot(members):
         def read(runner):
             return runner.node.group.machine.applied_index, runner.node.group.event_position()
 
-        return {replica._started().read(read) for replica in group.values()}
+        return {replica._started().read(read) for replica in group.replicas.values()}
 
     group = members(Shelf)
     group.proxies["a"].add_except_on("item", "b")

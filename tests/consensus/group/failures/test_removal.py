@@ -6,7 +6,6 @@ import pytest
 
 from consensus import command, with_options
 from tests.consensus.group.failures.machines import WEAK, Table
-from tests.consensus.hosting.hosts import addresses
 from tests.waiting import wait_until_sync
 
 pytestmark = pytest.mark.slow
@@ -26,7 +25,7 @@ class LateTable(Table):
 
 def test_the_vote_keeps_what_a_removed_member_has_acknowledged(members):
     MAY_CONTINUE.clear()
-    group = members(LateTable, names="ab")
+    group = members(LateTable, size=2)
     group.activate()
     WEAK["b"] = 0
     try:
@@ -40,7 +39,7 @@ def test_the_vote_keeps_what_a_removed_member_has_acknowledged(members):
 
 def test_a_member_that_was_removed_before_the_command_has_no_vote(members):
     MAY_CONTINUE.set()
-    group = members(LateTable, names="ab")
+    group = members(LateTable, size=2)
     assert group.states() == [[], []]
     group["b"].remove_member("a")
     WEAK["b"] = 0
@@ -51,7 +50,7 @@ def test_a_member_that_was_removed_before_the_command_has_no_vote(members):
 def test_removing_a_learner_that_has_never_started_ends_the_vote(members):
     group = members(Table)
     group.activate()
-    group["a"].add_member("d", addresses("d")["d"], learner=True)
+    group.add_learner("d")
     WEAK.update(a=1, b=1, c=1)
     group.wait_paused(group.send("a", "add_many", 2), "Start d")
     group["a"].remove_member("d")

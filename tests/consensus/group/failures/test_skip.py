@@ -42,7 +42,7 @@ def halt(group, names="abc"):
 
 
 def halted_group(members):
-    group = members(Strict, names="a")
+    group = members(Strict, size=1)
     return group, halt(group, "a")
 
 
@@ -72,8 +72,7 @@ def test_a_skip_ends_the_wait_for_a_member_which_then_takes_the_state(members, m
 def test_a_member_that_has_applied_a_skipped_command_takes_the_state(members, machine, crash):
     group = members(machine)
     index = group["a"].status().applied_index + 1
-    group.stop("a")
-    group.start("a", pause_at=index)
+    group.restart("a", pause_at=index)
     group.proxies["b"].add("skipped")
     group.wait_paused(index, "on request", "a")
     group.proxies["c"].read()
@@ -105,10 +104,10 @@ def test_a_member_that_needs_a_snapshot_drops_its_request_to_skip(members):
 @pytest.mark.drill("state-needed")
 @pytest.mark.parametrize(("remedy", "effect"), [("restart", [0]), ("skip", [])])
 def test_only_a_learner_has_applied_a_command(members, remedy, effect):
-    group = members(Shelf, names="a")
+    group = members(Shelf, size=1)
     group.proxies["a"].add("before")
-    joined = group["a"].add_member("d", addresses("d")["d"], learner=True)
-    group.start("d", members=joined, join=True)
+    group.add_learner("d")
+    group.start("d")
     group["d"].wait_ready()
     WEAK["a"] = 0
     index = group.send("a", "add_many", 1)
@@ -125,10 +124,10 @@ def test_only_a_learner_has_applied_a_command(members, remedy, effect):
 
 @slow
 def test_a_learner_takes_the_state_instead_of_skipping(members):
-    group = members(Strict, names="a")
+    group = members(Strict, size=1)
     WEAK["a"] = 0  # this member applies the command
-    joined = group["a"].add_member("d", addresses("d")["d"], learner=True)
-    group.start("d", members=joined, join=True)
+    group.add_learner("d")
+    group.start("d")
     group["d"].wait_ready()
     index = halt(group, "d")
     group["d"].skip_entry(index)
@@ -139,8 +138,7 @@ def test_a_learner_takes_the_state_instead_of_skipping(members):
 @pytest.mark.drill("skipped-command-applied")
 def test_members_keep_a_skipped_command_if_no_member_has_a_state_without_it(members):
     group = members(Shelf)
-    group.stop("a")
-    group.start("a", pause_at=1)
+    group.restart("a", pause_at=1)
     group.proxies["b"].add("kept")
     group.wait_paused(1, "on request", "a")
     group.stop("a")
@@ -152,7 +150,7 @@ def test_members_keep_a_skipped_command_if_no_member_has_a_state_without_it(memb
     group.wait_paused(2, "raftyard skip 2")
     group["b"].skip_entry(2)
     group.proxies["c"].add("after")
-    group.start("a")
+    group.start("a", pause_at=0)
     assert group.states() == [["kept", "after"]] * 3
 
 
@@ -195,7 +193,7 @@ def test_a_halted_member_is_backed_up_read_and_resumed(members, tmp_path):
 
 
 def test_a_skipped_call_is_not_applied_by_its_repetition(members):
-    group = members(Strict, names="a")
+    group = members(Strict, size=1)
     strict = with_options(group.proxies["a"], idempotency_key="k")
     with pytest.raises(ConsensusError):
         strict.add("bad")
@@ -206,18 +204,15 @@ def test_a_skipped_call_is_not_applied_by_its_repetition(members):
 
 @slow
 def test_a_client_skips_a_command_on_the_halted_members(members):
-    group = members(Strict)
-    clients = addresses("abc")
-    for name in "abc":
-        group.stop(name)
-        group.start(name, client_address=clients[name])
+    group = members(Strict, ports=True)
+    clients = [*map(group.client_address, "abc")]
     WEAK["c"] = 0  # this member applies the command
     group["c"].transfer_leadership("c")
     index = halt(group, "ab")
-    with SyncClient([*clients.values()]) as client:
+    with SyncClient(clients) as client:
         with pytest.raises(InvalidCommand, match=f"has stopped at index {index}"):
             client.skip_entry(index + 1)
-        result = raftyard("skip", index, "--endpoints", ",".join(clients.values()))
+        result = raftyard("skip", index, "--endpoints", ",".join(clients))
     assert (result.exit_code, "may have been acknowledged" in result.output) == (0, True)
     group.proxies["a"].add("after")
     assert group.states() == [["before", "after"]] * 3

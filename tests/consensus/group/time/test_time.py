@@ -12,6 +12,7 @@ from consensus.group.time.readings import Reading, majority_range, passed_clock_
 from consensus.runtime.system.host import boot_id
 from statemachines import Locks
 from tests.consensus.group.failures.conftest import Members
+from tests.consensus.group.failures.conftest import members as members
 from tests.consensus.group.failures.machines import WEAK, Shelf, Strict
 from tests.waiting import wait_until_sync
 
@@ -53,20 +54,12 @@ class Calendar(MethodMachine):
 
 
 class Group(Members):
-    def __init__(self, directory, *machines, names="abc"):
-        super().__init__(directory, machines or (Calendar, Locks), names)
-        self.hosts = {name: Host() for name in names}
-
-    def start(self, *names, **options):
-        for name in names or reversed(self.addresses):
-            super().start(name, clock=self.hosts[name], **options)
-
     def shift(self, names, ahead_s):
         for name in names:
-            self.hosts[name].ahead_s = ahead_s
+            self.clocks.setdefault(name, Host()).ahead_s = ahead_s
 
     def acquire(self, name):
-        return self.all[name][1].acquire("lock", name, HOUR_MS)["held"]
+        return self.callers[name][1].acquire("lock", name, HOUR_MS)["held"]
 
     def days_ahead(self, name="a"):
         """Return the days by which the date and the clock for durations are ahead."""
@@ -77,19 +70,14 @@ class Group(Members):
 
 
 @pytest.fixture
-def start(tmp_path):
-    groups = []
-
-    def start(*machines, names="abc", ahead_s=0):
-        groups.append(group := Group(tmp_path, *machines, names=names))
-        group.shift(names, ahead_s)
+def start(members):
+    def start(*machines, ahead_s=0, **options):
+        group = members(*machines or (Calendar, Locks), kind=Group, start=False, **options)
+        group.shift(group.names, ahead_s)
         group.start()
         return group
 
-    yield start
-    WEAK.clear()
-    for group in groups:
-        group.stop()
+    return start
 
 
 def on_node(replica: Replica, work):
@@ -137,7 +125,7 @@ def test_dates_follow_a_majority_forward_and_go_back_only_on_request(start):
     assert group.days_ahead() == (10, 0)
     assert round(on_node(group["b"], lambda node: node.correct_time(60)) / DAY_S) == -10
     assert (group.days_ahead(), group.acquire("b")) == ((0, 0), False)
-    wait_until_sync(lambda: not any(each.status().problems for each in group.values()), 60)
+    wait_until_sync(lambda: not any(each.status().problems for each in group.replicas.values()), 60)
     assert group.proxies["a"].read() == (["date"], "")
 
 
@@ -169,20 +157,16 @@ def test_a_forced_cluster_and_a_restored_one_have_new_identities(start, tmp_path
     _, forced = group.proxies["a"].read()
     group["a"].backup(tmp_path / "backup")
     group.stop()
-    restored = Group(tmp_path / "restored", names="a")
-    restored.start(restore=tmp_path / "backup")
-    try:
-        assert restored.days_ahead() == (365, 365)
-        on_node(restored["a"], lambda node: node.correct_time(60))
-        assert restored.days_ahead() == (0, 365)
-        assert len({"", forced, restored.proxies["a"].read()[1]}) == 3
+    restored = start(size=1, restore=tmp_path / "backup")
+    assert restored.days_ahead() == (365, 365)
+    on_node(restored["a"], lambda node: node.correct_time(60))
+    assert restored.days_ahead() == (0, 365)
+    assert len({"", forced, restored.proxies["a"].read()[1]}) == 3
 
-        async def left_ms(node):
-            return node.timers.next_timer_ms() - node.clock_ms()
+    async def left_ms(node):
+        return node.timers.next_timer_ms() - node.clock_ms()
 
-        assert 0 < on_node(restored["a"], left_ms) <= HOUR_MS
-    finally:
-        restored.stop()
+    assert 0 < on_node(restored["a"], left_ms) <= HOUR_MS
 
 
 class Repeating:
@@ -204,12 +188,12 @@ def pending(group):
         await node.read_index(60)
         return [len(each.pending) for each in node.group.machine.schedule.timers.values()]
 
-    return [on_node(each, count) for each in group.values()]
+    return [on_node(each, count) for each in group.replicas.values()]
 
 
 @pytest.mark.slow
 def test_a_periodic_timer_continues_when_a_run_is_skipped(start):
-    group = start(Halting, names="a")
+    group = start(Halting, size=1)
     group.proxies["a"].begin("add", "bad", every=3600)
     wait_until_sync(lambda: group["a"].status().halted, 60)
     group["a"].skip_entry(2)
@@ -227,7 +211,7 @@ def test_a_periodic_timer_ends_on_all_members_when_its_command_fails_by_a_vote(s
         failing = node.group.machine.schedule.failing_timers()
         return [not each.run.next_number for each in failing]
 
-    assert [on_node(each, have_ended) for each in group.values()] == [[True]] * 3
+    assert [on_node(each, have_ended) for each in group.replicas.values()] == [[True]] * 3
     assert group.states() == [[0]] * 3
     group.stop(crash=True)
     group.start()
