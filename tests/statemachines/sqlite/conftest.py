@@ -1,6 +1,7 @@
 import pytest
 
-from tests.statemachines.sqlite.members import Driver, Members
+from statemachines.sqlite import Database
+from tests.statemachines.sqlite.members import TIMEOUT_S, Driver, Members
 
 
 @pytest.fixture
@@ -18,8 +19,9 @@ def drive(tmp_path):
 
 
 @pytest.fixture
-def members(tmp_path):
-    group = Members(tmp_path)
-    yield group
-    for replica in group.replicas.values():
-        replica.stop()
+def members(request, tmp_path):
+    """Three members that are not started, or as many as an indirect parameter says."""
+    options = {"checking": False, "timeout_s": TIMEOUT_S, "start": False}
+    group = Members(Database, size=getattr(request, "param", 3), parent=tmp_path, **options)
+    yield group.__enter__()
+    group.__exit__(AssertionError)  # problems are expected

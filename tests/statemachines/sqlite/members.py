@@ -2,15 +2,18 @@
 
 import json
 
-from consensus import Entry, Replica
+import pytest
+
+from consensus import Entry
 from consensus.machines.calls.encoding import Call
 from consensus.machines.outcomes.results import decode_result
+from consensus.testing import ReplicaGroup
 from statemachines.sqlite import Database
-from tests.interop import free_ports
 from tests.waiting import wait_until_sync
 
 CLOCK_MS = 1_893_553_445_678  # 2030-01-02 03:04:05.678
 TIMEOUT_S = 60
+alone = pytest.mark.parametrize("members", [1], indirect=True)
 
 
 class Driver:
@@ -49,24 +52,14 @@ class Driver:
         return outcomes[-1]["rows"]
 
 
-class Members:
-    def __init__(self, directory):
-        self.directory = directory
-        self.addresses = {
-            name: f"127.0.0.1:{port}" for name, port in zip("abc", free_ports(3), strict=True)
-        }
-        self.replicas = {}
+class Members(ReplicaGroup):
+    """Members in real time, which the test starts one by one."""
 
-    def start(self, name, *machines, directory=None, **options):
-        """Start or restart a member; return its proxy, or several."""
-        if name in self.replicas:
-            self.replicas[name].stop()
-        directory = directory or self.directory / name
-        replica = Replica(name, self.addresses, directory, timeout_s=TIMEOUT_S, **options)
-        self.replicas[name] = replica
-        proxies = [replica.replicate(machine) for machine in machines]
-        replica.start()
-        return proxies if len(proxies) > 1 else proxies[0]
+    def run(self, name, *machines, **options):
+        """Start or restart a member with these objects; return its proxy, or several."""
+        factories = tuple(lambda each=each: each for each in machines)
+        self.restart(name, machines=factories, wait=False, clock=None, **options)
+        return self.callers[name] if len(machines) > 1 else self.callers[name][0]
 
     def file(self, name):
         (path,) = (self.directory / name).glob("machines/*/state-*.sqlite")
@@ -81,8 +74,6 @@ class Members:
 
         def has_all(name):
             path = self.directory / name / "group.json"
-            return path.exists() and len(json.loads(path.read_text())["reports"]) == len(
-                self.addresses
-            )
+            return path.exists() and len(json.loads(path.read_text())["reports"]) == len(self.names)
 
-        wait_until_sync(lambda: all(map(has_all, self.addresses)), TIMEOUT_S)
+        wait_until_sync(lambda: all(map(has_all, self.names)), TIMEOUT_S)

@@ -26,9 +26,9 @@ INSERT = "INSERT INTO t VALUES (randomblob(3000))"
 
 def start_filled(members, **options):
     """Start three members whose logs lack the first commands; return the proxies of the first."""
-    database, counter = members.start("a", Database(), Counter(), snapshot_entries=4)
-    members.start("b", Database(), Counter(), snapshot_entries=4)
-    last, _ = members.start("c", Database(), Counter(), snapshot_entries=4, **options)
+    database, counter = members.run("a", Database(), Counter(), snapshot_entries=4)
+    members.run("b", Database(), Counter(), snapshot_entries=4)
+    last, _ = members.run("c", Database(), Counter(), snapshot_entries=4, **options)
     database.execute("CREATE TABLE t (a)")
     for _ in range(20):
         database.execute(INSERT)
@@ -41,7 +41,7 @@ def start_filled(members, **options):
 
 
 def test_errors_and_watches_reach_callers_on_any_member(members):
-    one, other, _ = (members.start(name, Bank()) for name in "abc")
+    one, other, _ = (members.run(name, Bank()) for name in "abc")
     one.open("ann", 10)
     one.open("bob", 0)
     with other.balances.watch() as balances:
@@ -57,7 +57,7 @@ def test_errors_and_watches_reach_callers_on_any_member(members):
 @pytest.mark.parametrize("damage", ["header", "pages", "missing"])
 def test_a_damaged_database_is_repaired_from_the_others(members, damage):
     database, _ = start_filled(members)
-    members.replicas["c"].stop()
+    members.stop("c")
     path = members.file("c")
     with closing(sqlite3.connect(path)) as connection:
         (root,) = connection.execute(
@@ -68,16 +68,16 @@ def test_a_damaged_database_is_repaired_from_the_others(members, damage):
         file.write(b"\xaa" * 4096)
     if damage == "missing":
         path.unlink()
-    repaired, counter = members.start("c", Database(), Counter())
+    repaired, counter = members.run("c", Database(), Counter())
     assert repaired.query(COUNT) == [(20, 60_000)]
     database.execute(INSERT)
     assert (repaired.query(COUNT), counter.read()) == ([(21, 63_000)], 20)
     assert repaired.query("PRAGMA integrity_check") == [("ok",)]
 
 
-def test_a_full_disk_stops_only_its_member(members, tmp_path):
-    (tmp_path / "c").mkdir()
-    with small_disk(tmp_path / "c" / "machines", 8 * 2**20) as disk:
+def test_a_full_disk_stops_only_its_member(members):
+    (members.directory / "c").mkdir()
+    with small_disk(members.directory / "c" / "machines", 8 * 2**20) as disk:
         try:
             database, _ = start_filled(members)
             filler = fill(disk)
@@ -86,18 +86,18 @@ def test_a_full_disk_stops_only_its_member(members, tmp_path):
             wait_until_sync(lambda: "disk is full" in str(health().problems), TIMEOUT_S)
             database.execute(INSERT)
             filler.unlink()
-            assert members.start("c", Database(), Counter())[0].query(COUNT) == [(22, 1_063_000)]
+            assert members.run("c", Database(), Counter())[0].query(COUNT) == [(22, 1_063_000)]
         finally:
-            members.replicas["c"].stop()
+            members.stop("c")
 
 
 def test_a_difference_is_reported_with_its_table_and_rebuilt(members, monkeypatch):
     monkeypatch.setattr("consensus.group.checks.hashing.INTERVAL_MS_MAX", 1024)
     database, _ = start_filled(members)
-    members.replicas["c"].stop()
+    members.stop("c")
     with closing(sqlite3.connect(members.file("c"))) as connection, connection:
         connection.execute("DELETE FROM t WHERE rowid = 7")
-    changed, _ = members.start("c", Database(), Counter())
+    changed, _ = members.run("c", Database(), Counter())
 
     def is_reported():
         database.execute("SELECT 1")
@@ -127,7 +127,7 @@ def test_the_member_works_during_long_commands_and_queries(members):
             finish.wait(TIMEOUT_S)
             return self.db.execute(COUNT).fetchone()
 
-    slow, other, _ = (members.start(name, Slow()) for name in "abc")
+    slow, other, _ = (members.run(name, Slow()) for name in "abc")
     with ThreadPoolExecutor() as pool:
         reading = pool.submit(slow.read)
         assert running.acquire(timeout=TIMEOUT_S)
@@ -154,7 +154,7 @@ def test_a_group_starts_from_a_file_and_exports_one(members, tmp_path):
         with pytest.raises(ValueError, match="schema_version"):
             import_database(source, backup, Bank)
         import_database(source, backup, Bank, schema_version=1)
-    bank, _ = [members.start(name, Bank(), Counter(), restore=backup) for name in "abc"][-1]
+    bank, _ = [members.run(name, Bank(), Counter(), restore=backup) for name in "abc"][-1]
     bank.transfer("ann", "bob", 2)
     members.replicas["b"].backup(backup)
     export_database(backup, exported)

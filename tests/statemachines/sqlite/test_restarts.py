@@ -12,8 +12,9 @@ import pytest
 from consensus import command, context, events, with_options
 from statemachines import Counter
 from statemachines.sqlite import Database
+from tests.statemachines.sqlite.members import alone
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, alone]
 
 SAMPLE = Path(__file__).parents[2] / "upgrade" / "stored" / "sqlite-1.tar.xz"
 CALLS = []
@@ -30,8 +31,7 @@ class Journal(Database):
 
 
 def start(members):
-    members.addresses = {"a": members.addresses["a"]}
-    return members.start("a", Journal(), Counter())
+    return members.run("a", Journal(), Counter())
 
 
 def write_data(members):
@@ -41,7 +41,7 @@ def write_data(members):
         journal, counter = start(members)
         with_options(journal, idempotency_key=text).add(text)
         counter.add(1)
-        members.replicas["a"].stop()
+        members.stop("a")
         paths = {"checkpoint": members.directory / "a/checkpoint", "database": members.file("a")}
         versions.append({name: (path, path.read_bytes()) for name, path in paths.items()})
     return versions[0]

@@ -10,6 +10,7 @@ import pytest
 from consensus import command, with_options
 from statemachines import SqliteMachine
 from statemachines.sqlite import Database, dbapi
+from tests.consensus.hosting.hosts import addresses
 from tests.statemachines.sqlite.members import TIMEOUT_S
 from tests.upgrade.releases import previous_release
 from tests.waiting import wait_until_sync
@@ -52,7 +53,8 @@ def test_transactions_work_in_a_mixed_group_and_hashes_raise_no_false_alarm(
     monkeypatch.setattr("consensus.group.checks.hashing.INTERVAL_MS_MAX", 1024)
     monkeypatch.setattr("consensus.group.program.versions.admission.START_S", 0)
     (tmp_path / "old.py").write_text(OLD_MEMBER)
-    program = [sys.executable, "old.py", repr(members.addresses)]
+    on_tcp = {"members": addresses("abc"), "shared_port": None}
+    program = [sys.executable, "old.py", repr(on_tcp["members"])]
     environment = {**os.environ, "PYTHONPATH": str(previous_release().tree)}
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
     counters = "SELECT last_insert_rowid(), changes()"
@@ -74,9 +76,9 @@ def test_transactions_work_in_a_mixed_group_and_hashes_raise_no_false_alarm(
     with subprocess.Popen(program, cwd=tmp_path, env=environment, text=True, **pipes) as old:
         try:
             # Two new founders would activate their release without the old founder.
-            database, places = members.start("a", Database(), Places())
+            database, places = members.run("a", Database(), Places(), **on_tcp)
             with_options(database, timeout_s=TIMEOUT_S).execute("CREATE TABLE t (a)")
-            members.start("b", Database(), Places())
+            members.run("b", Database(), Places(), **on_tcp)
             members.wait_for_reports()
             connection = dbapi.connect(database, timeout=TIMEOUT_S)
             wait_until_sync(is_committed, TIMEOUT_S)
@@ -87,6 +89,6 @@ def test_transactions_work_in_a_mixed_group_and_hashes_raise_no_false_alarm(
             old.communicate(timeout=TIMEOUT_S)
         finally:
             old.kill()
-    upgraded, _ = members.start("c", Database(), Places())
+    upgraded, _ = members.run("c", Database(), Places(), **on_tcp)
     wait_until_sync(is_committed, TIMEOUT_S)
     assert upgraded.query("SELECT * FROM t") == [(1,), (1,)]

@@ -15,7 +15,7 @@ from statemachines.sqlite.dbapi.calls import Calls
 from statemachines.sqlite.store.writer import Writer
 from tests.certificates import Authority
 from tests.interop import free_ports
-from tests.statemachines.sqlite.members import TIMEOUT_S
+from tests.statemachines.sqlite.members import TIMEOUT_S, alone
 from tests.waiting import wait_until_sync
 
 pytestmark = pytest.mark.slow
@@ -25,7 +25,7 @@ SECRET = "a secret of sufficient length for a test"
 
 @pytest.fixture
 def group(members, tmp_path):
-    """Return the members, with ``url`` for clients and ``restart`` for one member."""
+    """Return the members, with ``url`` for clients and ``rerun`` for one member."""
     addresses = {name: f"127.0.0.1:{port}" for name, port in zip("abc", free_ports(3), strict=True)}
     (tmp_path / "secret").write_text(f"{SECRET}\n")
     members.endpoints = list(addresses.values())
@@ -33,10 +33,10 @@ def group(members, tmp_path):
         f"raftyard://{','.join(members.endpoints)}/Database"
         f"?secret_file={tmp_path}/secret&timeout={TIMEOUT_S}"
     )
-    members.restart = lambda name: members.start(
+    members.rerun = lambda name: members.run(
         name, Database(), client_address=addresses[name], secret=SECRET
     )
-    members.databases = [members.restart(name) for name in "abc"]
+    members.databases = [members.rerun(name) for name in "abc"]
     members.databases[0].batch(
         ["CREATE TABLE log (value)", "CREATE TABLE t (n)", "INSERT INTO t VALUES (0)"]
     )
@@ -49,7 +49,7 @@ def test_open_transactions_continue_while_every_member_restarts(group):
     for name in "abc":
         assert reader.execute("SELECT count(*) FROM log").fetchall() == [(0,)]
         seen += writer.execute("INSERT INTO log VALUES (random()) RETURNING value")
-        database = group.restart(name)
+        database = group.rerun(name)
         assert writer.execute("SELECT * FROM log").fetchall() == seen
     writer.commit()
     assert database.query("SELECT * FROM log") == seen
@@ -78,7 +78,7 @@ def test_each_commit_is_applied_once_while_members_restart(group):
             for name in "abca":
                 goal = len(committed) + 15
                 wait_until_sync(lambda goal=goal: len(committed) >= goal, TIMEOUT_S)
-                database = group.restart(name)
+                database = group.rerun(name)
         finally:
             is_running = False
         for worker in workers:
@@ -113,7 +113,7 @@ def test_a_transaction_outlasts_the_loss_of_the_majority(group, monkeypatch):
     with pytest.raises(dbapi.Unavailable):
         impatient.execute("SELECT * FROM t")
     impatient.rollback()
-    group.restart("b")
+    group.rerun("b")
     writer.commit()
     assert dbapi.connect(group.url).execute("SELECT * FROM t").fetchall() == [(1,)]
 
@@ -153,7 +153,7 @@ def test_leases_ignore_steps_of_the_wall_clocks(group, monkeypatch):
     holder = dbapi.connect(group.url, lease_s=300)
     holder.execute("UPDATE t SET n = 1")
     step_to(1)
-    group.restart("a")
+    group.rerun("a")
     with pytest.raises(dbapi.LockTimeout):
         dbapi.connect(group.url, timeout=0.5).execute("UPDATE t SET n = 2")
     holder.commit()
@@ -187,13 +187,13 @@ def test_a_commit_wakes_the_next_writer_of_its_process_without_a_watch(group, mo
         assert written.result() == [(2,)]
 
 
+@alone
 def test_a_url_can_name_certificates(members, tmp_path, monkeypatch):
     authority, address = Authority(tmp_path), f"127.0.0.1:{free_ports(1)[0]}"
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=authority.file)
     context.load_cert_chain(*authority.sign("member"))
     context.verify_mode = ssl.CERT_REQUIRED
-    members.addresses = {"a": members.addresses["a"]}
-    members.start("a", Database(), client_address=address, client_tls=context)
+    members.run("a", Database(), client_address=address, client_tls=context)
     url = f"raftyards://{address}?cacert={authority.file}"
     cert, key = authority.sign("client")
     with dbapi.connect(f"{url}&cert={cert}&key={key}") as connection:

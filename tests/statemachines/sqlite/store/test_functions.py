@@ -36,7 +36,7 @@ def test_uses_are_told_from_other_names(sql, name, is_used):
 @pytest.mark.slow
 def test_a_write_is_refused_until_all_members_have_its_functions(members, monkeypatch):
     monkeypatch.setattr("consensus.group.program.versions.admission.START_S", 0)
-    new, _, old = (members.start(name, shop(name != "c")) for name in "abc")
+    new, _, old = (members.run(name, shop(name != "c")) for name in "abc")
     members.wait_for_reports()
     new.execute("CREATE TABLE t (fold)")
     insert = "INSERT INTO t VALUES (fold('A'))"
@@ -56,6 +56,6 @@ def test_a_write_is_refused_until_all_members_have_its_functions(members, monkey
         connection.commit()
 
     old.execute("INSERT INTO t (fold) VALUES (?)", ["fold('B')"])
-    upgraded = members.start("c", shop(True))
+    upgraded = members.run("c", shop(True))
     upgraded.execute(insert)
     assert upgraded.query("SELECT * FROM t") == [("fold('B')",), ("a",)]

@@ -7,6 +7,7 @@ import pytest
 from consensus import InvalidCommand, command
 from consensus.errors import StorageError
 from statemachines.sqlite import Database
+from tests.statemachines.sqlite.members import alone
 
 pytestmark = pytest.mark.slow
 
@@ -24,40 +25,40 @@ def release(*scripts, **settings):
 
 def test_a_migration_is_applied_once_at_the_end_of_a_rolling_upgrade(members, monkeypatch):
     monkeypatch.setattr("consensus.group.program.versions.admission.START_S", 0)
-    shops = {name: members.start(name, release(FIRST)) for name in "abc"}
+    shops = {name: members.run(name, release(FIRST)) for name in "abc"}
     assert [shop.query("SELECT * FROM t") for shop in shops.values()] == [[(1,)]] * 3
     members.wait_for_reports()
     for name in "ab":
-        shops[name] = members.start(name, release(FIRST, SECOND))
+        shops[name] = members.run(name, release(FIRST, SECOND))
         shops[name].execute("INSERT INTO t VALUES (2)")
     with pytest.raises(sqlite3.OperationalError, match="when all members have it"):
         shops["a"].query("SELECT b FROM t")
     with pytest.raises(InvalidCommand, match="member c"):
         shops["a"].mark()
-    shops["c"] = members.start("c", release(FIRST, SECOND))
+    shops["c"] = members.run("c", release(FIRST, SECOND))
     shops["c"].mark()
-    shops["a"] = members.start("a", release(FIRST, SECOND))
+    shops["a"] = members.run("a", release(FIRST, SECOND))
     for shop in shops.values():
         assert shop.query("SELECT * FROM t") == [(10, 1), (20, 1), (20, 1)]
 
 
+@alone
 def test_failed_edited_and_missing_migrations_are_reported(members):
-    members.addresses = {"a": members.addresses["a"]}
-    shop = members.start("a", release(FIRST, SECOND + "; DROP TABEL x"))
+    shop = members.run("a", release(FIRST, SECOND + "; DROP TABEL x"))
     assert shop.query("SELECT * FROM t") == [(1,)]
     with pytest.raises(sqlite3.OperationalError, match=r"migration 2 of Shop failed.*TABEL"):
         shop.mark()
     members.wait_for_problem("a", "migration 2 of Shop failed")
-    assert members.start("a", release(FIRST, SECOND)).query("SELECT * FROM t") == [(10, 0)]
-    members.start("a", release(FIRST + ", (2)"))
+    assert members.run("a", release(FIRST, SECOND)).query("SELECT * FROM t") == [(10, 0)]
+    members.run("a", release(FIRST + ", (2)"))
     members.wait_for_problem("a", "migration 1 of Shop was edited")
     members.wait_for_problem("a", "the database has 2 migrations")
 
 
 def test_versions_and_settings_are_checked(members):
-    members.start("a", release())
-    members.start("b", release(foreign_keys=False))
+    members.run("a", release())
+    members.run("b", release(foreign_keys=False))
     members.wait_for_problem("a", "foreign_keys=False")
     members.wait_for_problem("b", f"SQLite 3.{sqlite3.sqlite_version_info[1]}")
     with pytest.raises(StorageError, match="needs SQLite 4"):
-        members.start("c", release(sqlite_version_min=(4,)))
+        members.run("c", release(sqlite_version_min=(4,)))

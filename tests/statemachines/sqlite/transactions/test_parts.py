@@ -175,7 +175,7 @@ def test_asyncio_and_sqlalchemy_fetch_parts(replica):
 def test_a_cursor_survives_the_member_from_which_it_reads(members, level):
     urls = {name: f"127.0.0.1:{port}" for name, port in zip("abc", free_ports(3), strict=True)}
     machines = {name: Small() for name in urls}
-    databases = [members.start(name, machines[name], client_address=urls[name]) for name in urls]
+    databases = [members.run(name, machines[name], client_address=urls[name]) for name in urls]
     fill(databases[0])
     connection = dbapi.connect(list(urls.values()), isolation_level=level, timeout=60, lease_s=60)
     cursor = connection.execute(ALL)
