@@ -2,19 +2,15 @@
 
 from __future__ import annotations
 
-import os
-import struct
 import time
 from pathlib import Path
-from unittest import mock
 
 import pytest
 
 from consensus import Handle
 from consensus.client import Client
-from consensus.runtime.clock import CLOCK_FILE, CLOCK_FILE_VARIABLE
 from statemachines import Locks
-from tests.consensus.served import Served
+from tests.clusters import Clocked, Program
 from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("processes")]
@@ -23,47 +19,30 @@ DAY_MS = 24 * 3_600_000
 JUMPS_MS = (DAY_MS, -DAY_MS, 365 * DAY_MS, -365 * DAY_MS)
 TTL_S = 1.0
 WAIT_S = 30.0
-
-
-class Clocked(Served):
-    """Each member has a wall clock of its own, which the test shifts."""
-
-    def clock(self, name: str) -> Path:
-        return self.directory / f"{name}.clock"
-
-    def launch(self, name: str, *more: str) -> None:
-        """See ``Served``."""
-        self.clock(name).write_bytes(CLOCK_FILE.pack(0, 0))
-        with mock.patch.dict(os.environ, {CLOCK_FILE_VARIABLE: str(self.clock(name))}):
-            super().launch(name, *more)
-
-    def shift(self, name: str, by_ms: int) -> None:
-        with self.clock(name).open("r+b") as file:
-            file.write(struct.pack("<q", by_ms))
-
-    def readings(self, name: str) -> int:
-        return int(CLOCK_FILE.unpack(self.clock(name).read_bytes())[1])
+TIMING = ("--election-timeout=400", "--heartbeat-interval=50")
 
 
 async def test_locks_do_not_notice_clocks_that_jump(tmp_path: Path) -> None:
     """First one member's clock, then all of them; commands go through one that is wrong."""
-    with Clocked(tmp_path, machine="statemachines:Locks") as cluster:
-        names = list(cluster.clients)
+    with Clocked(Program.serve("statemachines:Locks"), tmp_path, flags=TIMING) as cluster:
+        members = cluster.members
         async with Client(cluster.endpoints) as client:
             locks = Handle(client, Locks, timeout_s=WAIT_S)
             # A member that starts takes its wall clock as it is.
-            await wait_until(lambda: all(map(cluster.readings, names)), WAIT_S, "all have started")
+            await wait_until(
+                lambda: all(map(cluster.readings, members)), WAIT_S, "all have started"
+            )
             assert (await locks.acquire(name="long", owner="a", ttl_ms=3_600_000))["held"]
-            for victims, jumps_ms in ((names[:1], JUMPS_MS), (names, JUMPS_MS[1:3])):
+            for victims, jumps_ms in ((members[:1], JUMPS_MS), (members, JUMPS_MS[1:3])):
                 for shift_ms in jumps_ms:
-                    for name in victims:
-                        cluster.shift(name, shift_ms)
+                    for member in victims:
+                        cluster.shift(member, shift_ms)
                     before = cluster.readings(victims[-1])
-                    async with Client([cluster.clients[victims[-1]]]) as direct:
+                    async with Client([victims[-1].client]) as direct:
                         await check(Handle(direct, Locks, timeout_s=WAIT_S), shift_ms)
                     assert cluster.readings(victims[-1]) > before, "its clock was not asked"
-                for name in victims:
-                    cluster.shift(name, 0)
+                for member in victims:
+                    cluster.shift(member, 0)
                 await check(locks, 0)
 
 

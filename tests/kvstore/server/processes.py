@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import signal
 import subprocess
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -26,7 +27,7 @@ class Process:
         self.client, self.peer, self.spare = (f"http://127.0.0.1:{port}" for port in ports)
         self.command = Program.kvstore().command
         self._log = directory / f"{name}.log"
-        self._process: subprocess.Popen[bytes] | None = None
+        self.process: subprocess.Popen[bytes] | None = None
 
     def start(self, *flags: str) -> None:
         """Start or restart with the member's name and URLs, and further flags."""
@@ -41,20 +42,30 @@ class Process:
         """Start or restart with exactly these settings, and an empty log."""
         self.stop()
         self._log.write_bytes(b"")
-        self._process = spawn([*self.command, *flags], self._log, variables, self.directory)
+        self.process = spawn([*self.command, *flags], self._log, variables, self.directory)
+
+    @property
+    def address(self) -> str:
+        return self.client.partition("://")[2]
+
+    def end(self, how: signal.Signals = signal.SIGTERM) -> int:
+        """Send a signal, and return the exit status."""
+        assert self.process is not None
+        self.process.send_signal(how)
+        return self.process.wait(TIMEOUT_S)
 
     def stop(self) -> None:
-        if self._process is not None:
-            self._process.kill()
-            self._process.wait()
+        if self.process is not None:
+            self.process.kill()
+            self.process.wait()
 
     @property
     def log(self) -> str:
-        return self._log.read_text(errors="replace") if self._process else ""
+        return self._log.read_text(errors="replace") if self.process else ""
 
     def wait_for(self, *words: str) -> None:
         """Wait for a log line that contains all of these."""
-        process = self._process
+        process = self.process
         assert process is not None
 
         def is_logged() -> bool:

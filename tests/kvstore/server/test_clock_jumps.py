@@ -4,17 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import secrets
-import struct
 import time
 from pathlib import Path
 
 import attrs
 import pytest
 
-from consensus.runtime.clock import CLOCK_FILE, CLOCK_FILE_VARIABLE
 from kvstore.client import AsyncClient, LeaseLost
 from kvstore.pb import etcdserverpb_pb2 as pb
-from tests.clusters import Cluster, MemberProcess, Program
+from tests.clusters import Clocked, Cluster, MemberProcess, Program
 from tests.kvstore.auth.member import CHEAP, Raw, add_users
 from tests.waiting import wait_until
 
@@ -28,32 +26,6 @@ JUMPS_MS = tuple(
 )  # an hour, a day, a year
 JUMPING_S = 4.0
 PATIENCE_S = 30.0
-
-
-class Clocked(Cluster):
-    """A cluster in which each member has its own wall clock, set by the test."""
-
-    def clock(self, member: MemberProcess) -> Path:
-        """Return the file that shifts a member's clock and counts its readings."""
-        return member.log.with_suffix(".clock")
-
-    def launch(self, member: MemberProcess) -> None:
-        """See ``Cluster``."""
-        self.clock(member).write_bytes(CLOCK_FILE.pack(0, 0))
-        program = self.program
-        clock = {CLOCK_FILE_VARIABLE: str(self.clock(member))}
-        self.program = attrs.evolve(program, environment=clock)
-        super().launch(member)
-        self.program = program
-
-    def shift(self, member: MemberProcess, by_ms: int) -> None:
-        """Shift a member's clock."""
-        with self.clock(member).open("r+b") as file:
-            file.write(struct.pack("<q", by_ms))
-
-    def readings(self, member: MemberProcess) -> int:
-        """Return how often a member has read its clock."""
-        return int(CLOCK_FILE.unpack(self.clock(member).read_bytes())[1])
 
 
 async def leader_of(cluster: Cluster) -> MemberProcess:

@@ -11,10 +11,8 @@ import signal
 import socket
 import subprocess
 import sys
-from collections.abc import Iterator
 from pathlib import Path
 
-import attrs
 import grpc
 import pytest
 
@@ -24,68 +22,20 @@ from kvstore.client import AsyncClient
 from kvstore.pb import etcdserverpb_pb2 as pb
 from tests.interop import free_ports, require_program
 from tests.kvstore.rpc.member import running_member
-from tests.waiting import wait_until, wait_until_sync
+from tests.kvstore.server.processes import READY, Process, Processes
+from tests.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
 COMMAND = (sys.executable, "-m", "kvstore.cli.server")
-READY = "ready to serve client requests"
-
-
-@attrs.define
-class Process:
-    """A kvstore process, its client address and its log."""
-
-    process: subprocess.Popen[bytes]
-    address: str
-    log: Path
-
-    def wait_ready(self) -> None:
-        wait_until_sync(
-            lambda: READY in self.log.read_text() or self.process.poll() is not None,
-            timeout_s=30,
-        )
-        assert self.process.poll() is None, self.log.read_text()
-
-    def stop(self, number: signal.Signals = signal.SIGTERM) -> int:
-        """Send a signal, and return the exit status."""
-        self.process.send_signal(number)
-        return self.process.wait(timeout=20)
-
-
-class Launcher:
-    """Starts kvstore processes, and ends them after the test."""
-
-    def __init__(self, directory: Path) -> None:
-        self.directory = directory
-        self.started: list[Process] = []
-
-    def start(self, *flags: str, data: str = "data", engine: str = "native") -> Process:
-        client, peer = free_ports(2)
-        log = self.directory / f"log{len(self.started)}"
-        words = [
-            *COMMAND,
-            *("--engine", engine, "--data-dir", str(self.directory / data)),
-            *("--listen-client-urls", f"http://127.0.0.1:{client}"),
-            *("--advertise-client-urls", f"http://127.0.0.1:{client}"),
-            *("--listen-peer-urls", f"http://127.0.0.1:{peer}"),
-            *("--initial-advertise-peer-urls", f"http://127.0.0.1:{peer}"),
-            *flags,
-        ]
-        with log.open("wb") as out:
-            process = subprocess.Popen(words, stdout=out, stderr=out, cwd=self.directory)
-        self.started.append(Process(process, f"127.0.0.1:{client}", log))
-        return self.started[-1]
 
 
 @pytest.fixture
-def launcher(tmp_path: Path) -> Iterator[Launcher]:
-    found = Launcher(tmp_path)
-    yield found
-    for each in found.started:
-        if each.process.poll() is None:
-            each.process.kill()
-            each.process.wait()
+def member(members: Processes) -> Process:
+    """A member that is not started yet, with the data directory ``data``."""
+    (member,) = members("default")
+    member.command = (*COMMAND, "--data-dir=data")
+    return member
 
 
 def refused(*flags: str, cwd: Path, environment: dict[str, str] | None = None) -> tuple[int, str]:
@@ -118,10 +68,10 @@ def test_help_lists_flags() -> None:
         assert part in text
 
 
-async def test_clients_do_not_get_the_last_file_descriptors(launcher: Launcher) -> None:
+async def test_clients_do_not_get_the_last_file_descriptors(member: Process) -> None:
     """A member must stop if it cannot open a file for its log."""
-    member = launcher.start("--workers=0")
-    member.wait_ready()
+    member.start("--workers=0")
+    member.wait_for(READY)
     number = member.process.pid
     assert len(set(resource.prlimit(number, resource.RLIMIT_NOFILE))) == 1, "all that it may have"
     taken = Path(f"/proc/{number}/fd")
@@ -132,7 +82,7 @@ async def test_clients_do_not_get_the_last_file_descriptors(launcher: Launcher) 
         await client.put("a", "1")
         idle = [socket.create_connection((host, int(port)), timeout=10) for _ in range(200)]
         try:
-            await wait_until(lambda: "too many connections" in member.log.read_text(), 10)
+            await wait_until(lambda: "too many connections" in member.log, 10)
             await client.put("a", "2")
             assert len(os.listdir(taken)) < limit - descriptors.RESERVED // 2
         finally:
@@ -192,9 +142,9 @@ def test_pickles_beyond_loopback_need_a_password(tmp_path: Path) -> None:
     assert "--peer-password-file is for --engine pysyncobj" in text
 
 
-def test_a_data_directory_in_use_or_of_another_cluster(launcher: Launcher, tmp_path: Path) -> None:
-    running = launcher.start(engine="local")
-    running.wait_ready()
+def test_a_data_directory_in_use_or_of_another_cluster(member: Process, tmp_path: Path) -> None:
+    member.start("--engine=local")
+    member.wait_for(READY)
     client = f"http://127.0.0.1:{free_ports(1)[0]}"
     flags = (
         *("--engine", "local", "--data-dir", "data"),
@@ -202,8 +152,8 @@ def test_a_data_directory_in_use_or_of_another_cluster(launcher: Launcher, tmp_p
     )
     status, text = refused(*flags, cwd=tmp_path)
     assert status == 1
-    assert f"is in use by process {running.process.pid};" in text
-    running.stop()
+    assert f"is in use by process {member.process.pid};" in text
+    member.end()
     status, text = refused(*flags, "--initial-cluster-token", "other", cwd=tmp_path)
     assert status == 1
     assert "belongs to member 'default'" in text
@@ -225,15 +175,15 @@ async def test_a_member_may_be_renamed(tmp_path: Path) -> None:
             assert [member.name for member in answer.members] == [name]
 
 
-def test_a_damaged_database_is_reported_and_not_served(launcher: Launcher, tmp_path: Path) -> None:
-    running = launcher.start()
-    running.wait_ready()
-    running.stop()
+def test_a_damaged_database_is_reported_and_not_served(member: Process, tmp_path: Path) -> None:
+    member.start()
+    member.wait_for(READY)
+    member.end()
     (database,) = (tmp_path / "data/member/db").glob("*.mdb")
     with database.open("r+b") as file:
         file.write(b"\xff" * 8192)
     again = subprocess.run(
-        running.process.args, cwd=tmp_path, capture_output=True, timeout=30, check=False
+        member.process.args, cwd=tmp_path, capture_output=True, timeout=30, check=False
     )
     text = (again.stdout + again.stderr).decode()
     assert again.returncode == 1, text
@@ -242,22 +192,16 @@ def test_a_damaged_database_is_reported_and_not_served(launcher: Launcher, tmp_p
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
-def test_a_signal_stops_it_before_it_is_ready(launcher: Launcher, number: int) -> None:
-    peers = free_ports(2)
-    alone = launcher.start(
-        "--initial-cluster",
-        f"default=http://127.0.0.1:{peers[0]},b=http://127.0.0.1:{peers[1]}",
-        *("--initial-advertise-peer-urls", f"http://127.0.0.1:{peers[0]}"),
-        *("--listen-peer-urls", f"http://127.0.0.1:{peers[0]}"),
-    )
-    wait_until_sync(lambda: "waiting for a majority" in alone.log.read_text(), timeout_s=20)
-    status = alone.stop(signal.Signals(number))
+def test_a_signal_stops_it_before_it_is_ready(member: Process, number: int) -> None:
+    member.start(f"--initial-cluster=default={member.peer},b={member.spare}")
+    member.wait_for("waiting for a majority")
+    status = member.end(signal.Signals(number))
     assert status == 0
 
 
-def test_data_survive_a_restart_and_kill_9(launcher: Launcher, tmp_path: Path) -> None:
-    member = launcher.start()
-    member.wait_ready()
+def test_data_survive_a_restart_and_kill_9(member: Process) -> None:
+    member.start()
+    member.wait_for(READY)
     with grpc.insecure_channel(member.address) as channel:
         put = channel.unary_unary(
             "/etcdserverpb.KV/Put",
@@ -266,11 +210,9 @@ def test_data_survive_a_restart_and_kill_9(launcher: Launcher, tmp_path: Path) -
         )
         for number in range(50):
             put(pb.PutRequest(key=b"k%d" % number, value=b"v"), timeout=10)
-    member.process.kill()
-    member.process.wait()
-    with member.log.open("wb") as out:
-        member.process = subprocess.Popen(member.process.args, stdout=out, stderr=out, cwd=tmp_path)
-    member.wait_ready()
+    member.stop()
+    member.start()
+    member.wait_for(READY)
     with grpc.insecure_channel(member.address) as channel:
         get = channel.unary_unary(
             "/etcdserverpb.KV/Range",
@@ -279,13 +221,13 @@ def test_data_survive_a_restart_and_kill_9(launcher: Launcher, tmp_path: Path) -
         )
         found = get(pb.RangeRequest(key=b"k", range_end=b"l", count_only=True), timeout=10)
         assert found.count == 50
-    status = member.stop()
+    status = member.end()
     assert status == 0
 
 
-async def test_a_thousand_watches_end_at_the_stop(launcher: Launcher) -> None:
-    member = launcher.start()
-    await asyncio.to_thread(member.wait_ready)
+async def test_a_thousand_watches_end_at_the_stop(member: Process) -> None:
+    member.start()
+    await asyncio.to_thread(member.wait_for, READY)
     async with grpc.aio.insecure_channel(member.address) as channel:
         watch = channel.stream_stream(
             "/etcdserverpb.Watch/Watch",
@@ -297,7 +239,7 @@ async def test_a_thousand_watches_end_at_the_stop(launcher: Launcher) -> None:
         await asyncio.gather(*(call.write(request) for call in calls))
         created = await asyncio.gather(*(call.read() for call in calls))
         assert all(response.created for response in created)
-        status = await asyncio.to_thread(member.stop)
+        status = await asyncio.to_thread(member.end)
         assert status == 0
         assert {await call.code() for call in calls} == {grpc.StatusCode.UNAVAILABLE}
 
@@ -360,12 +302,11 @@ async def test_real_etcdctl(tmp_path: Path) -> None:
         await wait_until(lambda: server.services.grpc.open_calls == 0)
 
 
-def test_locks_are_released_with_the_process(launcher: Launcher, tmp_path: Path) -> None:
-    member = launcher.start(engine="local")
-    member.wait_ready()
+def test_locks_are_released_with_the_process(member: Process, tmp_path: Path) -> None:
+    member.start("--engine=local")
+    member.wait_for(READY)
     with (tmp_path / "data/member/lock").open() as lock:
         with pytest.raises(BlockingIOError):
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        member.process.kill()
-        member.process.wait()
+        member.stop()
         fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
