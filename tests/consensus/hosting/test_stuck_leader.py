@@ -8,10 +8,9 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from structlog.testing import capture_logs
 
-from consensus import MethodMachine, ReadFailed, Replica, command, context, query, with_options
+from consensus import MethodMachine, ReadFailed, command, context, query, with_options
 from consensus.engines.native import priority
 from consensus.hosting import stuck_leader
-from consensus.launcher.ports import free_addresses
 from tests.consensus.hosting.hosts import Hosts, addresses
 from tests.waiting import wait_until_sync
 
@@ -42,25 +41,22 @@ class Reminders(MethodMachine):
 
 
 @pytest.fixture
-def group(tmp_path, monkeypatch):
+def group(hosts, monkeypatch):
     """The members and a proxy of b. The leader a has a query that does not end, and a command."""
     monkeypatch.setattr(stuck_leader, "UNREADY_S", float("inf"))
     BEGAN.clear()
     MAY_END.clear()
-    peers = dict(zip("abc", free_addresses(3), strict=True))
-    replicas = {name: Replica(name, peers, tmp_path / name) for name in peers}
-    proxies = {name: each.replicate(Reminders()) for name, each in replicas.items()}
-    with contextlib.ExitStack() as running:
-        for replica in replicas.values():
-            running.enter_context(replica)
-        running.callback(MAY_END.set)
-        proxies["b"].count()
-        replicas["a"].transfer_leadership("a")
+    timing = {"election_timeout_ms": 1000, "heartbeat_interval_ms": 100}
+    hosts.start_all(addresses("abc"), machine=Reminders, **timing)
+    try:
+        hosts["a"].transfer_leadership("a")
         while not BEGAN.is_set():
             with pytest.raises(ReadFailed):
-                with_options(proxies["a"], timeout_s=0.2).report()
-        proxies["b"].plan()
-        yield replicas, proxies["b"]
+                with_options(hosts.notes["a"], timeout_s=0.2).report()
+        hosts.notes["b"].plan()
+        yield hosts, hosts.notes["b"]
+    finally:
+        MAY_END.set()
 
 
 def test_the_leader_transfers_its_leadership_so_that_timers_run(group, monkeypatch):

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import itertools
 import random
-import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -14,9 +13,9 @@ import pytest
 
 from kvstore.errors import Code, Status
 from kvstore.pb import etcdserverpb_pb2 as pb
-from tests.interop import free_ports, require_program
+from tests.clusters import Cluster, Program
+from tests.interop import require_program
 from tests.kvstore.apply.driver import Driver
-from tests.waiting import wait_until_sync
 
 METHODS: dict[type, tuple[str, type]] = {
     pb.RangeRequest: ("KV/Range", pb.RangeResponse),
@@ -35,18 +34,8 @@ CODES = {code.value[0]: Code(code.value[0]) for code in grpc.StatusCode}
 class Etcd:
     """A real etcd with one member."""
 
-    def __init__(self, directory: Path) -> None:
-        client, peer = (f"http://127.0.0.1:{port}" for port in free_ports(2))
-        command = [require_program("etcd"), "--data-dir", str(directory / "etcd")]
-        command += ["--listen-client-urls", client, "--advertise-client-urls", client]
-        command += ["--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer]
-        command += ["--initial-cluster", f"default={peer}", "--unsafe-no-fsync"]
-        with (directory / "etcd.log").open("wb") as log:
-            self.process = subprocess.Popen(command, stdout=log, stderr=log)
-        self.channel = grpc.insecure_channel(client.removeprefix("http://"))
-        wait_until_sync(
-            lambda: not isinstance(self.call(pb.RangeRequest(key=b"k")), Status), 20.0, "etcd"
-        )
+    def __init__(self, channel: grpc.Channel) -> None:
+        self.channel = channel
 
     def call(self, request: Any) -> Any:
         method, response = METHODS[type(request)]
@@ -60,17 +49,15 @@ class Etcd:
         except grpc.RpcError as error:
             return Status(CODES[error.code().value[0]], error.details())
 
-    def stop(self) -> None:
-        self.channel.close()
-        self.process.terminate()
-        self.process.wait(20)
-
 
 @pytest.fixture
 def etcd(tmp_path: Path) -> Iterator[Etcd]:
-    server = Etcd(tmp_path)
-    yield server
-    server.stop()
+    program = Program("etcd", (require_program("etcd"),))
+    with (
+        Cluster(program, tmp_path, 1, ["--unsafe-no-fsync"]) as one,
+        grpc.insecure_channel(one.endpoints[0]) as channel,
+    ):
+        yield Etcd(channel)
 
 
 class Requests:

@@ -16,10 +16,11 @@ from typing import Any
 import attrs
 import pytest
 
+from consensus.launcher.ports import free_addresses
 from kvstore.client import AsyncClient, EtcdError, OutcomeUnknown
 from kvstore.errors import Code
 from tests.clusters import Cluster, MemberProcess, Program
-from tests.interop import free_ports, require_program
+from tests.interop import require_program
 from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.interop, pytest.mark.xdist_group("membership")]
@@ -55,22 +56,11 @@ class Changing(Cluster):
 
     def make_room(self) -> MemberProcess:
         """Return a new member that is not started, with its own ports."""
-        client, peer = free_ports(2)
         number = len(self.members) + len(self.joined)
-        first = self.members[0]
         name = f"late{number}"
         self.joined.add(name)
         self.learners.add(name)
-        self.members.append(
-            MemberProcess(
-                name=name,
-                client=f"127.0.0.1:{client}",
-                peer=f"127.0.0.1:{peer}",
-                data=first.data.with_name(f"{name}.etcd"),
-                log=first.log.with_name(f"{name}.log"),
-            )
-        )
-        return self.members[-1]
+        return self.new_member(name, *free_addresses(2))
 
 
 def ctl(cluster: Changing, *words: str) -> tuple[int, str, str]:
