@@ -34,7 +34,7 @@ COMMAND = (sys.executable, "-m", "kvstore.cli.server")
 def member(members: Processes) -> Process:
     """A member that is not started yet, with the data directory ``data``."""
     (member,) = members("default")
-    member.command = (*COMMAND, "--data-dir=data")
+    member.command = (*COMMAND, f"--data-dir={member.directory / 'data'}")
     return member
 
 

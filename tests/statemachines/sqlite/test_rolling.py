@@ -47,12 +47,10 @@ with replica:
 """
 
 
-def test_transactions_work_in_a_mixed_group_and_hashes_raise_no_false_alarm(
-    members, tmp_path, monkeypatch
-):
+def test_transactions_work_in_a_mixed_group_and_hashes_raise_no_false_alarm(members, monkeypatch):
     monkeypatch.setattr("consensus.group.checks.hashing.INTERVAL_MS_MAX", 1024)
     monkeypatch.setattr("consensus.group.program.versions.admission.START_S", 0)
-    (tmp_path / "old.py").write_text(OLD_MEMBER)
+    (members.directory / "old.py").write_text(OLD_MEMBER)
     on_tcp = {"members": addresses("abc"), "shared_port": None}
     program = [sys.executable, "old.py", repr(on_tcp["members"])]
     environment = {**os.environ, "PYTHONPATH": str(previous_release().tree)}
@@ -73,7 +71,9 @@ def test_transactions_work_in_a_mixed_group_and_hashes_raise_no_false_alarm(
             assert not isinstance(error, dbapi.CommitUnknown)
             return False
 
-    with subprocess.Popen(program, cwd=tmp_path, env=environment, text=True, **pipes) as old:
+    with subprocess.Popen(
+        program, cwd=members.directory, env=environment, text=True, **pipes
+    ) as old:
         try:
             # Two new founders would activate their release without the old founder.
             database, places = members.run("a", Database(), Places(), **on_tcp)
