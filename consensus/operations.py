@@ -130,7 +130,6 @@ class Operations(abc.ABC):
 
         Raises:
             ConfigError: ``offset`` or ``limit`` is out of range.
-            Unsupported: the members at a client's endpoints run release 0.3.0.
         """
 
     @abc.abstractmethod

@@ -16,7 +16,6 @@ from consensus.cli.output import duration, print_table
 from consensus.cli.status import reports_state
 from consensus.errors import Refused
 from consensus.group.events.consumers import encode_command, logged_position
-from consensus.group.events.requests import explaining_release
 from consensus.machines.outcomes.results import raise_error
 from consensus.remote.client import SyncClient
 from consensus.report import ConsumerReport, to_json
@@ -100,7 +99,7 @@ def _read_consumers(client: SyncClient, machine: str) -> tuple[ConsumerReport, .
     states = tuple(state for state in report.consumers if machine in ("", state.machine))
     if states or (reports_state(report) and not machine):
         return states
-    # Release 0.3.0 answers only this request. It also refuses an unknown machine.
+    # This request needs no report. It also refuses an unknown machine.
     described = _describe(client, machine)
     return tuple(
         ConsumerReport(
@@ -121,17 +120,14 @@ def _describe(client: SyncClient, machine: str) -> dict[str, Any]:
     dispatcher = client._get_dispatcher()
     options = CallOptions(Consistency.LINEARIZABLE, timeout_s())
     reading = dispatcher.read(Target.named(machine), poll, options)
-    (described,), cursor = dispatcher.portal.run(reading, writes=False)
-    if cursor != poll.kind:
-        fail("this member runs a release without named consumers")
+    (described,), _ = dispatcher.portal.run(reading, writes=False)
     return dict(described)
 
 
 def _propose(client: SyncClient, method: str, machine: str, name: str, **arguments: Any) -> Any:
     command = encode_command(method, _describe(client, machine)["machine"], name, **arguments)
     try:
-        with explaining_release(method):
-            raise_error(result := client.propose(command, timeout_s()).result)
+        raise_error(result := client.propose(command, timeout_s()).result)
     except Refused as error:
         fail(f"refused: {error}")
     return result

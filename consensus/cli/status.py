@@ -21,7 +21,6 @@ from consensus.report import GroupReport, MemberView, to_json
 
 NAMED_CONSUMERS_MAX: Final = 5
 
-_NEEDS_UPGRADE: Final = "not reported by a member of release 0.3.0"
 _json = click.option("--json", "as_json", is_flag=True, help="Print all fields as JSON.")
 
 
@@ -134,7 +133,7 @@ def _facts(report: GroupReport) -> Iterator[tuple[str, str]]:
     yield from _labels(report)
     yield "backup", _backup(report)
     if not reports_state(report):
-        yield "timers", _NEEDS_UPGRADE
+        yield "timers", _not_reported(report)
     if (pending := sum(report.timers_pending.values())) or report.failing_timers:
         text = f"{pending} pending, {len(report.failing_timers)} failing"
         yield "timers", f"{text}; see `raftyard timers`"
@@ -185,8 +184,15 @@ def _backup(report: GroupReport) -> str:
 
 
 def reports_state(report: GroupReport) -> bool:
-    """Return whether the reporter has told its timers and consumers."""
+    """Return whether the reporter has told its timers and consumers, and not only its status."""
     return all(each.release for each in report.members if each.name == report.reporter)
+
+
+def _not_reported(report: GroupReport) -> str:
+    return (
+        f"not known, because {report.reporter} has sent no report in time. It may be starting, or "
+        "waiting for the leader: try again, or raise --timeout"
+    )
 
 
 @click.command()
@@ -220,7 +226,7 @@ def timers(client: SyncClient, limit: int, offset: int, as_json: bool) -> None:
     """List the failing timers, and the pending ones in the order of their next runs."""
     report = client.report(timeout_s())
     if not reports_state(report):
-        fail(f"timers are {_NEEDS_UPGRADE}: use the endpoint of an upgraded member")
+        fail(f"timers are {_not_reported(report)}")
     pending, failing = client.list_timers(offset, limit), report.failing_timers
     if as_json:
         fields = {"counts": report.timers_pending, "pending": pending, "failing": failing}

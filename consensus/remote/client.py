@@ -16,6 +16,7 @@ from consensus.machines.outcomes.results import raise_failure
 from consensus.operations import TIMEOUT_S, BlockingOperations
 from consensus.remote.blocking import PoolDispatcher
 from consensus.remote.endpoints import ClientConfig, Endpoints, endpoint_url
+from consensus.remote.failures import Failure
 from consensus.remote.operations import RemoteOperations
 from consensus.runtime.concurrency.loopthread import LoopThread, ProcessLoopThread
 from consensus.runtime.security.tls import TlsFiles, client_context
@@ -137,6 +138,9 @@ class Client(RemoteOperations):
     def _http(self) -> httpx.AsyncClient:
         self._route.check_open()
         return self._route.http
+
+    async def _diagnose(self, endpoint: str, error: Exception, began_s: float) -> Failure:
+        return await self._route.diagnose(endpoint, error, began_s)
 
 
 async def _close(dispatcher: Dispatcher) -> None:

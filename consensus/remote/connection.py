@@ -13,12 +13,12 @@ from typing import Any, Final, NamedTuple
 from consensus.calls.links import Link, Outcome, Poll, PollResult
 from consensus.errors import (
     ConsensusError,
-    NotLeader,
     OutcomeUnknown,
     ProposalDropped,
     ReadFailed,
 )
 from consensus.remote import wire
+from consensus.remote.failures import CLOSED, TIMEOUT
 from consensus.remote.frames import (
     UPGRADE_REQUEST,
     UPGRADE_RESPONSE,
@@ -159,14 +159,6 @@ class ClientConnection(FrameProtocol, Link):
         return names
 
     async def deduplication_clock_ms(self, timeout_s: float) -> int | None:
-        if self._clock[0] is None and not self._member["known"]:
-            timeout_s = min(timeout_s, CHECK_S)
-            try:
-                self._member = await self._request(["describe", timeout_s], b"", timeout_s)
-            except ReadFailed as error:
-                raise ProposalDropped(str(error)) from None
-            if not self._member["known"]:
-                raise NotLeader(None, f"{self.endpoint} has not reached a leader")
         clock_ms, received_s = self._clock
         # A little slow, so that it is not ahead of the member's clock after a long pause.
         return None if clock_ms is None else clock_ms + int((time.monotonic() - received_s) * 980)
@@ -252,7 +244,7 @@ class ClientConnection(FrameProtocol, Link):
 
     def _fail_all(self) -> None:
         for pending in self._pending.values():
-            self._fail(pending, "did not answer: the connection was closed")
+            self._fail(pending, CLOSED.text)
 
     def _attempt_s(self, left_s: float) -> float:
         """Return how long the member may wait for its group, so that time remains for another.
@@ -269,7 +261,7 @@ class ClientConnection(FrameProtocol, Link):
         """End the calls that wait for a long query of the member, but not that query itself."""
         for pending in self._pending.values():
             is_running = query_digest(pending.data[-digest[0] :]) == digest
-            if pending.repeatable and pending.operation != "describe" and not is_running:
+            if pending.repeatable and not is_running:
                 if not self._can_move(needs_service=True):
                     return
                 self._fail(pending, "is busy with a long query")
@@ -345,7 +337,7 @@ class ClientConnection(FrameProtocol, Link):
         for pending in self._pending.values():
             stays = answers_alone and pending.is_local  # the others may have no leader either
             if now_s >= pending.ends_s or (problem and pending.repeatable and not stays):
-                self._fail(pending, problem or "did not answer in time")
+                self._fail(pending, problem or TIMEOUT.text)
         if self._silent_checks >= DEAD_CHECKS and all(
             pending.repeatable or pending.response.done() for pending in self._pending.values()
         ):

@@ -22,6 +22,7 @@ import attrs
 
 from consensus.errors import NotLeader
 from consensus.remote.connection import ClientConnection
+from consensus.remote.failures import TIMEOUT, Failure
 from consensus.remote.history import EndpointHistory
 from consensus.remote.http import HttpLink
 
@@ -58,7 +59,7 @@ class Dialer:
     def __init__(
         self,
         history: EndpointHistory,
-        connect: Callable[[Dial], Coroutine[Any, Any, RemoteLink | str]],
+        connect: Callable[[Dial], Coroutine[Any, Any, RemoteLink | Failure]],
     ) -> None:
         self.link: RemoteLink | None = None
         self.successor: RemoteLink | None = None
@@ -69,7 +70,7 @@ class Dialer:
         self._connect = connect
         self._dialled_s = -math.inf
         self._redial_s = REDIAL_S
-        self._failure = ""
+        self._failure: Failure | None = None
         self._replaced: list[ClientConnection] = []
 
     def current(self) -> RemoteLink | None:
@@ -93,8 +94,8 @@ class Dialer:
         if (answering := self._answering()) is not None:
             answering.generation = self._history.generation
         if (link := answering or self.current()) is None:
-            failure = self._failure or "cannot be reached: no answer in time"
-            raise NotLeader(None, f"{self._history.endpoint} {failure}")
+            failure = self._failure or TIMEOUT
+            raise NotLeader(None, f"{self._history.endpoint} {failure.text}")
         return link
 
     def obstacle(self) -> str:
@@ -102,7 +103,7 @@ class Dialer:
         link = self._answering()
         if link is not None and not link.serves():
             return f"{self._history.endpoint} answers, but has no leader or is busy"
-        return f"{self._history.endpoint} {self._failure}" if self._failure else ""
+        return f"{self._history.endpoint} {self._failure.text}" if self._failure else ""
 
     def dial(self, timeout_s: float = 0) -> None:
         """Begin to open a successor, unless a recent dial is running."""
@@ -149,14 +150,14 @@ class Dialer:
 
     async def _run(self, dial: Dial) -> None:
         outcome = await self._connect(dial)
-        if isinstance(outcome, str):
+        if isinstance(outcome, Failure):
             self._failure = outcome
             self._history.avoid(dial.address)
             return
         if isinstance(self.successor, ClientConnection):
             self.successor.transport.abort()
         self.successor = outcome
-        self._failure = ""
+        self._failure = None
         for task in self.dials.keys() - {asyncio.current_task()}:
             task.cancel()
 

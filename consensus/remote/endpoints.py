@@ -20,9 +20,10 @@ from consensus.errors import (
 )
 from consensus.remote.connection import ClientConnection
 from consensus.remote.dialer import CONNECT_TIMEOUT_S, Dial, Dialer, RemoteLink
+from consensus.remote.failures import CLOSED, Failure, Reason, classify, refuses_requests
 from consensus.remote.frames import DEAD_HOST_S
 from consensus.remote.history import EndpointHistory
-from consensus.remote.http import HttpLink, new_pool, reason_of
+from consensus.remote.http import HttpLink, new_pool
 from consensus.runtime.net.connections import open_socket
 from consensus.runtime.net.resolver import resolve
 
@@ -31,6 +32,8 @@ if TYPE_CHECKING:
 
 DIAL_TIMEOUT_S: Final = 10.0
 """Seconds for the lookup and the handshakes, unless the call has a longer timeout."""
+EXAMINE_S: Final = 10.0
+"""An endpoint is examined so rarely, because that delays a call, and takes a balancer's turn."""
 
 
 class ClientConfig(NamedTuple):
@@ -94,6 +97,21 @@ class Endpoints(Route):
         if self._dialers[place].link is link:
             self._leave(place)
 
+    async def diagnose(self, endpoint: str, error: Exception, began_s: float) -> Failure:
+        """Classify the error of a request, and find out whether a closed connection is a refusal."""
+        if (failure := classify(error)) is not CLOSED:
+            return failure
+        history = self._current.histories[self._config.endpoints.index(endpoint)]
+        if (now_s := time.monotonic()) > history.examined_s + EXAMINE_S:
+            history.refuses = await refuses_requests(endpoint, self._config.tls, now_s - began_s)
+            history.examined_s = time.monotonic()
+        if not history.refuses:
+            return failure
+        is_secure = endpoint.startswith("https:")
+        hint = self._config.credentials_hint if is_secure else "TLS (cacert or secret)"
+        text = f"closed the connection; it may require {hint}, or be a peer port"
+        return Failure(Reason.REFUSED, text)
+
     def abort(self) -> None:
         """Close the connections of calls at once; further calls raise ``Stopped``."""
         self._closed = True
@@ -128,17 +146,16 @@ class Endpoints(Route):
         if not self._closed:
             self._dialers[place].dial()
 
-    async def _dial(self, place: int, dial: Dial) -> RemoteLink | str:
+    async def _dial(self, place: int, dial: Dial) -> RemoteLink | Failure:
+        began_s = time.monotonic()
         timeout_s = min(max(DIAL_TIMEOUT_S, dial.timeout_s), DEAD_HOST_S)
         try:
             async with asyncio.timeout(timeout_s):
                 return await self._connect(place, dial, timeout_s)
-        except ConnectionResetError:
-            secure = self._config.endpoints[place].startswith("https:")
-            hint = self._config.credentials_hint if secure else "TLS (cacert or secret)"
-            return f"closed the connection; it may require {hint}, or be a peer port"
-        except (OSError, ValueError, ConsensusError) as error:
-            return f"cannot be reached: {reason_of(error)}"
+        except OSError as error:
+            return await self.diagnose(self._config.endpoints[place], error, began_s)
+        except (ValueError, ConsensusError) as error:  # a malformed name, or a member that stops
+            return Failure(Reason.UNREACHABLE, f"cannot be reached: {error}")
 
     async def _connect(self, place: int, dial: Dial, timeout_s: float) -> RemoteLink:
         began_s = time.monotonic()

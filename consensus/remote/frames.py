@@ -1,8 +1,8 @@
 """The protocol of Python clients: many concurrent requests on one connection to the client port.
 
-The client sends ``UPGRADE_REQUEST``. A member from 0.2 on answers ``UPGRADE_RESPONSE``; after any
-other answer the client uses the routes of ``docs/library/HTTP.md``. Then both send frames: two
-little-endian 32-bit lengths, a JSON list, and bytes.
+The client sends ``UPGRADE_REQUEST``. A member answers ``UPGRADE_RESPONSE``; after any other answer
+the client uses the routes of ``docs/library/HTTP.md``. Then both send frames: two little-endian
+32-bit lengths, a JSON list, and bytes.
 
 | request | bytes | answer |
 |---|---|---|
@@ -13,8 +13,7 @@ little-endian 32-bit lengths, a JSON list, and bytes.
 | ``[id, "cancel", 0]`` | | none; it ends the request ``id`` |
 
 A response is ``[id, clock_ms, answer, error]``. ``clock_ms`` is null unless the group deduplicates
-commands. A member of 0.2 learns that from its leader; until then ``known`` is false. Results and
-errors are those of ``wire``.
+commands. ``known`` is true; earlier clients read it. Results and errors are those of ``wire``.
 
 Since 0.4, a query may have ``group_timeout_s`` (see ``Node.query``), which earlier members ignore,
 and a description has ``election_timeout_s`` and ``busy_with``. That is null, or the length and the

@@ -19,3 +19,6 @@ class EndpointHistory(AddressOrder):
         """When a connection was last found silent."""
         self.silent_checks_max = 0
         """The doubled limit of silence, from when calls leave a connection until an answer."""
+        self.examined_s = -math.inf
+        """When ``refuses_requests`` last returned, with the result ``refuses``."""
+        self.refuses = False

@@ -1,4 +1,4 @@
-"""Calls over HTTP, for members behind an HTTP proxy and those of 0.1.0. They need httpx."""
+"""Calls over HTTP, for members behind an HTTP proxy. They need httpx."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 from consensus.calls.links import CallerLink, Poll, PollResult
 from consensus.errors import NotLeader, OutcomeUnknown, ReadFailed
 from consensus.remote import wire
+from consensus.remote.failures import classify
 from consensus.runtime.extras import needs_extra
 from consensus.runtime.timeouts import PROPOSE_TIMEOUT_S, READ_TIMEOUT_S
 from consensus.types import Applied, Consistency
@@ -24,11 +25,6 @@ def new_pool(tls: ssl.SSLContext) -> httpx.AsyncClient:
 
         from consensus.remote.http_transport import FailoverTransport
     return httpx.AsyncClient(trust_env=False, transport=FailoverTransport(tls))
-
-
-def reason_of(error: Exception) -> str:
-    """Return the text of an error, which is never empty."""
-    return str(error) or type(error).__name__
 
 
 class HttpLink(CallerLink):
@@ -59,15 +55,13 @@ class HttpLink(CallerLink):
         return wire.decode_result((await self._post("/query", body, timeout_s))["result"])
 
     async def poll(self, poll: Poll, timeout_s: float) -> PollResult:
-        raise ReadFailed(
-            f"{self._endpoint} has no watches or events: it runs a release before 0.2, "
-            "or an HTTP proxy is in between"
-        )
+        raise ReadFailed(f"{self._endpoint} has no watches or events: an HTTP proxy is in between")
 
     async def _post(self, path: str, body: dict[str, Any], timeout_s: float) -> dict[str, Any]:
         import httpx
 
         write = path == "/propose"
+        lost = OutcomeUnknown if write else ReadFailed
         try:
             http_response = await self._pool.post(
                 self._endpoint + path,
@@ -78,11 +72,12 @@ class HttpLink(CallerLink):
             )
             response = http_response.json()
         except (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout) as error:
-            message = f"{self._endpoint} cannot be reached: {reason_of(error)}"  # nothing was sent
+            message = f"{self._endpoint} {classify(error).text}"  # nothing was sent
             raise (NotLeader(None, message) if write else ReadFailed(message)) from None
-        except (httpx.HTTPError, ssl.SSLError, ValueError) as error:
-            message = f"{self._endpoint} did not answer: {reason_of(error)}"
-            raise (OutcomeUnknown if write else ReadFailed)(message) from None
+        except (httpx.HTTPError, ssl.SSLError) as error:
+            raise lost(f"{self._endpoint} {classify(error).text}") from None
+        except ValueError as error:
+            raise lost(f"{self._endpoint} did not answer: {error}") from None
         if not isinstance(response, dict):
             response = {}
         if response.get("outcome") not in (wire.APPLIED, wire.ANSWERED):

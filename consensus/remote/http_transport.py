@@ -15,6 +15,7 @@ from typing import Final
 
 import httpx
 
+from consensus.remote.failures import Reason, classify
 from consensus.runtime.net.resolver import AddressOrder, resolve
 
 NEXT_ADDRESS_S: Final = 1.0
@@ -84,7 +85,7 @@ class _EndpointPool:
                 attempt.cancel()
             await asyncio.gather(*attempts, return_exceptions=True)
         # A refused certificate explains more than an address at which nothing listens.
-        raise min(errors, key=lambda error: "attempts failed" in str(error))
+        raise min(errors, key=lambda error: classify(error).reason is Reason.UNREACHABLE)
 
     async def _read(self, address: str, request: httpx.Request) -> httpx.Response:
         """Read a whole response, so that a superfluous one holds no connection."""

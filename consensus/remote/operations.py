@@ -17,8 +17,8 @@ from consensus import backup, errors
 from consensus.calls.retries import Retry
 from consensus.operations import Health, Operations, check_page
 from consensus.problems import COMMANDS_WAIT_CODES, Code, Problem, Severity, problems_in
+from consensus.remote.failures import Failure, Reason, classify
 from consensus.remote.groups import with_different_groups
-from consensus.remote.http import reason_of
 from consensus.remote.surveys import PATIENCE_S, Answer, survey
 from consensus.remote.wire import (
     TIMEOUT_S_MAX,
@@ -74,8 +74,13 @@ class RemoteOperations(Operations):
     @abc.abstractmethod
     def _http(self) -> httpx.AsyncClient: ...
 
+    @abc.abstractmethod
+    async def _diagnose(self, endpoint: str, error: Exception, began_s: float) -> Failure: ...
+
     async def status(self, timeout_s: float | None = None) -> dict[str, dict[str, Any]]:
-        """Return the status of each endpoint, or ``{"error": reason}`` if it does not answer.
+        """Return the status of each endpoint, or ``{"error": text, "reason": ...}``.
+
+        The reason is "unreachable", "closed", "timeout" or "refused".
 
         Args:
             timeout_s: how long to wait for each endpoint. By default the first answer may take a
@@ -107,18 +112,8 @@ class RemoteOperations(Operations):
         from consensus.report import PendingTimer, from_json
 
         check_page(offset, limit)
-        body, unsupported = {"offset": offset, "limit": limit}, set()
-
-        async def ask(endpoint: str, left_s: float) -> Answer:
-            try:
-                return await self._post(endpoint, "/timers", body, left_s)
-            except errors.Unsupported as error:
-                if endpoint in unsupported:  # all other endpoints have had their turn
-                    raise
-                unsupported.add(endpoint)
-                raise errors.ReadFailed(str(error)) from None
-
-        answer = await self._on_any_member(ask, timeout_s, ready=False)
+        body = {"offset": offset, "limit": limit}
+        answer = await self._post_to_any("/timers", body, timeout_s, ready=False)
         return from_json(tuple[PendingTimer, ...], answer["timers"])
 
     async def save_snapshot(self, member: str | None = None, timeout_s: float | None = None) -> int:
@@ -333,19 +328,25 @@ class RemoteOperations(Operations):
         """
         headers = {"Connection": "close"} if closes else {}
         http = self._http
+        import httpx  # ``_http`` has named the extra if it is missing
+
         if timeout_s is None:
             timeout_s, patience_s = _check_timeout_s(self._timeout_s), PATIENCE_S
 
         async def ask(endpoint: str) -> Answer:
             if http.is_closed:  # before this task began
                 raise errors.Stopped("the client was closed")
+            began_s = time.monotonic()
             try:
-                with _unreachable(endpoint):
-                    response = await http.get(endpoint + path, headers=headers, timeout=timeout_s)
-            except errors.ReadFailed as error:
-                return {"error": str(error)}
+                response = await http.get(endpoint + path, headers=headers, timeout=timeout_s)
+            except (httpx.HTTPError, ssl.SSLError) as error:
+                return (await self._diagnose(endpoint, error, began_s)).answer(endpoint)
             answer = _json_of(response)
-            return answer if expected in answer else {"error": str(_error_of(endpoint, response))}
+            if expected in answer:
+                return answer
+            # A server error is from a member that starts, or from an HTTP proxy without members.
+            reason = Reason.UNREACHABLE if response.is_server_error else Reason.REFUSED
+            return {"error": str(_error_of(endpoint, response)), "reason": reason.value}
 
         return await survey(ask, self._endpoints, patience_s)
 
@@ -397,13 +398,9 @@ def _unreachable(
     try:
         yield
     except (httpx.HTTPError, ssl.SSLError) as error:
-        reason = reason_of(error)
-        is_refused = isinstance(error, httpx.ConnectError) and "attempts failed" in reason
-        if not (is_refused or isinstance(error, httpx.TimeoutException)):
-            reason += " (does it need another secret or certificate?)"
         is_unsent = isinstance(error, httpx.ConnectError | httpx.ConnectTimeout)
         kind = errors.ReadFailed if is_unsent else lost
-        raise kind(f"{endpoint} did not answer: {reason}") from None
+        raise kind(f"{endpoint} {classify(error).text}") from None
 
 
 def _json_of(response: httpx.Response) -> dict[str, Any]:
@@ -426,6 +423,8 @@ def _error_of(endpoint: str, response: httpx.Response) -> errors.ConsensusError:
             f"`kvctl --endpoints {endpoint} endpoint status`"
         )
     answer = _json_of(response)
+    if response.is_server_error and "outcome" not in answer:
+        return errors.ReadFailed(f"{endpoint} answered with status {response.status_code}")
     if response.status_code == HTTPStatus.NOT_FOUND or "outcome" not in answer:
         return errors.Unsupported(
             f"{endpoint} has no route {response.url.path}: it is not a client port, or runs an "

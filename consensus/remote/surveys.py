@@ -12,8 +12,10 @@ import time
 from collections.abc import Callable, Coroutine, Sequence
 from typing import Any, Final
 
+from consensus.remote.failures import TIMEOUT
+
 Answer = dict[str, Any]
-"""A response as JSON, or ``{"error": reason}``."""
+"""A response as JSON, or ``{"error": text, "reason": ...}``; see ``Failure``."""
 
 PATIENCE_S: Final = 2.0
 """Seconds for the other members after the first answer, at an election timeout of one second."""
@@ -47,8 +49,6 @@ async def survey(
             task.cancel()
         await asyncio.gather(*tasks.values(), return_exceptions=True)
     return {
-        endpoint: {"error": f"{endpoint} did not answer in time"}
-        if task in pending
-        else task.result()
+        endpoint: TIMEOUT.answer(endpoint) if task in pending else task.result()
         for endpoint, task in tasks.items()
     }

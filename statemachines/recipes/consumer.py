@@ -11,7 +11,6 @@ from collections.abc import AsyncIterator, Callable, Iterator
 from functools import partial
 from typing import Any, Final, Literal, Self
 
-from consensus.calls.streams import Stream
 from consensus.errors import ConsensusError, InvalidCommand, Refused
 from consensus.runtime.concurrency.threads import Flag
 from consensus.runtime.logs import get_logger
@@ -339,17 +338,11 @@ class Consumer:
 
 
 async def _wait_for_item(queue: Queue, ends_s: float | None) -> bool:
-    with contextlib.suppress(Refused):  # a member of release 0.2.0 lacks the query
-        return await _watch_until(queue.claimable.watch(), 1, ends_s)
-    return await _watch_until(queue.size.watch(), "free", ends_s)
-
-
-async def _watch_until(results: Stream[Any], key: int | str, ends_s: float | None) -> bool:
-    async with results:
+    async with queue.claimable.watch() as results:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout_at(ends_s):
                 async for result in results:
-                    if result[key]:
+                    if result[1]:
                         return True
     return False
 

@@ -172,7 +172,7 @@ class Request(abc.ABC):
         self._answer_s = answer_s(proxy, ttl_s)
         self._answered = False
         self._is_current = False
-        """Whether the group has accepted the arguments that release 0.2.0 lacks."""
+        """Whether the group has accepted the arguments that a subclass may lack."""
         self._may_overtake = False
         self._is_granted = False
         self._closing, self._ended = asyncio.Event(), asyncio.Event()
@@ -203,7 +203,7 @@ class Request(abc.ABC):
         raise TimeoutError(f"{self.what} {reason} within {timeout_s:g} s")
 
     async def call_as_holder(self, method: str, *args: Any) -> Any:
-        """Call a command that release 0.2.0 lacks; return None if a member lacks it."""
+        """Call a command that a subclass may lack; return None in that case."""
         if self._is_current:
             with contextlib.suppress(InvalidCommand):
                 call = getattr(self._proxy, method).aio
@@ -289,11 +289,10 @@ class Request(abc.ABC):
     async def _wait_for_turn(self) -> None:
         """Wait until it is worth asking again."""
         if self._is_current:
-            with contextlib.suppress(Refused):  # by a member that went back to release 0.2.0
-                async with self._proxy.is_waiting.watch(self._name, self._owner) as answers:
-                    async for is_waiting in answers:
-                        if not is_waiting:
-                            return
+            async with self._proxy.is_waiting.watch(self._name, self._owner) as answers:
+                async for is_waiting in answers:
+                    if not is_waiting:
+                        return
         await self._watch_holders()
 
     @abc.abstractmethod
@@ -302,7 +301,7 @@ class Request(abc.ABC):
 
     @abc.abstractmethod
     async def _watch_holders(self) -> None:
-        """Wait for this owner's turn, with only the queries of release 0.2.0."""
+        """Wait for this owner's turn, if the group has not accepted the newer arguments."""
 
     @abc.abstractmethod
     async def _withdraw(self) -> int | None:

@@ -18,10 +18,9 @@ from consensus.calls.proxies import channel_of
 from consensus.calls.streams import SKIP
 from consensus.calls.subscriptions import check_kind, select_event
 from consensus.codec import InvalidValue
-from consensus.errors import ConsensusError, EventsCompacted, FeatureUnavailable, Refused
+from consensus.errors import ConsensusError, EventsCompacted, Refused
 from consensus.group.events.consumers import TEXT_CHARACTERS_MAX, encode_command, logged_position
 from consensus.group.events.kinds import kind_names
-from consensus.group.events.requests import NEEDS_UPGRADE, explaining_release
 from consensus.machines.method_machine import MethodMachine
 from consensus.machines.outcomes.results import raise_error
 from consensus.runtime.concurrency.threads import Flag
@@ -304,9 +303,6 @@ class _Reader:
         proxy, cursor = self._settings.proxy, (self._settings.name, self._owner, self._position)
         try:
             found = await _poll(proxy, "judged events", self._kinds, *cursor, waits=True)
-            if found and isinstance(found[0], dict):  # a member of release 0.3.0 cannot judge
-                events = await _poll(proxy, "events", *cursor, waits=True)
-                found = [(*each, None) for each in events]
         except EventsCompacted as error:
             if not self._settings.skip_missed:
                 raise
@@ -394,9 +390,7 @@ def _check_consumer(function: str, proxy: object, name: str) -> None:
 async def _poll(proxy: object, *request: Any, waits: bool = False) -> list[Any]:
     channel, options = channel_of(proxy, "subscribe")
     poll = Poll("consumer", waits=waits, linearizable=True, request=json.dumps(request).encode())
-    items, cursor = await channel.dispatcher().read(channel.target, poll, options)
-    if cursor != poll.kind:
-        raise FeatureUnavailable(NEEDS_UPGRADE)
+    items, _ = await channel.dispatcher().read(channel.target, poll, options)
     return list(items)
 
 
@@ -409,9 +403,8 @@ async def _propose(proxy: object, method: str, machine: str, name: str, **argume
     channel, options = channel_of(proxy, "subscribe")
     dispatcher, data = channel.dispatcher(), encode_command(method, machine, name, **arguments)
     command = PendingCommand(dispatcher, (Target(), options.timeout_s, None), data, False)
-    with explaining_release(method):
-        await dispatcher.portal.wait_async(command)
-        raise_error(result := command.outcome().result)
+    await dispatcher.portal.wait_async(command)
+    raise_error(result := command.outcome().result)
     return result
 
 

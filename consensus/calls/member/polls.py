@@ -156,11 +156,7 @@ async def _run_query(node: Node, request: bytes) -> PollResult:
 
 
 async def _answer_consumer(node: Node, poll: Poll) -> list[Any]:
-    """The request is a JSON list: what is asked, and its arguments.
-
-    A member of release 0.2.0 answers with its status instead, and with another cursor. A member of
-    release 0.3.0 answers a question that it does not know with the description.
-    """
+    """The request is a JSON list: what is asked, and its arguments."""
     asked, *arguments = json.loads(poll.request)
     if asked == "events":
         return await consumers.next_events(node, poll.machine, *arguments)

@@ -14,11 +14,8 @@ The row follows only from the group's report, so a deployment can be repeated at
 
 from __future__ import annotations
 
-import socket
 import time
-from collections.abc import Iterable
 from typing import Final
-from urllib.parse import urlsplit
 
 import attrs
 import click
@@ -39,9 +36,9 @@ from consensus.cli.deploy.rollout import (
 from consensus.errors import ConsensusError, SwitchRefused
 from consensus.group.program.switch.messages import program
 from consensus.remote.client import SyncClient
+from consensus.remote.failures import Reason
 from consensus.report import GroupReport
 
-CONNECT_TIMEOUT_S: Final = 3.0
 SAVE_TIMEOUT_S: Final = 120.0
 """A group that answers has at least this time to save its state."""
 
@@ -80,11 +77,14 @@ class Deployment:
 
     def _check_down(self) -> None:
         """Refuse to continue without a group, unless it is down and the operator expects that."""
-        statuses = self.client.status()
-        errors = [status["error"] for status in statuses.values() if "error" in status]
+        statuses = self.client.status().values()
+        errors = [status["error"] for status in statuses if "error" in status]
+        refusals = [
+            status["error"] for status in statuses if status.get("reason") == Reason.REFUSED
+        ]
         is_silent = len(errors) == len(statuses)
-        if is_silent and (rejection := self._rejection(statuses)):
-            raise DeploymentFailed(Exit.REFUSED, f"{rejection}. Nothing was deployed")
+        if is_silent and refusals:
+            raise DeploymentFailed(Exit.REFUSED, f"{refusals[0]}. Nothing was deployed")
         if not self.allows_down:
             cause = errors[0] if is_silent else "the members have no leader"
             raise DeploymentFailed(
@@ -92,21 +92,6 @@ class Deployment:
                 f"no group answers: {cause}. For a first installation, or if the members do not "
                 "start, add --allow-down",
             )
-
-    def _rejection(self, endpoints: Iterable[str]) -> str | None:
-        """Return the error of a port that is open, but ends a request instead of answering it.
-
-        With a wrong secret or certificate, a client may see only a closed connection. A member that
-        starts or crashes meanwhile does not listen both before and after the request.
-        """
-        listening = [endpoint for endpoint in endpoints if _listens(endpoint)]
-        statuses = self.client.status()
-        for endpoint in listening:
-            error: str = statuses[endpoint].get("error", "")
-            is_slow = error.endswith(("Timeout", "in time"))
-            if error and not is_slow and _listens(endpoint):
-                return error
-        return None
 
     def _deploy_first(self) -> int:
         """Run the command, and then prepare the group that it has started."""
@@ -203,13 +188,3 @@ def _doubt(result: CheckResult) -> str:
     if result.lacks_migration:
         return "stored values would keep another type than the program expects"
     return ""
-
-
-def _listens(endpoint: str) -> bool:
-    url = urlsplit(endpoint)
-    port = url.port or (443 if url.scheme == "https" else 80)
-    try:
-        socket.create_connection((url.hostname, port), CONNECT_TIMEOUT_S).close()
-    except OSError:
-        return False
-    return True

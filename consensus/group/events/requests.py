@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, Final
 
-from consensus.errors import EventsCompacted, FeatureUnavailable, InvalidCommand
+from consensus.errors import EventsCompacted, FeatureUnavailable
 from consensus.group.events.consumers import (
     COMMANDS_OF_0_4,
     CONSUMERS,
@@ -26,23 +25,9 @@ if TYPE_CHECKING:
 EVENTS_PER_POLL: Final = 256
 POLL_CHARACTERS: Final = 1024 * 1024
 """An answer takes no further event once its events have this size."""
-NEEDS_UPGRADE: Final = "named consumers need release 0.3.0 on all members"
 NEEDS_0_4: Final = (
     "a consumer can be moved, or begin at the present, once all members run Raftyard 0.4"
 )
-_REFUSAL_OF_0_3: Final = "is no command of a consumer"
-"""Release 0.3.0 sends no code with this refusal, so only its text identifies it."""
-
-
-@contextlib.contextmanager
-def explaining_release(method: str) -> Iterator[None]:
-    """Tell a client why a member of release 0.3.0 has refused a command of a consumer."""
-    try:
-        yield
-    except InvalidCommand as error:
-        if method in COMMANDS_OF_0_4 and _REFUSAL_OF_0_3 in str(error):
-            raise FeatureUnavailable(NEEDS_0_4) from None
-        raise
 
 
 def prepare_command(node: Node, command: bytes) -> bytes:

@@ -177,7 +177,7 @@ def test_unreachable_endpoint_gives_a_one_line_error() -> None:
     address = f"127.0.0.1:{port}"
     done = raftyard("call", "add", "text=x", "--endpoints", address, "--timeout", "0.3")
     assert done.exit_code == 1
-    assert done.stderr.startswith(f"raftyard: no member is ready: http://{address} did not answer")
+    assert done.stderr.startswith(f"raftyard: no member is ready: http://{address} cannot be")
     assert len(done.stderr.splitlines()) == 1
 
 

@@ -26,7 +26,8 @@ def members(**answers):
 
 async def test_a_survey_leaves_a_frozen_member_behind():
     found = await survey(*members(frozen=(None, {}), near=(0, {"live": True})), 0.01)
-    assert found == {"frozen": {"error": "frozen did not answer in time"}, "near": {"live": True}}
+    late = {"error": "frozen did not answer in time", "reason": "timeout"}
+    assert found == {"frozen": late, "near": {"live": True}}
 
 
 async def test_the_error_of_a_dead_member_does_not_end_a_survey():

@@ -1,0 +1,111 @@
+"""Why a request to an endpoint has got no answer. All clients and commands use these reasons.
+
+A member with another secret or authority closes the connection without a word. So does a member
+that crashes, and a load balancer without members. Only ``refuses_requests`` tells them apart.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import enum
+import socket
+import ssl
+from typing import Final, NamedTuple
+from urllib.parse import urlsplit
+
+from consensus.runtime.net.connections import open_socket
+from consensus.runtime.net.resolver import resolve
+
+SILENCE_S_MIN: Final = 0.25
+STEP_TIMEOUT_S: Final = 5.0
+
+_ENDED: Final = ssl.SSLEOFError, ssl.SSLZeroReturnError, ssl.SSLWantReadError, ssl.SSLSyscallError
+
+
+class Reason(enum.StrEnum):
+    """The field ``reason`` in the status of an endpoint that does not answer."""
+
+    UNREACHABLE = "unreachable"
+    """Nothing listens there, or the host is not found."""
+    CLOSED = "closed"
+    TIMEOUT = "timeout"
+    REFUSED = "refused"
+    """Something runs there, and does not serve this client."""
+
+
+class Failure(NamedTuple):
+    """A reason, and the words that follow the endpoint in a message."""
+
+    reason: Reason
+    text: str
+
+    def answer(self, endpoint: str) -> dict[str, str]:
+        """Return what stands for the endpoint's answer in a survey."""
+        return {"error": f"{endpoint} {self.text}", "reason": self.reason.value}
+
+
+CLOSED: Final = Failure(Reason.CLOSED, "closed the connection without an answer")
+TIMEOUT: Final = Failure(Reason.TIMEOUT, "did not answer in time")
+
+
+def classify(error: BaseException | None) -> Failure:
+    """Return the failure for an error of a socket, or for an error of httpx, which wraps one."""
+    if isinstance(error, BaseExceptionGroup):  # one error for each address
+        return classify(error.exceptions[0])
+    if isinstance(error, TimeoutError):
+        return TIMEOUT
+    if isinstance(error, ConnectionRefusedError):
+        return Failure(Reason.UNREACHABLE, "cannot be reached: nothing listens there")
+    if error is None or isinstance(error, (ConnectionError, *_ENDED)):
+        return CLOSED
+    if isinstance(error, ssl.SSLError):
+        is_plain = getattr(error, "reason", "") == "WRONG_VERSION_NUMBER"
+        detail = "it does not use TLS, so it needs no secret or certificate" if is_plain else error
+        return Failure(Reason.REFUSED, f"cannot be reached: {detail}")
+    is_wrapper = type(error) is OSError and error.errno is None and error.__cause__ is not None
+    if isinstance(error, OSError | UnicodeError) and not is_wrapper:
+        return Failure(Reason.UNREACHABLE, f"cannot be reached: {error}")
+    return classify(error.__cause__ or error.__context__)
+
+
+async def refuses_requests(endpoint: str, tls: ssl.SSLContext, closed_after_s: float) -> bool:
+    """Return whether a connection stays open while the client is silent, and ends at a request.
+
+    Args:
+        closed_after_s: how long an earlier connection has lasted. A load balancer without members
+            closes the silent connection after the same time.
+    """
+    url = urlsplit(endpoint)
+    host = url.hostname or ""
+    silence_s = SILENCE_S_MIN + 1.5 * closed_after_s
+    try:
+        async with asyncio.timeout(silence_s + 2 * STEP_TIMEOUT_S):
+            with await open_socket(await resolve(host), url.port or 0, STEP_TIMEOUT_S) as connected:
+                return await _stays_open(connected, silence_s) and await _ends_at_request(
+                    connected, tls if url.scheme == "https" else None, host
+                )
+    except OSError:
+        return False
+
+
+async def _stays_open(connected: socket.socket, silence_s: float) -> bool:
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(silence_s):
+            await asyncio.get_running_loop().sock_recv(connected, 1)
+        return False
+    return True
+
+
+async def _ends_at_request(connected: socket.socket, tls: ssl.SSLContext | None, host: str) -> bool:
+    try:
+        reader, writer = await asyncio.open_connection(
+            sock=connected.dup(), ssl=tls, server_hostname=host if tls else None
+        )
+        try:
+            writer.write(b"GET /livez HTTP/1.1\r\nHost: raftyard\r\n\r\n")
+            return not await reader.read(1)
+        finally:
+            writer.transport.abort()
+    except (ConnectionError, ssl.SSLError):
+        return True

@@ -1,0 +1,107 @@
+"""Calls, operations and deployments give one reason for a failed connection."""
+
+import contextlib
+import socketserver
+import threading
+
+import pytest
+from click.testing import CliRunner
+
+from consensus import MethodMachine, SyncClient, command
+from consensus.cli.app import main
+from consensus.errors import ConsensusError
+from consensus.launcher.ports import free_addresses
+from tests.waiting import wait_until_sync
+
+SECRET = "the secret of this test group"
+WAIT_S = 60
+
+
+class Shop(MethodMachine, label="v1"):
+    @command
+    def sell(self): ...
+
+
+def closes_at_once(connection):
+    """Act like a load balancer without members."""
+
+
+def has_no_backend(connection):
+    connection.recv(10_000)
+    connection.sendall(
+        b"HTTP/1.1 503 Unavailable\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
+    )
+
+
+def is_frozen(connection):
+    while connection.recv(10_000):
+        pass
+
+
+@contextlib.contextmanager
+def serving(handle):
+    """Yield an address at which ``handle`` gets each connection; None leaves the port closed."""
+    (address,) = free_addresses(1)
+    if handle is None:
+        yield address
+        return
+
+    def handler(connection, *_):
+        with contextlib.suppress(OSError):
+            handle(connection)
+
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), handler) as server:
+        server.daemon_threads = True
+        thread = threading.Thread(target=server.serve_forever, args=[0.01])
+        thread.start()
+        try:
+            yield f"127.0.0.1:{server.server_address[1]}"
+        finally:
+            server.shutdown()
+            thread.join()
+
+
+def error_of_call(client):
+    with pytest.raises(ConsensusError) as raised:
+        client.query(b"", timeout_s=0.2)
+    return str(raised.value)
+
+
+def deploy(address, marker):
+    arguments = ["switch", "--machine", f"{__name__}:Shop", "--endpoints", address, "--allow-down"]
+    arguments += ["--timeout=0.1", "--wait=0", "--", "touch", str(marker)]
+    return CliRunner().invoke(main, arguments, env={"RAFTYARD_SECRET": None})
+
+
+@pytest.mark.slow_variants
+@pytest.mark.parametrize("secret", [None, SECRET], ids=["plain", "secret"])
+@pytest.mark.parametrize(
+    ("handle", "reason"),
+    [(None, "unreachable"), (closes_at_once, "closed"), (is_frozen, "timeout")],
+)
+def test_no_secret_is_blamed_without_evidence(handle, reason, secret):
+    with serving(handle) as address, SyncClient(address, secret=secret) as client:
+        (status,) = client.status(0.2 if handle is is_frozen else WAIT_S).values()
+        assert status["reason"] == reason
+        assert "secret" not in status["error"]
+        wait_until_sync(lambda: status["error"] in error_of_call(client), WAIT_S)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("own", "other"), [(SECRET, None), (SECRET, SECRET + "?"), (None, SECRET)])
+def test_a_member_with_another_secret_refuses(start_members, own, other):
+    (member,) = start_members(secret=own)
+    with SyncClient(member.address, secret=other) as client:
+        (status,) = client.status(WAIT_S).values()
+        assert status["reason"] == "refused"
+        assert "secret" in status["error"]
+        wait_until_sync(lambda: status["error"] in error_of_call(client), WAIT_S)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("handle", [None, closes_at_once, has_no_backend])
+def test_a_group_that_is_down_is_deployed_behind_a_balancer(handle, tmp_path):
+    with serving(handle) as address:
+        result = deploy(address, tmp_path / "deployed")
+    assert (result.exit_code, (tmp_path / "deployed").exists()) == (3, True), result.output
+    assert "secret" not in result.output
