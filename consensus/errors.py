@@ -119,7 +119,13 @@ class PermissionDenied(ConsensusError):
 
 
 class InvalidCommand(ConsensusError, TypeError):
-    """The state machine does not accept this command. It was not logged."""
+    """The state machine does not accept this command. It was not logged.
+
+    Attributes:
+        reason: "unconverted-dict" after a request with ``refuse_dicts``; otherwise "".
+    """
+
+    reason = ""
 
 
 class CommandTooLarge(ConsensusError, ValueError):

@@ -608,6 +608,12 @@ def advised(code: Code, cause: str, subjects: Iterable[str] = (), *, remedy: str
     return problem
 
 
+def cause_of(message: str | Exception) -> str:
+    """Return a text, a problem or an error without the remedy that ``advised`` has appended."""
+    first = message.args[0] if isinstance(message, Exception) and message.args else message
+    return first.cause if isinstance(first, Problem) else str(message)
+
+
 def problem_fields(problems: Sequence[str]) -> dict[str, Any]:
     """Return the fields in which a status or a health check has its problems as JSON."""
     details = [Problem.of(problem).to_json() for problem in problems]

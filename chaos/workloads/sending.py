@@ -64,10 +64,9 @@ class CallSender:
     async def _query(self, client: Client, call: Call, timeout_s: float) -> Any:
         try:
             result = await client.query(self._encode(call), timeout_s=timeout_s)
-        except BadRequest as error:  # without ``encode_result``, an exception arrives as a text
-            name, colon, message = str(error).partition(": ")
-            if type(error) is BadRequest and colon and name.isidentifier():
-                raise CommandFailed(name, message) from None
+        except BadRequest as error:  # without ``encode_result``, an exception is no result
+            if failed := error._failed:
+                raise CommandFailed(failed["error"], failed["message"]) from None
             raise
         # Only the text distinguishes a query that matches no method from a refusal by the method.
         reason = str(result.get("refused")) if isinstance(result, dict) else ""

@@ -18,6 +18,7 @@ from consensus.group.node import Node
 from consensus.group.program.recorder import digests_of
 from consensus.machines.commands.versions import is_activation
 from consensus.machines.labels import label_of
+from consensus.problems import Code, advised
 from consensus.statemachine import StateMachine
 from consensus.storage.program_record import Digests
 from consensus.types import Committed, Entry, Position, Proposal
@@ -25,8 +26,6 @@ from consensus.types import Committed, Entry, Position, Proposal
 _WAIT_S: Final = 365 * 24 * 3600.0
 """A debugger may stop a command for a long time."""
 _PLACEHOLDER: Final = b"replay"
-_MEMBER_ADVICE: Final = ". Nothing later was applied."
-"""Begins the advice for a halted member, such as to skip the command in the whole group."""
 
 
 class _ReplayEngine(LocalEngine):
@@ -120,19 +119,22 @@ class ReplayNode(Node):
     def check_running(self) -> None:
         """Raise ``Halted`` if the replay cannot continue."""
         if self._state.halt_reason:
-            raise Halted(self._state.halt_reason.partition(_MEMBER_ADVICE)[0])
-        if (index := self.group.failures.paused_index) in self._activations:
-            raise Halted(
-                f"the replay cannot pass index {index}: the group ran another migration there, or "
-                "it has failed only here. Use the release of that time. If the log has a later "
-                f"entry for the same version, this attempt changed nothing: pass --skip {index}"
+            raise Halted(self._state.halt_cause)
+        if not (index := self.group.failures.paused_index):
+            return
+        cause = (
+            "the command has failed in another way than in the group, or the group has not "
+            "decided about it"
+        )
+        remedy = f"Use an earlier index, or skip the command (--skip {index})"
+        if index in self._activations:
+            cause = "the group ran another migration there, or it has failed only here"
+            remedy = (
+                "Use the release of that time. If the log has a later entry for the same version, "
+                f"this attempt changed nothing: pass --skip {index}"
             )
-        if index:
-            raise Halted(
-                f"the replay cannot pass index {index}: the command has failed in another way "
-                "than in the group, or the group has not decided about it. Use an earlier index, "
-                f"or skip the command (--skip {index})"
-            )
+        text = f"the replay cannot pass index {index}: {cause}"
+        raise Halted(advised(Code.MEMBER_HALTED, text, remedy=remedy))
 
     def forget_verdicts(self) -> None:
         """Apply the following entries whatever the group has decided about their indexes.

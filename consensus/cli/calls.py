@@ -15,6 +15,7 @@ from consensus.machines.outcomes.results import raise_failure
 from consensus.remote import wire
 from consensus.remote.client import SyncClient
 from consensus.remote.json_calls import parse_arguments, post_call
+from consensus.runtime.reasons import UNCONVERTED_DICT, reason_of
 
 ARGUMENTS: Final = click.argument("arguments", nargs=-1, metavar="[NAME=VALUE]...")
 CONVERT: Final = click.option(
@@ -91,7 +92,7 @@ def _propose(client: SyncClient, request: dict[str, Any]) -> Any:
     try:
         return _result(client, "/propose", {**request, "refuse_dicts": True})
     except wire.BadRequest as error:  # nothing was applied
-        if "Add --convert" not in str(error):
+        if reason_of(error) != UNCONVERTED_DICT:
             raise
         click.echo(f"raftyard: warning: {error}", err=True)
     if os.isatty(0) and os.isatty(2):

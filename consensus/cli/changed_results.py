@@ -22,6 +22,7 @@ from consensus.hosting.program.child import run_in_child
 from consensus.hosting.program.loading import load_machines
 from consensus.machines.outcomes.errors import EXCEPTION_KEY
 from consensus.machines.outcomes.results import ErrorResult, dump_result
+from consensus.problems import cause_of
 from consensus.statemachine import StateMachine
 from consensus.types import Entry
 
@@ -109,4 +110,4 @@ def _replay(
         with RecordingReplay(load_machines(machines, directory / "machines"), **options) as replay:
             return replay.results
     except ConsensusError as error:
-        return str(error).partition(". ")[0]  # the rest advises the skip
+        return cause_of(error)  # its remedy would be the skip

@@ -31,6 +31,7 @@ from consensus.engine import Engine
 from consensus.errors import ReadFailed, Unsupported
 from consensus.node.layer import NO_HANDLER
 from consensus.problems import Problem
+from consensus.runtime.reasons import NOT_HANDLED, reason_of
 from consensus.statemachine import StateSnapshot, Steps
 from consensus.types import Entry
 
@@ -87,7 +88,7 @@ class LeaderRequest(NamedTuple):
         try:
             answer = await engine.ask_leader(self.encode(content), timeout_s)
         except ReadFailed as error:
-            if NO_HANDLER not in str(error):
+            if reason_of(error) != NOT_HANDLED:
                 raise
             answer = b""
         if not answer.startswith(self.prefix):

@@ -72,8 +72,9 @@ class LocalOperations(MemberOperations):
             await runner.wait_ready(timeout_s)
             self._check_trial()  # the member may have applied Begin meanwhile
         except ConsensusError as error:
-            problems = dict.fromkeys((self._why_not_ready(error), *runner.status().problems))
-            return Health(runner.is_live, False, tuple(problems))
+            # Of two equal problems, that of the status has the more specific code.
+            problems = {it: it for it in (self._why_not_ready(error), *runner.status().problems)}
+            return Health(runner.is_live, False, tuple(problems.values()))
         if warnings := [*runner.reporter.report().group_warnings()]:  # they may have just ended
             report = await self.report(max(CONFIRM_S, ends_s - time.monotonic()))
             warnings = [*report.group_warnings()]
@@ -92,12 +93,7 @@ class LocalOperations(MemberOperations):
             return error.args[0]
         if not self._runner.is_live:
             return Problem(Code.MEMBER_HALTED, str(error))
-        status = self._runner.status()
-        # Equal texts count as one problem, and a client that wants a backup looks for this code.
-        for problem in map(Problem.of, status.problems):
-            if problem.code is Code.LABEL_DIFFERS and problem.text == str(error):
-                return problem
-        has_leader = status.engine.leader is not None
+        has_leader = self._runner.status().engine.leader is not None
         return Problem(Code.NOT_READY if has_leader else Code.NO_LEADER, str(error))
 
     async def report(self, timeout_s: float | None = None) -> GroupReport:

@@ -15,6 +15,7 @@ from consensus.errors import (
     StorageError,
     Unsupported,
 )
+from consensus.problems import Code, advised, cause_of
 from consensus.runtime.logs import get_logger, without_message
 
 log = get_logger("consensus.node.node")
@@ -38,6 +39,8 @@ class RunState:
         self.is_removed = False
         self.wants_restart = False
         self.halt_reason = ""
+        self.halt_cause = ""
+        """The reason without its advice for the operator of a member."""
         self.logged_halt_reason = ""
         self.halted = asyncio.Event()
 
@@ -53,14 +56,15 @@ class RunState:
         """Halt the node. ``logged_reason`` replaces a reason with user data in the log."""
         if self.halt_reason:
             return
-        self.halt_reason = reason
+        self.halt_reason = str(reason)
+        self.halt_cause = cause_of(reason)
         self.is_running = False
         self.logged_halt_reason = logged_reason or reason
-        log.error("node halted", reason=self.logged_halt_reason)
+        log.error("node halted", reason=str(self.logged_halt_reason))
         self._on_halt()
         self.halted.set()
 
-    def halt_after(self, error: BaseException, template: str) -> None:
+    def halt_after(self, error: BaseException, template: str, remedy: str = "") -> None:
         """Halt because of an error of the machine, which replaces the ``{}`` in ``template``.
 
         The error's message may quote user data. So it is logged only if it comes from the system
@@ -70,8 +74,12 @@ class RunState:
         kind = type(error).__name__
         is_of_system = isinstance(error, OSError) and error.errno is not None
         is_own = isinstance(error, ConsensusError) or getattr(error, "is_loggable", False)
-        logged_reason = "" if is_of_system or is_own else template.format(kind)
-        self.halt(template.format(f"{kind}: {error}"), logged_reason)
+
+        def reason(detail: str) -> str:
+            cause = template.format(detail)
+            return advised(Code.MEMBER_HALTED, cause, remedy=remedy) if remedy else cause
+
+        self.halt(reason(f"{kind}: {error}"), "" if is_of_system or is_own else reason(kind))
 
     def rebuild(self, reason: str) -> None:
         """Halt because the machine's data are damaged, and let the next start replace them."""

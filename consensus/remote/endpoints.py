@@ -98,7 +98,7 @@ class Endpoints(Route):
             self._leave(place)
 
     async def diagnose(self, endpoint: str, error: Exception, began_s: float) -> Failure:
-        """Classify the error of a request, and find out whether a closed connection is a refusal."""
+        """Classify the error of a request, and find out if a closed connection is a refusal."""
         if (failure := classify(error)) is not CLOSED:
             return failure
         history = self._current.histories[self._config.endpoints.index(endpoint)]

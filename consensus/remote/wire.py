@@ -82,6 +82,9 @@ _ERRORS: Final[tuple[tuple[type[ConsensusError], str, HTTPStatus], ...]] = (
 class BadRequest(ConsensusError):
     """The request is invalid on every member. The message says why."""
 
+    _failed: dict[str, str] | None = None
+    """The class and the message of the exception, if a query has raised one."""
+
 
 class InvalidCommand(errors.InvalidCommand, BadRequest):
     """A member has refused an invalid call."""
@@ -130,6 +133,8 @@ def encode_error(error: ConsensusError) -> tuple[HTTPStatus, dict[str, Any]]:
     for kind in _BAD_REQUESTS:
         if isinstance(error, kind):
             response["error"] = kind.__name__
+    if isinstance(error, errors.InvalidCommand) and error.reason:
+        response["reason"] = error.reason
     is_denied = isinstance(error, errors.PermissionDenied)
     return HTTPStatus.FORBIDDEN if is_denied else HTTPStatus.BAD_REQUEST, response
 
@@ -155,10 +160,7 @@ def decode_error(response: dict[str, Any]) -> ConsensusError:
     if outcome == "not_leader":
         return NotLeader(response.get("leader"), message)
     if outcome == BAD_REQUEST:
-        for kind, raised in _BAD_REQUESTS.items():
-            if response.get("error") == kind.__name__:
-                return raised(message)
-        return BadRequest(message)
+        return _decode_refusal(response, message)
     for kind, known, _ in _ERRORS:
         if outcome == known:
             error = kind(message)
@@ -166,6 +168,16 @@ def decode_error(response: dict[str, Any]) -> ConsensusError:
                 error.committed = response.get("committed") is True
             return error
     return OutcomeUnknown(f"the server answered {response!r}")
+
+
+def _decode_refusal(response: dict[str, Any], message: str) -> ConsensusError:
+    classes = {kind.__name__: raised for kind, raised in _BAD_REQUESTS.items()}
+    error = classes.get(str(response.get("error")), BadRequest)(message)
+    if isinstance(error, InvalidCommand):
+        error.reason = response.get("reason", "")
+    elif isinstance(error, BadRequest):
+        error._failed = response.get("failed")
+    return error
 
 
 def client_error(response: dict[str, Any], *, write: bool) -> ConsensusError:

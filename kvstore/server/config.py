@@ -435,9 +435,7 @@ def _auto_compaction(settings: Settings, warnings: list[str]) -> AutoCompaction:
     try:
         retention_s = parse_duration_s(text)
     except ValueError as error:
-        raise ConfigError(
-            f"{wrong}expected hours, or {error.args[0].removeprefix('expected ')}"
-        ) from None
+        raise ConfigError(f"{wrong}{error}, or a number of hours") from None
     if retention_s < 0:
         raise ConfigError(f"{wrong}must not be negative")
     return AutoCompaction(mode, retention_s=retention_s)

@@ -14,7 +14,7 @@ import click
 
 from consensus.cli.common import EXIT_FAILED, EXIT_UNKNOWN
 from consensus.errors import ReadFailed, SwitchRefused
-from consensus.group.program.switch.messages import program, without_abort
+from consensus.group.program.switch.messages import program
 from consensus.problems import COMMANDS_WAIT_CODES, Code, Problem, Severity
 from consensus.remote.client import SyncClient
 from consensus.report import GroupReport, MemberDetails
@@ -226,7 +226,7 @@ class Rollout:
             # The command may be about to install a corrected program with the same label.
             is_outdated = self._command.ended_s is None and details.uptime_s > elapsed_s
             if (problem := _problem(details, Code.MIGRATION_FAILED)) and not is_outdated:
-                text = without_abort(problem.text, voters.report.label)
+                text = problem.text if voters.report.is_migrating else problem.cause
                 self._print_once(problem.text, f"{name}: {text}")
                 failures += 1
         if failures and failures == len(members):

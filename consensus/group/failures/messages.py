@@ -124,10 +124,13 @@ def how_to_skip(index: int) -> str:
 def halted(indexes: range) -> str:
     """Return why one of these commands has halted the member, with ``{}`` for the error."""
     place = "at" if len(indexes) == 1 else "in the batch that begins at"
-    return (
-        f"the state machine failed {place} index {indexes[0]}: {{}}. Nothing later was applied. "
-        "Fix the machine's code and restart the member. " + after_halt(indexes)
-    )
+    return f"the state machine failed {place} index {indexes[0]}: {{}}"
+
+
+def halt_remedy(indexes: range) -> str:
+    """Return what follows the text of ``halted``."""
+    fix = "Nothing later was applied. Fix the machine's code and restart the member"
+    return f"{fix}. {after_halt(indexes)}"
 
 
 def after_halt(indexes: range) -> str:

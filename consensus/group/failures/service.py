@@ -140,7 +140,7 @@ class FailureService(Service):
         self.stopped_at = indexes
         self._record(indexes)
         cause = error.error if isinstance(error, UncertainFailure) else error
-        self._parts.state.halt_after(cause, messages.halted(indexes))
+        self._parts.state.halt_after(cause, messages.halted(indexes), messages.halt_remedy(indexes))
 
     async def record_stop(self) -> None:
         """Note that the rest of the log was not applied: the next start may vote about it."""

@@ -14,6 +14,7 @@ from consensus.machines.calls.encoding import Call, decode_call, prefix_of
 from consensus.machines.calls.signatures import Method, MethodTable
 from consensus.machines.outcomes.results import ErrorResult
 from consensus.remote import wire
+from consensus.runtime.reasons import UNCONVERTED_DICT
 
 
 class CallConversion:
@@ -71,10 +72,12 @@ class CallConversion:
         remedy = "--convert" if self._is_wanted else '"convert": true'
         for name in unconverted_records(method, call.arguments):
             if self._refuses_dicts:
-                raise InvalidCommand(
+                refusal = InvalidCommand(
                     f"{method.name} would receive an unchecked dict in {name!r}, whose annotation "
                     f"names a class. Add {remedy} to pass an object of that class"
                 )
+                refusal.reason = UNCONVERTED_DICT
+                raise refusal
             self._warnings.append(
                 f"{method.name} has received an unchecked dict in {name!r}, whose annotation "
                 f"names a class. Add {remedy} to pass an object of that class"

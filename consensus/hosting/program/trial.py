@@ -35,6 +35,7 @@ from consensus.machines.durable import DurableAdapter
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.router import Router
 from consensus.machines.state.attributes import shared_class_attributes
+from consensus.problems import cause_of
 from consensus.runtime.logs import get_logger
 from consensus.statemachine import releasing
 from consensus.storage.durable import sync_directory
@@ -119,15 +120,15 @@ class Trials:
 
     async def _try_and_report(self, begun: SwitchState, *, is_retry: bool) -> None:
         if is_retry and self._timeout_s:
-            cause = f"the process has ended during it, and the member tries again in {RETRY_S:g} s"
+            cause = f"the process has ended during it; next try in {RETRY_S:g} s"
             log.error("the last run has ended during the trial of the migrations")
-            self._gate.note_trial(begun, Trial.FAILED, cause)
+            self._gate.note_trial(begun, Trial.FAILED, messages.lacks_resources(cause))
             await asyncio.sleep(RETRY_S)
         began_s = time.monotonic()
         try:
             trial, cause = await self._try(begun)
         except (ConsensusError, OSError) as error:
-            trial, cause = Trial.OMITTED, messages.first_sentence(str(error))
+            trial, cause = Trial.OMITTED, cause_of(error)
         except Exception as error:  # of the program's constructor, whose message may quote data
             trial, cause = Trial.OMITTED, f"copying the machines raised {type(error).__name__}"
         finally:
@@ -159,7 +160,8 @@ class Trials:
         run.start()
         try:
             if not await run.ended.wait_async(self._timeout_s):
-                return Trial.FAILED, f"it has not ended within {self._timeout_s:g} s"
+                cause = f"it has not ended within {self._timeout_s:g} s"
+                return Trial.FAILED, messages.lacks_resources(cause)
         finally:
             run.abandon()
             await run.ended.wait_async(ABANDON_S)
@@ -167,7 +169,7 @@ class Trials:
         gc.collect()  # the copy has reference cycles, and the migrations need its memory
         if result.is_complete:
             return Trial.PASSED, ""
-        causes = "; ".join(map(messages.first_sentence, result.problems))
+        causes = "; ".join(map(cause_of, result.problems))
         return Trial.FAILED, causes or "a migration has had no effect"
 
     def _obstacle(self, run: TrialRun) -> str:

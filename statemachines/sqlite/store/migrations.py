@@ -60,6 +60,10 @@ class Migrations:
         if self.running and self.running in enumerate(self._scripts, 1):
             self._failures[self.running[0]] = str(error)
 
+    def has_failed_with(self, error: Exception) -> bool:
+        """Return whether SQLite has given this message for a migration."""
+        return any(str(error) in failure for failure in self._failures.values())
+
     def why_pending(self, applied: Sequence[str]) -> str:
         """Return why the next migration has not been applied; "" if there is none."""
         number = len(applied) + 1

@@ -63,7 +63,7 @@ class Scope:
             "no such" in str(error) or "no column" in str(error)
         ):
             reason = self._migrations.why_pending(self.store.migrations)
-            if reason and str(error) not in reason:
+            if reason and not self._migrations.has_failed_with(error):
                 error.args = (f"{error} ({reason})",)
 
     def _begin(self) -> StoreSession:

@@ -120,7 +120,7 @@ def test_wrong_command_lines(words: tuple[str, ...], text: str) -> None:
         (("--initial-cluster-state", "old"), "unexpected value 'old'; one of new, existing"),
         (("--engine", "raft"), "one of native, pysyncobj, local"),
         (("--log-level", "loud"), "--log-level: unexpected value"),
-        (("--auto-compaction-retention", "often"), "expected hours, or a duration"),
+        (("--auto-compaction-retention", "often"), "1h30m, or a number of hours"),
         (
             ("--auto-compaction-mode=revision", "--auto-compaction-retention=many"),
             "expected a number of revisions",

@@ -13,16 +13,12 @@ from consensus.group.program.switch.rules import (
     latest_state,
     leading_label,
 )
-from consensus.problems import Code, Problem
+from consensus.problems import Code, Problem, advised
 
 OVERDUE_S: Final = 60.0
 """A switch that has waited so long for restarts also names the way back."""
 
 _CORRECT: Final = "Switch to a corrected program with another label"
-_OPTION: Final = (
-    "Only for a correct migration whose trial lacks time or memory, "
-    "--trial-timeout 0 (trial_timeout_s=0) omits the trial"
-)
 
 
 def program(label: str) -> str:
@@ -73,16 +69,12 @@ def problem(
 def _label_differs(own_label: str, state: SwitchState, *, has_failed: bool) -> Problem:
     wanted = state.label if state.next_label is None else state.next_label
     reason = "which the group runs" if state.next_label is None else "to which a switch has begun"
-    text = (
-        f"this member has {program(own_label)}, so it runs no commands. Its data are intact. "
-        f"Start it with {program(wanted)}, {reason}"
-    )
+    cause = f"this member has {program(own_label)}, so it runs no commands. Its data are intact"
+    remedy = f"Start it with {program(wanted)}, {reason}"
     if not has_failed:
-        text += (
-            ". Only if this member has the program that the group should run next, deploy it with "
-            "`raftyard switch --machine`"
-        )
-    return Problem(Code.LABEL_DIFFERS, text)
+        remedy += ". Only if the group should run this program, deploy it with "
+        remedy += "`raftyard switch --machine`"
+    return advised(Code.LABEL_DIFFERS, cause, remedy=remedy)
 
 
 def _no_state(state: SwitchState, members: Members) -> Problem:
@@ -93,10 +85,10 @@ def _no_state(state: SwitchState, members: Members) -> Problem:
 
 def _needs_program(name: str, label: str) -> Problem:
     """Return the problem of a group that continues only when a member has this label."""
-    return Problem(
+    return advised(
         Code.LABEL_DIFFERS,
-        f"no member that answers can apply the rest of the log. Nothing is lost. Start {name} "
-        f"with {program(label)}, and follow its status",
+        "no member that answers can apply the rest of the log. Nothing is lost",
+        remedy=f"Start {name} with {program(label)}, and follow its status",
     )
 
 
@@ -106,21 +98,19 @@ def _begun(state: SwitchState, members: Members, voters: Collection[str], open_s
     failed = sorted(name for name in trials if trials[name] == Trial.FAILED)
     if failed and Trial.PASSED not in trials.values():
         text = f"commands wait, because the trial of {target} has failed on {', '.join(failed)}"
-        return Problem(Code.SWITCH_OPEN, text, failed)
+        return advised(Code.SWITCH_OPEN, text, failed, remedy="Follow their status")
     has_majority = leading_label(members, voters) == state.next_label
     if has_majority and Trial.RUNNING in trials.values():
         return Problem(Code.SWITCH_OPEN, f"commands wait for the trial of {target}")
     restarted = {name for name, each in members.items() if each.label == state.next_label}
     waiting = sorted(members.keys() - restarted)
-    text = (
-        f"commands wait for the switch to {target}. Restart "
-        f"{', '.join(waiting) or 'a majority of the voters'} with that program"
-    )
+    remedy = f"Restart {', '.join(waiting) or 'a majority of the voters'} with that program"
     if open_s >= OVERDUE_S and not state.is_migrating:
-        text += f", or {_abort(state.label)}"
-    if voters and (learners := sorted(restarted.difference(voters))):
-        text += f". Learners ({', '.join(learners)}) do not count, and are promoted only afterwards"
-    return Problem(Code.SWITCH_OPEN, text, waiting)
+        remedy += f", or {_abort(state.label)}"
+    if voters and (learners := ", ".join(sorted(restarted.difference(voters)))):
+        remedy += f". Learners ({learners}) do not count, and are promoted only afterwards"
+    cause = f"commands wait for the switch to {target}"
+    return advised(Code.SWITCH_OPEN, cause, waiting, remedy=remedy)
 
 
 def _abort(former_label: str) -> str:
@@ -130,30 +120,27 @@ def _abort(former_label: str) -> str:
 def stalled(leader: str, label: str, lagging: Collection[str], absent: Collection[str]) -> Problem:
     """Return the problem of a leader that needs voters to which it cannot send its state."""
     start_absent = f"{', '.join(absent)}, or start " if absent else ""
-    return Problem(
+    return advised(
         Code.SWITCH_OPEN,
-        f"commands wait, because only {program(label)} can send the state to "
-        f"{', '.join(lagging)}. Start {start_absent}{leader} with {program(label)} and follow its "
-        "status",
+        f"commands wait, because only {program(label)} can send the state to {', '.join(lagging)}",
         lagging,
+        remedy=f"Start {start_absent}{leader} with {program(label)} and follow its status",
     )
 
 
 def trial_failed(cause: str, members: Members) -> Problem:
     """Return the problem of a member whose trial has failed."""
     state = latest_state(members)
-    advice = f"{_CORRECT}{_way_back(members)}" if state.is_migrating else _after_trial(state.label)
-    text = f"the trial has failed, and has changed no data: {cause}. {advice}. {_OPTION}"
-    return Problem(Code.MIGRATION_FAILED, text)
+    remedy = f"Start the members with a corrected program, or {_abort(state.label)}"
+    if state.is_migrating:
+        remedy = f"{_CORRECT}{_way_back(members)}"
+    text = f"the trial has failed, and has changed no data: {cause}"
+    return advised(Code.MIGRATION_FAILED, text, remedy=remedy)
 
 
-def _after_trial(former_label: str) -> str:
-    return f"Start the members with a corrected program, or {_abort(former_label)}"
-
-
-def without_abort(text: str, former_label: str) -> str:
-    """Return the text of a failed trial for a deployment, which decides about the abort itself."""
-    return text.replace(f". {_after_trial(former_label)}", "")
+def lacks_resources(cause: str) -> str:
+    """Return the cause of a failed trial whose migration may be correct."""
+    return f"{cause}. --trial-timeout 0 (trial_timeout_s=0) omits the trial"
 
 
 def trial_omitted(cause: str) -> Problem:
@@ -163,7 +150,7 @@ def trial_omitted(cause: str) -> Problem:
 
 def migration_failed(cause: str, members: Members) -> Problem:
     """Return the problem of a migration that has failed after Migrate."""
-    return Problem(Code.MIGRATION_FAILED, f"{cause}. {_CORRECT}{_way_back(members)}")
+    return advised(Code.MIGRATION_FAILED, cause, remedy=f"{_CORRECT}{_way_back(members)}")
 
 
 def has_migrated(members: Members) -> str:

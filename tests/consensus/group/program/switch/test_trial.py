@@ -109,9 +109,7 @@ def fail_after_trial():
 def test_the_remedies_of_a_failed_trial(replica_group, program, remedy):
     group = begun(replica_group, program("v1", 1))
     redeploy(group, program("v2", 2, convert="mistake"))
-    advice(
-        group, f"Start the members with a corrected program, or {ABORT}. Only for a correct", "a"
-    )
+    advice(group, f"Start the members with a corrected program, or {ABORT}$", "a")
     replica = group.replicas["a"]
     replica.wait_ready()
     assert not replica.health().ready
