@@ -1,15 +1,23 @@
-"""Messages are short, and name no file that an installed package lacks."""
+"""Messages are short, name no file that an installed package lacks, and are read by no code."""
 
 from __future__ import annotations
 
 import ast
+import itertools
 import re
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
+from consensus.errors import InvalidCommand, ReadFailed
 from consensus.group.failures import messages
+from consensus.group.program.switch import messages as switch
+from consensus.group.program.switch.rules import SwitchProgress, SwitchState, Trial
+from consensus.node.layer import NO_HANDLER
+from consensus.problems import Code
+from consensus.runtime.reasons import NOT_HANDLED, UNCONVERTED_DICT, reason_of
 
 ROOT = Path(__file__).resolve().parents[1]
 WORDS_MAX = 50
@@ -18,6 +26,30 @@ NOT_INSTALLED = re.compile(
 )
 NEEDS_CHECKOUT = ROOT / "chaos/mutants"
 """It runs the repository's tests, and writes pages of the manual."""
+
+MESSAGE = re.compile(
+    r"str\((error|exc\w*|problem)\)|error\.args\[0\]|(\w+\.)*(error|problem|cause|halted)"
+    r"|(\w+\.)*\w*reason|(error|problem|status|\w+\.error)\.(text|message|cause|remedy)"
+)
+"""The expressions whose values are messages."""
+READING = re.compile(
+    r"(starts|ends)with|r?(partition|split|find)|replace|remove(pre|suf)fix|search|(full)?match|sub"
+)
+MAY_READ = {
+    "consensus/hosting/program/compatibility.py": "pending",
+    "consensus/group/program/compatibility.py": "pending",
+    "consensus/runtime/reasons.py": "the texts of members of release 0.6",
+    "consensus/calls/channels.py": "Python's texts",
+    "consensus/machines/calls/arguments.py": "the texts of a user's class",
+    "consensus/runtime/security/": "OpenSSL's texts",
+    "consensus/transport/tls.py": "OpenSSL's texts",
+    "statemachines/sqlite/": "SQLite's texts",
+    "kvstore/client/": "the texts of gRPC, and those of etcd's protocol",
+    "chaos/calibrate/": "the texts of other systems",
+    "chaos/shrink/seeds.py": "it groups the failed assertions of the simulator by their texts",
+    "chaos/workloads/sending.py": "results that sessions store, whose texts never change",
+    "consensus/testing/": "tests assert texts, and recognize results that sessions store",
+}
 
 
 def texts(source: str) -> Iterator[str]:
@@ -59,16 +91,107 @@ def test_messages_are_short_and_name_only_installed_files(package: str) -> None:
     assert [(path, text) for path in paths for text in violations(path.read_text())] == []
 
 
-def test_messages_that_are_joined_from_parts_are_short() -> None:
-    joined = [
-        messages.halted(range(7, 8)),
-        messages.halted(range(7, 9)),
-        messages.needs_state(7, "MemoryError", ""),
-        messages.has_applied_skipped(8, 7, ""),
-        messages.awaits_repair("A page is damaged", [Path("kept")]),
-        messages.paused_on_request(7),
-    ]
-    assert [text for text in joined if len(text.split()) > WORDS_MAX] == []
+def composed_for_failures() -> Iterator[str]:
+    for indexes in range(7, 8), range(7, 9):
+        yield f"{messages.halted(indexes)}. {messages.halt_remedy(indexes)}"
+        yield messages.not_stopped_at(6, indexes)
+    for obstacle in "", "X":
+        yield messages.needs_state(7, "X", obstacle)
+        yield messages.has_applied_skipped(8, 7, obstacle)
+        yield messages.learner_skipping(7, obstacle)
+        yield messages.skipping(7, obstacle)
+    for silent, unsure in ([], []), (["b"], []), (["removed"], []), ([], ["b"]):
+        ballot = SimpleNamespace(silent=silent, unsure=unsure)
+        yield messages.undecided(7, "X", ballot, ["a", "b"], "")
+    yield messages.awaits_repair("X", [Path("kept")])
+    yield messages.paused_on_request(7)
+
+
+def composed_for_switches() -> Iterator[str]:
+    labels = "", "v1", "v2"
+    for label, next_label, own, is_set in itertools.product(labels, labels, labels, [False, True]):
+        for is_migrating, trial, open_s in itertools.product([False, True], Trial, [0, 600]):
+            state = SwitchState(label, None if next_label == label else next_label, is_migrating)
+            progress = SwitchProgress(own, state, is_set, trial=trial, backup_path="X" * is_set)
+            members = {"a": progress, "b": SwitchProgress(next_label, state)}
+            yield switch.problem("a", members, ["a"], leads=False, open_s=open_s) or ""
+            yield switch.trial_failed(switch.lacks_resources("X"), members)
+            yield switch.migration_failed("X", members)
+            yield switch.has_migrated(members)
+            yield switch.has_label(state)
+    yield switch.stalled("a", "", ["b"], ["c"])
+
+
+def test_composed_messages_are_short() -> None:
+    remedies = [code.remedy for code in Code]
+    composed = {*composed_for_failures(), *composed_for_switches(), *remedies}
+    assert [text for text in composed if len(text.split()) > WORDS_MAX] == []
+
+
+@pytest.mark.slow
+def test_causes_are_short_enough_for_their_remedies() -> None:
+    paths = [*ROOT.glob("consensus/**/*.py"), *ROOT.glob("statemachines/**/*.py")]
+    sources = [source for path in paths if "advised(" in (source := path.read_text())]
+    composed = []
+    for node in itertools.chain(*(ast.walk(ast.parse(source)) for source in sources)):
+        match node:
+            case ast.Call(ast.Name("advised"), [ast.Attribute(attr=name), cause, *_], keywords):
+                parts = [cause, *(keyword.value for keyword in keywords)]
+                words = [text for part in parts for text in texts(f"_ = {ast.unparse(part)}")]
+                composed.append(" ".join(words if keywords else [*words, Code[name].remedy]))
+    assert len(composed) > 20
+    assert [text for text in composed if len(text.split()) > WORDS_MAX] == []
+
+
+def readings(source: str) -> list[str]:
+    """Return the expressions that search, split or edit a message."""
+    found = []
+    for node in ast.walk(ast.parse(source)):
+        match node:
+            case ast.Call(ast.Attribute(value, method), arguments) if READING.fullmatch(method):
+                is_pattern = method.endswith(("search", "match", "sub"))
+                subjects = arguments if is_pattern else [value]
+                cuts = any(getattr(each, "value", None) == ". " for each in arguments)
+            case ast.Compare(_, [ast.In() | ast.NotIn()], subjects):
+                cuts = False
+            case _:
+                continue
+        if cuts or any(MESSAGE.fullmatch(ast.unparse(each)) for each in subjects):
+            found.append(ast.unparse(node))
+    return found
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("package", ["consensus", "statemachines", "kvstore", "chaos"])
+def test_no_code_reads_a_message(package: str) -> None:
+    """Give the error a field or a class instead. ``MAY_READ`` is for texts of other programs."""
+    names = [path.relative_to(ROOT).as_posix() for path in (ROOT / package).rglob("*.py")]
+    checked = [name for name in names if not name.startswith(tuple(MAY_READ))]
+    assert [(at, each) for at in checked for each in readings((ROOT / at).read_text())] == []
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        '"Add --convert" in str(error)',
+        'error.endswith(("Timeout", "in time"))',
+        'text.partition(". ")[0]',
+        "state.halt_reason.partition(ADVICE)",
+        'problem.text.replace(advice, "")',
+        're.search("secret", str(error))',
+    ],
+)
+def test_a_reading_is_found(source: str) -> None:
+    assert readings(source)
+
+
+def test_the_reason_is_a_field_or_else_in_the_text_of_release_0_6() -> None:
+    reworded = InvalidCommand("other words")
+    assert reason_of(reworded) == ""
+    reworded.reason = UNCONVERTED_DICT
+    assert reason_of(reworded) == UNCONVERTED_DICT
+    assert reason_of(InvalidCommand("names a class. Add --convert to pass")) == UNCONVERTED_DICT
+    assert reason_of(ReadFailed(NO_HANDLER)) == NOT_HANDLED
 
 
 @pytest.mark.parametrize(

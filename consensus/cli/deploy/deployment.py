@@ -21,15 +21,13 @@ import attrs
 import click
 
 from consensus.cli.deploy.checker import Check, CheckOutcome, CheckResult
+from consensus.cli.deploy.decision import START_GRACE_S, STILL_OPEN, Goal, Voters
 from consensus.cli.deploy.rollout import (
     POLL_S,
-    START_GRACE_S,
-    STILL_OPEN,
     DeployCommand,
     DeploymentFailed,
     Exit,
     Rollout,
-    Voters,
     leaders_report,
     reasons_to_wait,
 )
@@ -65,9 +63,8 @@ class Deployment:
             click.echo("no group answers, so nothing was checked, and no switch has begun")
             index = self._deploy_first() if self.command.words else 0
         if self.command.words:
-            Rollout(
-                self.client, self.command, self.label, index, self.wait_s, aborts_late=True
-            ).run()
+            goal = Goal(self.label, self.wait_s, aborts_late=True)
+            Rollout(self.client, self.command, goal, index).run()
 
     def _find_group(self, timeout_s: float) -> GroupReport | None:
         ends_s = time.monotonic() + timeout_s

@@ -13,23 +13,28 @@ from typing import Final
 import click
 
 from consensus.cli.common import EXIT_FAILED, EXIT_UNKNOWN
+from consensus.cli.deploy.decision import (
+    START_GRACE_S,
+    STILL_OPEN,
+    Goal,
+    NextStep,
+    RolloutState,
+    Voters,
+    decide,
+    decide_by_time,
+    failed_migrations,
+    have_all_failed,
+)
 from consensus.errors import ReadFailed, SwitchRefused
 from consensus.group.program.switch.messages import program
-from consensus.problems import COMMANDS_WAIT_CODES, Code, Problem, Severity
+from consensus.problems import Code, Severity
 from consensus.remote.client import SyncClient
-from consensus.report import GroupReport, MemberDetails
+from consensus.report import GroupReport
 
 POLL_S: Final = 0.2
-QUIET_S: Final = 10.0
-"""If the group needs longer after the deploy command, its reasons are printed."""
-TRIAL_GRACE_S: Final = 10.0
-"""When all trials so far have failed, a further member has this time to begin its trial."""
-START_GRACE_S: Final = 30.0
-"""After a failed deploy command, the members have this time to form a majority."""
 STOP_GRACE_S: Final = 10.0
 """The time between SIGTERM and SIGKILL for the deploy command."""
 
-STILL_OPEN: Final = "Commands may be waiting. `raftyard status` says how to continue"
 _NO_LEADER: Final = (
     "the group has no leader. If the new program does not start, deploy the former program "
     "with `raftyard switch --machine` and --allow-down. If a migration ends the members, "
@@ -74,48 +79,6 @@ def reasons_to_wait(report: GroupReport | None) -> dict[str, str]:
     }
 
 
-class Voters:
-    """The running voters of a report.
-
-    Details from before the monotonic time ``since_s`` are left out, because the member may have
-    been stopped, or started with another program.
-    """
-
-    def __init__(self, report: GroupReport, since_s: float = -math.inf) -> None:
-        self.report = report
-        voters = [member for member in report.members if member.role != "learner"]
-        self._majority = len(voters) // 2 + 1
-        self.running: dict[str, MemberDetails] = {}
-        for voter in voters:
-            details = voter.details
-            # A member that has answered only ``GET /status`` has neither an uptime nor a label.
-            if voter.reachable is False or details is None or not details.uptime_s:
-                continue
-            if details.age_s <= time.monotonic() - since_s and not details.halted:
-                self.running[voter.name] = details
-
-    def with_label(self, label: str) -> dict[str, MemberDetails]:
-        return {name: details for name, details in self.running.items() if details.label == label}
-
-    def have_majority(self, label: str) -> bool:
-        return len(self.with_label(label)) >= self._majority
-
-    def take_commands(self, label: str) -> bool:
-        """Return whether the group takes commands, and a majority has its ``label``."""
-        report = self.report
-        if report.label != label or report.next_label is not None:
-            return False
-        leader = self.with_label(label).get(report.leader or "")
-        if leader is None or leader.paused_index:
-            return False
-        is_blocked = _problem(leader, *COMMANDS_WAIT_CODES) is not None
-        return self.have_majority(label) and not is_blocked
-
-
-def _problem(details: MemberDetails, *codes: Code) -> Problem | None:
-    return next((problem for problem in details.problems if problem.code in codes), None)
-
-
 class DeployCommand:
     """The operator's command. It stays in this process group, so it can ask for a password."""
 
@@ -156,47 +119,31 @@ class DeployCommand:
 
 
 class Rollout:
-    """Waits until the group takes commands with ``label``, or aborts the switch to that label.
-
-    An abort helps only while a majority runs the former program. Otherwise the switch stays open,
-    so that either the former or a corrected program can follow.
+    """Polls the group and the deploy command, and does what ``decide`` says.
 
     Args:
         index: of the last step of a switch before the rollout. Older reports are ignored.
-        wait_s: the time limit after the end of ``command``.
-        aborts_late: whether the switch is also aborted at that limit.
     """
 
-    def __init__(
-        self,
-        client: SyncClient,
-        command: DeployCommand,
-        label: str,
-        index: int,
-        wait_s: float,
-        *,
-        aborts_late: bool,
-    ) -> None:
+    def __init__(self, client: SyncClient, command: DeployCommand, goal: Goal, index: int) -> None:
         self._client = client
         self._command = command
-        self._label = label
+        self._goal = goal
         self._index = index
-        self._wait_s = wait_s
-        self._aborts_late = aborts_late
         self._began_s = time.monotonic()
-        self._trials_failed_s = math.inf
-        """Since when the migrations have failed on all voters that have the label."""
+        self._trials_failed_at_s = math.inf
         self._has_stopped_command = False
+        self._had_majority = False
         self._printed: set[str] = set()
 
     def run(self) -> None:
         """Return if the deployment has succeeded; otherwise raise ``DeploymentFailed``."""
         self._command.start()
-        while self._command.ended_s is None:
-            self._watch_trials()
-            self._command.wait(POLL_S)
-        report = self._wait_for_group(self._command.ended_s)
-        _print_result(report)
+        while not self._step(self._report()):
+            if self._command.ended_s is None:
+                self._command.wait(POLL_S)
+            else:
+                time.sleep(POLL_S)
         if failure := self._command.failure:
             raise DeploymentFailed(
                 Exit.INCOMPLETE,
@@ -204,101 +151,73 @@ class Rollout:
                 "and repeat the deployment",
             )
 
-    def _voters(self, since_s: float) -> Voters | None:
+    def _report(self) -> GroupReport | None:
         report = leaders_report(self._client)
-        if report is None or report.switch_index < self._index:
-            return None
-        return Voters(report, since_s)
+        return report if report and report.switch_index >= self._index else None
 
-    def _watch_trials(self) -> None:
-        """Stop the deploy command if it can only spread a program whose migration fails."""
-        voters = self._voters(self._began_s)
-        if voters and self._note_trials(voters) and (self._can_abort(voters) or self._is_stuck()):
-            self._has_stopped_command = True
-            self._command.stop()
+    def _state(self) -> RolloutState:
+        now_s = time.monotonic()
+        ended_s = self._command.ended_s
+        return RolloutState(
+            rollout_s=now_s - self._began_s,
+            since_command_s=None if ended_s is None else now_s - ended_s,
+            waited_s=0.0 if ended_s is None else now_s - max(ended_s, self._began_s),
+            failure=self._command.failure,
+            has_stopped_command=self._has_stopped_command,
+            trials_failed_s=max(0.0, now_s - self._trials_failed_at_s),
+            had_majority=self._had_majority,
+        )
 
-    def _note_trials(self, voters: Voters) -> bool:
-        """Print the failed migrations of this switch, and return whether there are any."""
-        members = voters.with_label(self._label) if voters.report.next_label == self._label else {}
-        elapsed_s = time.monotonic() - self._began_s
-        failures = 0
-        for name, details in members.items():
-            # The command may be about to install a corrected program with the same label.
-            is_outdated = self._command.ended_s is None and details.uptime_s > elapsed_s
-            if (problem := _problem(details, Code.MIGRATION_FAILED)) and not is_outdated:
-                text = problem.text if voters.report.is_migrating else problem.cause
-                self._print_once(problem.text, f"{name}: {text}")
-                failures += 1
-        if failures and failures == len(members):
-            self._trials_failed_s = min(self._trials_failed_s, time.monotonic())
+    def _step(self, report: GroupReport | None) -> bool:
+        """Act on a report, and return whether the group takes commands with the label."""
+        state = self._state()
+        decision = decide(self._goal, report, state)
+        if report:
+            self._note(state.voters(report), state)
+        if decision.step is NextStep.ABORT:
+            self._abort(decision.text)
+            decision = decide_by_time(self._goal, report, state)
+        if decision.explains:
+            for text, line in reasons_to_wait(report).items():
+                self._print_once(text, line)
+        match decision.step:
+            case NextStep.STOP_COMMAND:
+                self._has_stopped_command = True
+                self._command.stop()
+            case NextStep.SUCCEED if report:
+                _print_result(report)
+            case NextStep.YIELD if report:
+                raise self._ended_with(report.label, decision.text)
+            case NextStep.FAIL:
+                raise DeploymentFailed(Exit.WAITING, decision.text)
+        return decision.step is NextStep.SUCCEED
+
+    def _note(self, voters: Voters, state: RolloutState) -> None:
+        """Print the failed migrations, and keep what later decisions need."""
+        for name, problem in failed_migrations(self._goal, voters, state).items():
+            # Before Migrate, the remedy is the abort, about which this command decides.
+            text = problem.text if voters.report.is_migrating else problem.cause
+            self._print_once(problem.text, f"{name}: {text}")
+        if have_all_failed(self._goal, voters, state):
+            self._trials_failed_at_s = min(self._trials_failed_at_s, time.monotonic())
         else:
-            self._trials_failed_s = math.inf
-        return failures > 0
+            self._trials_failed_at_s = math.inf
+        if state.since_command_s is not None:
+            self._had_majority |= voters.have_majority(self._goal.label)
 
-    def _is_stuck(self) -> bool:
-        return time.monotonic() - self._trials_failed_s >= TRIAL_GRACE_S
-
-    def _can_abort(self, voters: Voters) -> bool:
-        report = voters.report
-        is_own = report.next_label == self._label
-        return is_own and not report.is_migrating and voters.have_majority(report.label)
-
-    def _wait_for_group(self, ended_s: float) -> GroupReport:
-        """Return the first report in which the group takes commands with the label."""
-        began_s = time.monotonic()
-        had_majority = False
-        while True:
-            voters = self._voters(ended_s)
-            if voters and voters.take_commands(self._label):
-                return voters.report
-            waited_s = time.monotonic() - began_s
-            if voters:
-                self._check_progress(voters, is_late=waited_s >= self._wait_s)
-                # A slow migration blocks the event loops, so the group then seems to be down.
-                had_majority |= voters.have_majority(self._label)
-            if waited_s >= min(QUIET_S, self._wait_s):
-                for text, line in reasons_to_wait(voters.report if voters else None).items():
-                    self._print_once(text, line)
-            is_hopeless = self._command.failure and not had_majority and waited_s >= START_GRACE_S
-            if is_hopeless or waited_s >= self._wait_s:
-                cause = self._command.failure or self._lateness()
-                raise DeploymentFailed(Exit.WAITING, f"{cause}. {STILL_OPEN}")
-            time.sleep(POLL_S)
-
-    def _lateness(self) -> str:
-        return f"the group does not run {program(self._label)} after {self._wait_s:g} s"
-
-    def _check_progress(self, voters: Voters, *, is_late: bool) -> None:
-        """Raise ``DeploymentFailed`` if the switch cannot finish without the operator."""
-        report = voters.report
-        if report.next_label is not None and report.next_label != self._label:
-            text = f"another request has begun a switch to {program(report.next_label)}"
-            raise DeploymentFailed(Exit.WAITING, f"{text}. {STILL_OPEN}")
-        if self._label not in (report.label, report.next_label):
-            raise self._ended_with(report.label, "another request has ended the switch")
-        cause = self._command.failure
-        if self._note_trials(voters) or self._has_stopped_command:
-            cause = "a migration has failed"
-        elif is_late and self._aborts_late:
-            cause = cause or self._lateness()
-        if cause and self._can_abort(voters):
-            # If the group has passed Migrate or lost its leader meanwhile, the next report tells.
-            with contextlib.suppress(SwitchRefused, ReadFailed):
-                kept_label = self._client.abort_switch()
-                if kept_label != self._label:
-                    raise self._ended_with(kept_label, f"{cause}, so the switch was aborted")
-        elif self._is_stuck():
-            remedy = "Deploy the former or a corrected program"
-            if report.is_migrating:  # only the members know whether there is a way back
-                remedy = "Follow the members' advice above"
-            raise DeploymentFailed(Exit.WAITING, f"{cause}, and commands wait. {remedy}")
+    def _abort(self, cause: str) -> None:
+        # If the group has passed Migrate or lost its leader meanwhile, the next report tells.
+        with contextlib.suppress(SwitchRefused, ReadFailed):
+            kept_label = self._client.abort_switch()
+            if kept_label != self._goal.label:
+                raise self._ended_with(kept_label, f"{cause}, so the switch was aborted")
 
     def _ended_with(self, label: str, cause: str) -> DeploymentFailed:
         """Return the outcome for a group that is to continue with another program."""
         began_s = time.monotonic()
         while time.monotonic() - began_s < START_GRACE_S:
-            voters = self._voters(began_s)
-            if voters and voters.take_commands(label):
+            report = self._report()
+            if report and Voters(report, time.monotonic() - began_s).take_commands(label):
                 text = f"{cause}. The group continues with {program(label)}: deploy that program"
                 return DeploymentFailed(Exit.ABORTED, text)
             time.sleep(POLL_S)

@@ -11,8 +11,9 @@ import click
 from consensus.cli.common import client_options, client_settings, fail
 from consensus.cli.deploy.check import check_options, load_label
 from consensus.cli.deploy.checker import Check
+from consensus.cli.deploy.decision import STILL_OPEN, Goal
 from consensus.cli.deploy.deployment import Deployment, begin
-from consensus.cli.deploy.rollout import STILL_OPEN, DeployCommand, DeploymentFailed, Exit, Rollout
+from consensus.cli.deploy.rollout import DeployCommand, DeploymentFailed, Exit, Rollout
 from consensus.group.program.switch.messages import program
 from consensus.remote.client import SyncClient
 
@@ -115,4 +116,4 @@ def _deploy(
 def _switch_to(client: SyncClient, label: str, command: DeployCommand, wait_s: float) -> None:
     index = begin(client, label)
     if command.words:
-        Rollout(client, command, label, index, wait_s, aborts_late=False).run()
+        Rollout(client, command, Goal(label, wait_s, aborts_late=False), index).run()

@@ -30,7 +30,7 @@ from consensus.group.program.versions.admission import Admission
 from consensus.group.reports.exchange import Exchange
 from consensus.group.service import Service
 from consensus.node.parts import NodeParts
-from consensus.problems import Code, Problem
+from consensus.problems import Code, Problem, cause_of
 from consensus.runtime.concurrency.supervisor import TaskSupervisor
 from consensus.runtime.logs import get_logger
 from consensus.runtime.timeouts import PROPOSE_TIMEOUT_S
@@ -106,7 +106,7 @@ class Coordinator(Service):
         causes = []
         for problem in problems:
             if Problem.of(problem).code is Code.MIGRATION_FAILED:
-                causes.append(messages.first_sentence(problem))
+                causes.append(cause_of(problem))
             else:
                 others.append(problem)
         if state.next_label is not None:  # the operator has followed the remedy

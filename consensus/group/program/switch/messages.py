@@ -26,11 +26,6 @@ def program(label: str) -> str:
     return f"the program {label!r}" if label else "the program without a label"
 
 
-def first_sentence(text: str) -> str:
-    """Return the cause in a machine's problem, without the advice for a group without a switch."""
-    return text.partition(". ")[0]
-
-
 def problem(
     name: str,
     members: Members,
