@@ -147,7 +147,7 @@ def test_status_describes_the_member(alone: Served) -> None:
     (port,) = free_ports(1)
     done = raftyard("status", "--endpoints", f"{endpoint},127.0.0.1:{port}", "--timeout", "1")
     assert done.exit_code == 1
-    assert "leader" in done.stdout and "failed" in done.stdout
+    assert "leader" in done.stdout and "cannot be reached" in done.stdout
     assert done.stderr == ""
 
 
