@@ -56,3 +56,9 @@ def test_different_classes_have_different_names():
 def test_the_exceptions_of_the_contract_against_cycles_only_shrink():
     contract = Path(__file__).parents[2] / ".ci" / "cycles.cfg"
     assert contract.read_text().count(" -> ") == 13, "lower this number, and never raise it"
+
+
+def test_each_folder_is_small_and_says_what_belongs_there():
+    for package in ROOT.rglob("__init__.py"):
+        assert ast.get_docstring(ast.parse(package.read_text())), package
+        assert len(list(package.parent.glob("*.py"))) <= 26, f"divide {package.parent} by subject"
