@@ -193,6 +193,7 @@ def test_the_installed_command_is_the_same(alone: Served) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.new_interpreter
 def test_sigterm_stops_the_server_and_keeps_its_data(tmp_path: Path) -> None:
     with Served(tmp_path, size=1) as served:
         endpoint = ("--endpoints", served.endpoints[0], "--timeout", "20")

@@ -230,6 +230,7 @@ def test_a_temporary_group_is_measured_and_removed(endpoint, tmp_path, monkeypat
 
 @pytest.mark.slow
 @pytest.mark.parametrize("engine", ["local", "pysyncobj"])
+@pytest.mark.new_interpreter
 def test_ctrl_c_prints_the_figures_of_a_group_with_another_engine(engine):
     words = [*BENCH, "--machine=statemachines:Counter", f"--engine={engine}", "--json"]
     words += ["--warmup=0", "--rate=20", "--duration=5m", "add", "amount=1"]

@@ -116,6 +116,7 @@ def test_a_failed_deployment_leaves_the_switch_of_another_operator(member):
     assert member.client.report().next_label == "v3"
 
 
+@pytest.mark.new_interpreter
 def test_sigterm_ends_the_deploy_command_and_leaves_the_switch_open(member):
     script = "trap 'echo ENDED; kill $!; exit' TERM; sleep 60 & kill $PPID; wait"
     code, output = member.switch(member.release(2), "--", "sh", "-c", f"sleep 1; {script}")
@@ -124,6 +125,7 @@ def test_sigterm_ends_the_deploy_command_and_leaves_the_switch_open(member):
     member.verify(price=1)
 
 
+@pytest.mark.new_interpreter
 def test_an_interrupted_check_has_deployed_nothing(member):
     interrupting = member.release(2, "os.kill(os.getppid(), 15); time.sleep(1000)")
     assert "interrupted. No switch has begun" in member.refusal(interrupting, "--force")

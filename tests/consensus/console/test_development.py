@@ -314,6 +314,7 @@ def test_a_source_with_an_error_is_shown_at_the_start(project):
     assert not processes_in(project)
 
 
+@pytest.mark.new_interpreter
 def test_ctrl_c_ends_an_import_that_hangs(project):
     (project / "labels.py").write_text("import time; open('began', 'w'); time.sleep(300)")
     with run_dev(project) as process:

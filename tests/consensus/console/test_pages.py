@@ -232,6 +232,7 @@ def test_a_credential_for_queries_shows_what_it_may_and_why_not_more(tab, addres
         assert console.output.endswith("Ctrl-C stops it.\n")
 
 
+@pytest.mark.new_interpreter
 def test_ctrl_c_during_requests_prints_nothing(address, tmp_path):
     answers = []
 

@@ -192,6 +192,7 @@ def test_a_damaged_database_is_reported_and_not_served(member: Process, tmp_path
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
+@pytest.mark.new_interpreter
 def test_a_signal_stops_it_before_it_is_ready(member: Process, number: int) -> None:
     member.start(f"--initial-cluster=default={member.peer},b={member.spare}")
     member.wait_for("waiting for a majority")

@@ -182,6 +182,7 @@ async def test_streams_of_disconnected_clients_are_closed(one: Cluster, api: Api
     await wait_until(lambda: "mvcc_watch_stream_total 0" in httpx.get(url).text, 60)
 
 
+@pytest.mark.new_interpreter
 async def test_sigterm_ends_a_thousand_watches(tmp_path: Path) -> None:
     with Cluster(Program.kvstore(), tmp_path, 1) as cluster:
         apis = [Api(cluster.endpoints[0]) for _ in range(10)]
