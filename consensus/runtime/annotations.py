@@ -121,7 +121,7 @@ def _globals_of(owner: Any) -> dict[str, Any]:
     return vars(module) if module else {}
 
 
-def _is_alias(hint: Any) -> bool:
+def is_alias(hint: Any) -> bool:
     """Return whether a ``type`` statement, or its backport, has created a value."""
     return type(hint).__name__ == "TypeAliasType" and type(hint).__module__ in _TYPING_MODULES
 
@@ -146,7 +146,7 @@ def unaliased(hint: Any) -> Any:
             hint = typing.get_args(hint)[0]
         elif isinstance(hint, typing.NewType):
             hint = hint.__supertype__
-        elif _is_alias(origin or hint):
+        elif is_alias(origin or hint):
             hint = _meaning(origin or hint, typing.get_args(hint))
         else:
             return types.NoneType if hint is None else hint
@@ -238,7 +238,7 @@ class ClassSearch:
             yield hint
             if is_typed_dict(hint):  # its values are dictionaries, so nobody else looks into it
                 yield from self.in_annotations(hint)
-        elif isinstance(hint, typing.NewType | typing.TypeVar) or _is_alias(hint):
+        elif isinstance(hint, typing.NewType | typing.TypeVar) or is_alias(hint):
             yield from self.in_hints(_definition_of(hint), hint)
 
 
@@ -259,8 +259,8 @@ def _definition_of(hint: Any) -> list[Any]:
     if isinstance(hint, typing.NewType):
         return [hint.__supertype__]
     with contextlib.suppress(Exception):
-        return [hint.__value__] if _is_alias(hint) else [hint.__bound__, *hint.__constraints__]
-    if sys.version_info >= (3, 14) and _is_alias(hint):
+        return [hint.__value__] if is_alias(hint) else [hint.__bound__, *hint.__constraints__]
+    if sys.version_info >= (3, 14) and is_alias(hint):
         with contextlib.suppress(Exception):
             form = annotationlib.Format.STRING
             return [annotationlib.call_evaluate_function(hint.evaluate_value, form)]

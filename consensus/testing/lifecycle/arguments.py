@@ -14,6 +14,7 @@ from consensus.errors import ConfigError
 from consensus.runtime.annotations import (
     alternatives_of,
     hints_of,
+    is_alias,
     signature_of,
     unaliased,
     written_annotations,
@@ -151,6 +152,8 @@ def _alternatives(hint: Any) -> tuple[Any, ...]:
 
 
 def _strategy_of(hint: Any) -> st.SearchStrategy[Any]:
+    if is_alias(hint):  # it can contain itself, so each level is expanded when it is drawn
+        return st.just(unaliased(hint)).flatmap(_strategy_of)
     return st.one_of([_strategy_of_kind(kind) for kind in _alternatives(hint)])
 
 

@@ -12,7 +12,7 @@ from typing import Any, Final, Protocol, cast
 from consensus.errors import ConfigError
 from consensus.machines.adapter import adapter_of
 from consensus.methods import MethodMachine
-from consensus.runtime.annotations import signature_of
+from consensus.runtime.annotations import members_of, signature_of
 from consensus.statemachine import StateMachine
 from consensus.testing.lifecycle.arguments import Examples, SearchStrategy, Strategies, of_argument
 from consensus.types import Entry
@@ -71,7 +71,7 @@ class Subject:
         if self.is_plain:
             self.kinds = {"apply": "command", "query": "query"}
         else:
-            names = [name for name, _ in inspect.getmembers(kind, inspect.isfunction)]
+            names = [name for name, each in members_of(kind).items() if inspect.isfunction(each)]
             self.kinds = {name: found for name in names if (found := _kind_of(kind, name))}
         if unknown := given.keys() - self.kinds.keys():
             raise ConfigError(f"arguments: {kind.__name__} has no method {min(unknown)!r} to call")

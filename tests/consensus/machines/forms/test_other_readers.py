@@ -5,11 +5,14 @@ import sys
 
 import pytest
 
+from consensus.errors import ConfigError
 from consensus.group.checks.outside import _variables
 from consensus.hosting.program.loading import load_machine
 from consensus.machines.source.command_code import CommandCode
 from consensus.machines.source.fingerprints import fingerprint
 from consensus.syncobj.state.methods import VersionedMethods
+from consensus.testing.lifecycle.subject import Subject
+from tests.consensus.machines.forms.matrix import cases, write_programs
 
 DEFERRED = """
 from consensus import MethodMachine, command
@@ -75,3 +78,20 @@ def test_a_lazy_import_counts_as_code_of_a_command_before_its_first_use(load, tm
     lazy = facts("forms_lazy", "lazy")
     assert "RATES" in lazy[1]
     assert lazy == facts("forms_eager", "")
+
+
+def test_the_lifecycle_test_generates_arguments_or_asks_for_a_strategy(tmp_path, monkeypatch):
+    write_programs(tmp_path)
+    monkeypatch.syspath_prepend(tmp_path)
+    monkeypatch.setattr("consensus.testing.lifecycle.arguments.EXAMPLES", 3)
+    refused = set()
+    for name, (_, place) in cases().items():
+        if place in ("argument", "attribute"):
+            try:
+                subject = Subject(importlib.import_module(name).Machine)
+                assert subject.examples["put"].draw(0)
+            except ConfigError:
+                refused.add(name.removesuffix("_in_argument"))
+    assert "type_checking" in refused
+    generated = {"deferred", "quoted", "future", "lazy", "alias", "type", "type_recursive"}
+    assert refused.isdisjoint(generated)
