@@ -2,12 +2,19 @@
 
 from __future__ import annotations
 
+import time
+from typing import TYPE_CHECKING
+
 import grpc
 
+from consensus.errors import ConfigError
 from consensus.runtime.logs import get_logger
 from kvstore.client.addresses import PemFiles, Tls, channel_credentials, read_files
 from kvstore.client.errors import TlsProblem
 from kvstore.client.failover import Unreachable
+
+if TYPE_CHECKING:
+    from consensus.runtime.security.assessment import Assessment
 
 log = get_logger(__name__)
 
@@ -17,6 +24,7 @@ class RenewedCredentials:
 
     def __init__(self) -> None:
         self._usable: PemFiles | None = None
+        self._assessment: Assessment | None = None
         self._failure = ""
 
     def load(self, tls: Tls) -> grpc.ChannelCredentials:
@@ -24,8 +32,6 @@ class RenewedCredentials:
         return channel_credentials(tls, self._newest_usable(tls))
 
     def _newest_usable(self, tls: Tls) -> PemFiles:
-        from kvstore.client.tlserrors import wrong_file
-
         try:
             files = read_files(tls)
         except OSError as error:
@@ -34,7 +40,7 @@ class RenewedCredentials:
             self._warn(str(error))
             return self._usable
         is_known = files in (self._usable, PemFiles())
-        if is_known or not (failure := wrong_file(tls)):
+        if is_known or not (failure := self._adopt(tls)):
             self._usable = files
             self._failure = ""
             return files
@@ -44,6 +50,22 @@ class RenewedCredentials:
         if files.ca == b"":  # gRPC may take that for "the system's authorities"
             raise Unreachable(failure, TlsProblem.CERTIFICATE)
         return files  # gRPC accepts some files that Python refuses, such as short keys
+
+    def _adopt(self, tls: Tls) -> str:
+        """Return why the present files cannot replace the former ones, or note their assessment."""
+        from consensus.runtime.security.assessment import Use, assess
+        from kvstore.client.tlserrors import files_of, wrong_file
+
+        if failure := wrong_file(tls):
+            return failure
+        try:
+            assessment = assess(files_of(tls), Use.CLIENT)
+        except (ConfigError, OSError) as error:  # a file has changed in the meantime
+            return str(error)
+        if self._assessment and (objection := assessment.objection(self._assessment, time.time())):
+            return objection
+        self._assessment = assessment
+        return ""
 
     def _warn(self, failure: str) -> None:
         if failure != self._failure:

@@ -35,13 +35,18 @@ def tls_error(details: str, reason: str, endpoint: Endpoint, tls: Tls) -> Unreac
     return Unreachable(reason, TlsProblem.CERTIFICATE)
 
 
-def wrong_file(tls: Tls) -> str:
-    """Return why one of the files cannot be used; empty if all can."""
+def files_of(tls: Tls) -> TlsFiles:
+    """Return the files of the options, with the names that errors have for them."""
     names = (tls.cert_file, tls.key_file, tls.ca_file)
     cert, key, ca = (Path(name) if name else None for name in names)
     labels = ("client certificate", "key of the client certificate", "trusted certificates")
+    return TlsFiles(cert=cert, key=key, trusted_ca=ca, flags=labels)
+
+
+def wrong_file(tls: Tls) -> str:
+    """Return why one of the files cannot be used; empty if all can."""
     try:
-        client_context(TlsFiles(cert=cert, key=key, trusted_ca=ca, flags=labels))
+        client_context(files_of(tls))
     except ConfigError as error:
         return str(error)
     return ""

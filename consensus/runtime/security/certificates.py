@@ -7,13 +7,16 @@ import functools
 import time
 from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final
 
-from consensus.problems import Code, Problem
+import attrs
+
+from consensus.problems import Code, Problem, Severity
 from consensus.runtime.logs import get_logger
+from consensus.runtime.security.assessment import Assessment, Listed, Use
 from consensus.runtime.security.renewal import RenewingContext
 from consensus.runtime.security.tls import TlsFiles, client_context, server_context
-from consensus.runtime.security.validity import Validity, utc_text, validities_in
+from consensus.runtime.security.validity import UNKNOWN, Validity, utc_text
 
 log = get_logger("consensus.runtime.certificates")
 
@@ -27,13 +30,6 @@ CERTIFICATE_CODES: Final = (
 WARNING_SHARE: Final = 0.1
 """The last part of a certificate's life, before which automatic renewals usually happen."""
 WARNING_MAX_S: Final = 30 * 86400
-
-
-class Expiry(NamedTuple):
-    """When a certificate ends, and when the warning about that begins, in seconds since 1970."""
-
-    end_s: float
-    warning_s: float
 
 
 class Certificates:
@@ -59,11 +55,13 @@ class Certificates:
         self.peers_out: RenewingContext | None = None
         if not clients.empty:
             create = functools.partial(server_context, protocols=client_protocols)
-            self.clients = RenewingContext.of(clients, create)
+            self.clients = RenewingContext.of(clients, create, use=Use.CLIENT_PORT)
         if not peers.empty:
-            self.peers_in = RenewingContext.of(peers, server_context)
+            self.peers_in = RenewingContext.of(peers, server_context, use=Use.PEER_PORT)
         if peers_out is not None or not peers.empty:
-            self.peers_out = RenewingContext.of(peers_out or peers, client_context)
+            self.peers_out = RenewingContext.of(
+                peers_out or peers, client_context, use=Use.TO_PEERS
+            )
         self._contexts = [each for each in (self.clients, self.peers_in, self.peers_out) if each]
         self._unverified = {path.absolute() for path in unverified}
 
@@ -71,7 +69,7 @@ class Certificates:
         """Check the files until cancelled, so that the status is current without connections."""
         logged: list[Problem] = []
         while self._contexts:
-            problems = list(self._expiry_problems()) if logs_expiry else []
+            problems = self._problems_in_use() if logs_expiry else []
             for problem in problems:
                 if problem not in logged:
                     write = log.warning if problem.is_warning else log.error
@@ -85,47 +83,59 @@ class Certificates:
         for context in self._contexts:
             context.reload()
 
-    def expiries(self) -> dict[str, Expiry]:
-        """Return the expiry of each certificate and CA file in use, by the flag of the file."""
-        found = {}
-        for context in self._contexts:
-            files = context.files
-            cert_flag, _, ca_flag = files.flags
-            chain = _validities(context, files.cert)
-            if chain and files.cert not in self._unverified:
-                found[cert_flag] = min(map(_expiry, chain))
-            trusted = _validities(context, files.trusted_ca)
-            if trusted and files.trusted_ca not in self._unverified:
-                # One authority can be enough, but a new one does not help before it has signed.
-                issuers = {each.issuer for each in chain}
-                in_use = [each for each in trusted if each.subject in issuers]
-                found[ca_flag] = max(map(_expiry, in_use or trusted))
-        return found
+    def expiries(self) -> dict[str, Validity]:
+        """Return the life of the needed certificate that ends first, by the flag of its file."""
+        now_s = time.time()
+        needed = [each for files in self._assessments() for each in files.needed(now_s)]
+        needed.sort(key=lambda each: each.validity.end_s, reverse=True)
+        return {each.flag: each.validity for each in needed if each.validity != UNKNOWN}
 
     def problems(self) -> list[Problem]:
-        """Return the certificates that expire or have expired, and the files that are unusable."""
-        problems = list(self._expiry_problems())
+        """Return the problems of the files in use, and the changed files that are unusable."""
+        problems = self._problems_in_use()
         for failure in sorted({each.failure for each in self._contexts if each.failure}):
-            text = f"the former certificates stay in use, and a restart would fail: {failure}"
+            text = f"the former certificates stay in use, but not after a restart: {failure}"
             problems.append(Problem(Code.CERTIFICATE_UNUSABLE, text))
         return problems
 
-    def _expiry_problems(self) -> Iterator[Problem]:
+    def _problems_in_use(self) -> list[Problem]:
         now_s = time.time()
-        for flag, expiry in self.expiries().items():
-            end = utc_text(expiry.end_s)
-            if now_s > expiry.end_s:
-                text = f"the certificate of {flag} expired at {end}, so new connections fail"
-                yield Problem(Code.CERTIFICATE_EXPIRED, text, [flag])
-            elif now_s > expiry.warning_s:
-                text = f"the certificate of {flag} expires at {end}"
-                yield Problem(Code.CERTIFICATE_EXPIRING, text, [flag])
+        found = [each for files in self._assessments() for each in _problems_of(files, now_s)]
+        return list(dict.fromkeys(found))  # both directions between peers have the same files
+
+    def _assessments(self) -> Iterator[Assessment]:
+        for context in self._contexts:
+            assessment = context.assessment
+            if context.files.cert in self._unverified:
+                assessment = attrs.evolve(assessment, own=(), chain=(), defect="", distrust="")
+            if context.files.trusted_ca in self._unverified:
+                assessment = attrs.evolve(assessment, authorities=())
+            yield assessment
 
 
-def _validities(context: RenewingContext, path: Path | None) -> Sequence[Validity]:
-    return validities_in(context.content(path)) if path else ()
+def _problems_of(assessment: Assessment, now_s: float) -> Iterator[Problem]:
+    errors = list(assessment.errors(now_s))
+    for flag, reason, is_expiry in errors:
+        code = Code.CERTIFICATE_EXPIRED if is_expiry else Code.CERTIFICATE_UNUSABLE
+        yield Problem(code, f"{reason}, so new connections fail", [flag], Severity.ERROR)
+    if not errors and assessment.use.is_mutual and (doubt := assessment.doubt()):
+        yield Problem(Code.CERTIFICATE_UNUSABLE, doubt, [assessment.files.flags[0]])
+    needed = assessment.needed(now_s)
+    needed_ders = {each.der for each in needed}
+    others = (*assessment.own, *assessment.authorities)
+    for each in needed:
+        if _is_near_end(each, now_s) and now_s < each.validity.end_s:
+            text = f"{each.name} expires at {utc_text(each.validity.end_s)}"
+            yield Problem(Code.CERTIFICATE_EXPIRING, text, [each.flag])
+    for each in others:
+        if each.der not in needed_ders and _is_near_end(each, now_s):
+            verb = "expires" if now_s < each.validity.end_s else "expired"
+            end = utc_text(each.validity.end_s)
+            text = f"{each.name} {verb} at {end}, and some connections may depend on it"
+            yield Problem(Code.CERTIFICATE_EXPIRING, text, [each.flag])
 
 
-def _expiry(validity: Validity) -> Expiry:
-    life_s = validity.end_s - validity.begin_s
-    return Expiry(validity.end_s, validity.end_s - min(WARNING_SHARE * life_s, WARNING_MAX_S))
+def _is_near_end(certificate: Listed, now_s: float) -> bool:
+    """Whether the end is close, before or after. Bundles keep roots that expired long ago."""
+    begin_s, end_s = certificate.validity
+    return abs(end_s - now_s) < min(WARNING_SHARE * (end_s - begin_s), WARNING_MAX_S)

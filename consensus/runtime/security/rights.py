@@ -14,7 +14,7 @@ from collections.abc import Callable
 from typing import Any, Final, TypeVar, cast
 
 from consensus.errors import PermissionDenied
-from consensus.runtime.security.verification import VerifyingContext
+from consensus.runtime.security.verification import VerifyingContext, has_outlived_certificate
 
 Handler = TypeVar("Handler", bound=Callable[..., Any])
 
@@ -49,6 +49,8 @@ class RestrictedContext(VerifyingContext):
 def right_of(transport: asyncio.BaseTransport) -> Right:
     """Return the right of an accepted connection, whose handshake has ended."""
     session = transport.get_extra_info("ssl_object")
+    if session is not None and has_outlived_certificate(session):
+        return Right.NONE
     context = session.context if session is not None else None
     if isinstance(context, VerifyingContext) and not context.recognizes(session):
         return Right.NONE

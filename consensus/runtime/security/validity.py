@@ -1,46 +1,86 @@
-"""Reads when the certificates of a PEM file are valid."""
+"""Reads when certificates are valid.
+
+``ssl`` decodes only some certificates of a file, and the package cryptography is optional. So this
+module skips to the two times itself. OpenSSL verifies everything else.
+"""
 
 from __future__ import annotations
 
-import functools
+import binascii
+import contextlib
+import math
+import re
 import time
-from collections.abc import Sequence
-from typing import NamedTuple
+from datetime import UTC, datetime
+from typing import Final, NamedTuple
 
-from consensus.runtime.logs import get_logger
-
-log = get_logger("consensus.runtime.validity")
+_PEM: Final = re.compile(
+    rb"^(?:\xef\xbb\xbf)?-----BEGIN (?:TRUSTED |X509 )?CERTIFICATE-----([^-]+)-----END ",
+    re.MULTILINE,
+)
+_VERSION_TAG: Final = b"\xa0"
+_LONG_LENGTH: Final = 0x80
+_SHORT_TIME: Final = len("YYMMDDhhmmssZ")
 
 
 class Validity(NamedTuple):
-    """The life of a certificate, in seconds since 1970, and the names that link it in a chain."""
+    """The life of a certificate, in seconds since 1970."""
 
     begin_s: float
     end_s: float
-    subject: bytes
-    issuer: bytes
+
+    def includes(self, time_s: float) -> bool:
+        """Return whether the certificate is valid at a time."""
+        return self.begin_s <= time_s < self.end_s
 
 
-@functools.lru_cache(maxsize=16)
-def validities_in(pem: bytes) -> Sequence[Validity]:
-    """Return the validity of each certificate; nothing if they cannot be read."""
+UNKNOWN: Final = Validity(-math.inf, math.inf)
+
+
+def certificates_in(pem: bytes) -> list[bytes]:
+    """Return the certificates (DER) of a file in its order, without trust settings."""
+    found = []
+    for text in _PEM.findall(pem):
+        with contextlib.suppress(ValueError):
+            der = binascii.a2b_base64(text)
+            _, trust_settings = _split(der)
+            found.append(der.removesuffix(trust_settings))
+    return found
+
+
+def validity_of(der: bytes) -> Validity:
+    """Return the life of a certificate (RFC 5280, section 4.1), or ``UNKNOWN``."""
     try:
-        from cryptography import x509
-    except ImportError:  # clients do not need the package
-        return ()
-    try:
-        return [
-            Validity(
-                certificate.not_valid_before_utc.timestamp(),
-                certificate.not_valid_after_utc.timestamp(),
-                certificate.subject.public_bytes(),
-                certificate.issuer.public_bytes(),
-            )
-            for certificate in x509.load_pem_x509_certificates(pem)
-        ]
-    except (ValueError, TypeError, x509.InvalidVersion) as error:  # OpenSSL is more tolerant
-        log.warning("the expiry of a certificate cannot be read", reason=str(error))
-        return ()
+        certificate, _ = _split(der)
+        fields, _ = _split(certificate)
+        if fields.startswith(_VERSION_TAG):
+            _, fields = _split(fields)
+        for _field in ("serial number", "algorithm", "issuer"):
+            _, fields = _split(fields)
+        times, _ = _split(fields)
+        begin, times = _split(times)
+        end, _ = _split(times)
+        return Validity(_seconds(begin), _seconds(end))
+    except ValueError:  # OpenSSL loads some malformed certificates
+        return UNKNOWN
+
+
+def _split(data: bytes) -> tuple[bytes, bytes]:
+    """Return the content of the first DER element, and what follows that element."""
+    _tag, length = data[:2]
+    start = 2
+    if length & _LONG_LENGTH:
+        start += length - _LONG_LENGTH
+        length = int.from_bytes(data[2:start])
+    return data[start : start + length], data[start + length :]
+
+
+def _seconds(text: bytes) -> float:
+    if len(text) == _SHORT_TIME:
+        text = (b"20" if text < b"50" else b"19") + text
+    year = int(text[:4])
+    month, day, hour, minute, second = (int(text[at : at + 2]) for at in range(4, 14, 2))
+    return datetime(year, month, day, hour, minute, second, tzinfo=UTC).timestamp()
 
 
 def utc_text(time_s: float) -> str:

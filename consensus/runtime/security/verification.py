@@ -7,19 +7,31 @@ is exchanged with a side that is refused. Blocking sockets (``wrap_socket``) are
 from __future__ import annotations
 
 import asyncio
+import math
 import ssl
+import time
 from collections.abc import Callable, Sequence
-from typing import Any, Final, cast
+from typing import Any, Final, Protocol, cast
 
 from consensus.runtime.security.trust import StandardContext
-
-ChainCheck = Callable[[Sequence[bytes]], str]
-"""Gets verified certificates (DER), that of the other side first. Returns a refusal, or ""."""
+from consensus.runtime.security.validity import validity_of
 
 UNTRUSTED: Final = frozenset({2, 7, 18, 19, 20, 21})
 """OpenSSL's verification codes for a certificate that no trusted authority has signed."""
+WRONG_SIGNATURE: Final = 7
+OUT_OF_DATE: Final = frozenset({9, 10})
 WRONG_PURPOSE: Final = 26
 WRONG_NAME: Final = frozenset({62, 64})
+
+
+class ChainCheck(Protocol):
+    """A further condition for certificates (DER). The first of a chain is that of its owner."""
+
+    def __call__(self, chain: Sequence[bytes], /) -> str:
+        """Return why the other side's certificates are refused, or ""."""
+
+    def obstacle(self, own: Sequence[bytes], /) -> str:
+        """Return why all connections fail, also because of this member's certificates, or ""."""
 
 
 class _VerifyingSession(ssl.SSLObject):
@@ -42,15 +54,20 @@ class _VerifyingSession(ssl.SSLObject):
         context = cast(VerifyingContext, self.context)  # the server name may have selected it
         if not context.recognizes(self):
             return "it belongs to neither the secret nor a credential"
-        return context.check(self._chain()) if context.check is not None else ""
+        if self.server_side and context.identity is None:
+            if has_outlived_certificate(self, context.issuers_end_s):
+                return "it has expired since its session began"
+            context.note_chain(verified_chain(self))
+        return context.check(self._certificates()) if context.check is not None else ""
 
-    def _chain(self) -> list[bytes]:
-        session = cast(Any, self)._sslobj  # its methods are public from Python 3.13 on
-        # A resumed session was verified earlier, and has only the chain that was sent.
-        chain = session.get_verified_chain() or session.get_unverified_chain() or ()
-        return [ssl.PEM_cert_to_DER_cert(each.public_bytes()) for each in chain]
+    def _certificates(self) -> list[bytes]:
+        """Return the verified chain, which a resumed session lacks, and all that was sent."""
+        sent = _encoded(cast(Any, self)._sslobj.get_unverified_chain())
+        return list(dict.fromkeys([*verified_chain(self), *sent]))
 
     def _advice(self, code: int, authorities: str) -> str:
+        if code == WRONG_SIGNATURE:
+            return f" (checked against {authorities}; two CAs with one name need key identifiers)"
         if code in UNTRUSTED:
             return f" (checked against {authorities})"
         if code == WRONG_PURPOSE:
@@ -70,6 +87,9 @@ class VerifyingContext(StandardContext):
         server_name: replaces the host name that a client expects.
         on_refusal: gets the reason for each refused certificate, which asyncio's servers hide.
         on_connection: gets each connection that a port has accepted with this context.
+        sessions_end_s: the first expiry in any chain of a client. OpenSSL does not verify a resumed
+            session again, so a server should have a new context from then on.
+        issuers_end_s: the same without the clients' own certificates, which sessions remember.
     """
 
     sslobject_class = _VerifyingSession
@@ -79,6 +99,14 @@ class VerifyingContext(StandardContext):
     server_name = ""
     on_refusal: Callable[[str], None] | None = None
     on_connection: Callable[[asyncio.BaseTransport], None] | None = None
+    sessions_end_s = math.inf
+    issuers_end_s = math.inf
+
+    def note_chain(self, chain: Sequence[bytes]) -> None:
+        """Remember until when the session of a verified client may be resumed."""
+        ends_s = [validity_of(der).end_s for der in chain]
+        self.sessions_end_s = min([self.sessions_end_s, *ends_s])
+        self.issuers_end_s = min([self.issuers_end_s, *ends_s[1:]])
 
     def recognizes(self, session: ssl.SSLObject) -> bool:
         """Return whether the other side of a completed handshake has the required ``identity``."""
@@ -96,9 +124,31 @@ class VerifyingContext(StandardContext):
         return super().wrap_bio(incoming, outgoing, server_side, name, session)
 
 
+def verified_chain(session: ssl.SSLObject) -> list[bytes]:
+    """Return the chain (DER) that OpenSSL has built, also if it has then refused the chain."""
+    return _encoded(cast(Any, session)._sslobj.get_verified_chain())  # public from Python 3.13 on
+
+
+def _encoded(chain: Sequence[Any] | None) -> list[bytes]:
+    return [ssl.PEM_cert_to_DER_cert(each.public_bytes()) for each in chain or ()]
+
+
+def has_outlived_certificate(session: ssl.SSLObject, issuers_end_s: float = math.inf) -> bool:
+    """Return whether a client has resumed a session after the expiry of its certificate."""
+    der = session.getpeercert(binary_form=True) if session.session_reused else None
+    return der is not None and time.time() >= min(validity_of(der).end_s, issuers_end_s)
+
+
 def report_connection(transport: asyncio.BaseTransport) -> None:
-    """Pass an accepted connection to ``on_connection`` of the context that its client selected."""
+    """Pass an accepted connection to ``on_connection`` of the context that its client selected.
+
+    A program's own context has made no checks, so a session that has expired ends here.
+    """
     session = None if transport.is_closing() else transport.get_extra_info("ssl_object")
-    context = session.context if session is not None else None
-    if isinstance(context, VerifyingContext) and context.on_connection is not None:
+    if session is None:
+        return
+    context = session.context
+    if has_outlived_certificate(session):
+        cast(asyncio.Transport, transport).abort()
+    elif isinstance(context, VerifyingContext) and context.on_connection is not None:
         context.on_connection(transport)

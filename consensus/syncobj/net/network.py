@@ -21,6 +21,7 @@ from consensus.runtime.net.connections import open_socket
 from consensus.runtime.net.descriptors import Acceptor
 from consensus.runtime.net.resolver import resolve
 from consensus.runtime.net.sockets import listen
+from consensus.runtime.security.verification import report_connection
 from consensus.runtime.system import forksafety
 from consensus.runtime.system.sockets import set_option
 from consensus.syncobj.config import SyncObjConf, election_timeout_s
@@ -193,6 +194,7 @@ class Network:
             if transport is None:  # the connection ended right after the handshake
                 raise ConnectionError
         protocol.connection_made(transport)
+        report_connection(transport)
         return reader, asyncio.StreamWriter(transport, protocol, reader, loop)
 
     def _register(self, transport: asyncio.Transport) -> None:

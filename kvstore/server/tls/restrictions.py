@@ -34,11 +34,23 @@ class Restrictions:
         """Return why the certificates are refused, also if they cannot be checked, or ""."""
         if not chain:
             return "there is none"
+        return self._refusal(chain, checks_names=True)
+
+    def obstacle(self, own: Sequence[bytes]) -> str:
+        """Return that the revocation list is unreadable or has one of the certificates, or ""."""
+        try:
+            self._revoked()
+        except ConfigError as error:
+            return str(error)
+        return self._refusal(own, checks_names=False) if self.crl else ""
+
+    def _refusal(self, chain: Sequence[bytes], *, checks_names: bool) -> str:
         try:
             # cryptography prints warnings for harmless mistakes, such as the country "USA".
             with warnings.catch_warnings(action="ignore"):
                 certificates = [x509.load_der_x509_certificate(der) for der in chain]
-                return self._check_names(certificates[0]) or self._check_revocation(certificates)
+                wrong_name = self._check_names(certificates[0]) if checks_names else ""
+                return wrong_name or self._check_revocation(certificates)
         except (ConfigError, ValueError, x509.InvalidVersion, x509.DuplicateExtension) as error:
             return f"it cannot be checked: {error}"
 

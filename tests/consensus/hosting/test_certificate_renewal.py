@@ -88,9 +88,15 @@ def test_a_renewed_file_ends_each_problem_without_a_restart(tmp_path):
         renew()
 
         group.authority.sign("member", expired=True)
-        log = wait_for(group.log("ann").read_text, lambda text: "--cert-file expired at" in text)
+        status = group.status()
+        assert "stay in use" in status and "--cert-file expired at" in status
+        assert group.get("/health").is_success
+
+        group.kill("ann", signal.SIGTERM)
+        group.launch("ann")
+        log = wait_for(group.log("ann").read_text, lambda text: "so new connections fail" in text)
         assert "Renew the file" in log
-        assert group.get("/health").status_code == 503
+        wait_for(lambda: group.get("/health").status_code, lambda code: code == 503)
         with pytest.raises(ConsensusError):
             group.read_notes(timeout_s=1)
         renew()

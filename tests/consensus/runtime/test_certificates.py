@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import ssl
 from pathlib import Path
 
@@ -13,6 +14,7 @@ from structlog.testing import capture_logs
 
 from consensus.errors import ConfigError
 from consensus.runtime.security import tls
+from consensus.runtime.security.assessment import Assessment
 from consensus.runtime.security.certificates import Certificates
 from consensus.runtime.security.renewal import RenewingContext
 from consensus.runtime.security.tls import TlsFiles, client_context, server_context
@@ -179,7 +181,7 @@ def kvstore_client(address: str, tls: Tls) -> AsyncClient:
     return AsyncClient(address, tls=tls, timeout_s=PATIENCE_S, dial_timeout_s=PATIENCE_S)
 
 
-async def test_kvstore_reports_an_expiry_until_the_renewal(kvstore, authority):
+async def test_kvstore_reports_an_expiry_until_the_renewal(kvstore, authority, monkeypatch):
     address, http = kvstore
     files = Tls(authority.file, *authority.sign("client"))
 
@@ -196,6 +198,7 @@ async def test_kvstore_reports_an_expiry_until_the_renewal(kvstore, authority):
         assert 'raftyard_certificate_expiry_timestamp_seconds{flag="--cert-file"}' in metrics
         assert (await http.get("/health")).is_success
 
+        monkeypatch.setattr(Assessment, "objection", lambda *_: "")  # as if it had expired in use
         authority.sign("server", expired=True)
         verifying = client_context(TlsFiles(trusted_ca=authority.file))
         with pytest.raises(ssl.SSLCertVerificationError, match="expired"):
@@ -221,7 +224,8 @@ async def test_the_client_of_kvstore_uses_the_newest_usable_files(kvstore, tmp_p
         trusted.write_bytes(authority.file.read_bytes())
         authority.sign("client")
         await client.put("key", "value")
-        for damage in (lambda: trusted.write_text(""), key.unlink):
+        expire = functools.partial(authority.sign, "client", expired=True)
+        for damage in (expire, lambda: trusted.write_text(""), key.unlink):
             damage()
             await client.close()  # the next call connects again
             assert (await client.get("key")).value == b"value"

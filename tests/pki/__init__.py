@@ -1,0 +1,1 @@
+"""Real chains of certificates, with etcd as the oracle."""

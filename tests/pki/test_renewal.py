@@ -1,0 +1,102 @@
+"""Renewed files that cannot work, and sessions that outlive their certificates."""
+
+import ssl
+import time
+from datetime import UTC, datetime
+from types import SimpleNamespace
+
+import pytest
+from cryptography import x509
+
+from consensus import Replica
+from consensus.launcher.ports import free_addresses
+from consensus.runtime.security.certificates import Certificates
+from consensus.runtime.security.renewal import RenewingContext
+from consensus.runtime.security.tls import TlsFiles, client_context, server_context
+from statemachines import Counter
+from tests.certificates import DAY, handshake
+from tests.pki.issuing import authority, leaf, pem_of, write_files
+from tests.pki.sides import Visitor
+
+ROOT, OTHER = authority("root"), authority("other")
+YESTERDAY = datetime.now(UTC) - DAY
+EXPIRED = authority("issuing", ROOT, end=YESTERDAY)
+FOR_MAIL = x509.ExtendedKeyUsage([x509.ExtendedKeyUsageOID.EMAIL_PROTECTION])
+RENEWALS = {
+    "expired at": [leaf(ROOT, end=YESTERDAY)],
+    "certificate 2 of --cert-file expired": [leaf(EXPIRED), EXPIRED],
+    "must include serverAuth": [leaf(ROOT, FOR_MAIL)],
+    "would not accept": [leaf(OTHER)],
+    "none of the former hosts": [leaf(ROOT, names=[x509.DNSName("other.example")])],
+}
+
+
+@pytest.mark.parametrize("port", ["clients", "peers"])
+@pytest.mark.parametrize("reason", RENEWALS)
+def test_a_certificate_that_cannot_work_replaces_none_that_works(tmp_path, port, reason):
+    files = write_files(tmp_path, [leaf(ROOT)], [ROOT])
+    member, client = Certificates(**{"peers": TlsFiles(), port: files}), client_context(files)
+    write_files(tmp_path, RENEWALS[reason], [ROOT])
+    assert handshake(member.clients or member.peers_in, client).getpeercert()
+    (problem,) = member.problems()
+    assert problem.code == "certificate-unusable" and problem.is_warning
+    assert reason in problem.text
+
+
+def test_a_certificate_is_used_as_soon_as_its_authority_is_trusted(tmp_path):
+    member = Certificates(peers=write_files(tmp_path, [leaf(ROOT)], [ROOT]))
+    renewed = [leaf(OTHER)]
+    write_files(tmp_path, renewed, [ROOT])
+    member.reload()
+    assert member.problems()
+    write_files(tmp_path, renewed, [ROOT, OTHER])
+    member.reload()
+    assert not member.problems()
+    new = write_files(tmp_path / "new", [leaf(OTHER)], [OTHER])
+    assert handshake(member.peers_in, client_context(new)).getpeercert()
+
+
+def test_only_the_client_port_drops_the_authority_of_its_own_certificate(tmp_path):
+    files = write_files(tmp_path, [leaf(ROOT)], [ROOT])
+    member, former = Certificates(peers=files, clients=files), client_context(files)
+    files.trusted_ca.write_bytes(pem_of(OTHER))
+    assert handshake(member.peers_in, former).getpeercert()
+    with pytest.raises(ssl.SSLCertVerificationError):
+        handshake(member.clients, former)
+
+
+def test_a_client_takes_a_certificate_of_any_authority_but_no_expired_one(tmp_path):
+    client = RenewingContext.of(write_files(tmp_path, [leaf(ROOT)], [ROOT]), client_context)
+    server = server_context(write_files(tmp_path / "server", [leaf(ROOT)], [OTHER]))
+    for renewed in (leaf(OTHER), leaf(OTHER, end=YESTERDAY)):
+        write_files(tmp_path, [renewed], [ROOT])
+        assert handshake(server, client).getpeercert()
+    assert "expired" in client.failure
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("context", ["of the program", "with a damaged file"])
+def test_a_context_that_cannot_be_replaced_ends_expired_sessions(tmp_path, monkeypatch, context):
+    files = write_files(tmp_path, [leaf(ROOT)], [ROOT])
+    if context == "of the program":
+        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        tls.verify_mode = ssl.CERT_REQUIRED
+        tls.load_cert_chain(files.cert, files.key)
+        tls.load_verify_locations(files.trusted_ca)
+    else:
+        tls = RenewingContext.of(files, server_context)
+        files.key.write_text("damaged")
+    peer, address = free_addresses(2)
+    replica = Replica("a", {"a": peer}, client_address=address, client_tls=tls)
+    replica.replicate(Counter())
+    visitors = []
+    for days in (1, 3):
+        shown = [leaf(ROOT, end=datetime.now(UTC) + days * DAY)]
+        own = write_files(tmp_path / str(days), shown, [])
+        visitors.append(Visitor(address, "/livez", own, ssl.TLSVersion.TLSv1_3))
+    with replica:
+        assert [each.is_accepted() for each in visitors] == [True, True]
+        later = SimpleNamespace(time=lambda: time.time() + 2 * DAY.total_seconds())
+        monkeypatch.setattr("consensus.runtime.security.verification.time", later)
+        assert [each.is_accepted() for each in visitors] == [False, True]
+        assert visitors[1].has_resumed
