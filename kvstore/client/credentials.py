@@ -9,6 +9,7 @@ import grpc
 
 from consensus.errors import ConfigError
 from consensus.runtime.logs import get_logger
+from consensus.runtime.security.validity import without_invalid
 from kvstore.client.addresses import PemFiles, Tls, channel_credentials, read_files
 from kvstore.client.errors import TlsProblem
 from kvstore.client.failover import Unreachable
@@ -29,7 +30,10 @@ class RenewedCredentials:
 
     def load(self, tls: Tls) -> grpc.ChannelCredentials:
         """Raise ``OSError`` or ``Unreachable`` only if the files have never been usable."""
-        return channel_credentials(tls, self._newest_usable(tls))
+        files = self._newest_usable(tls)
+        if files.ca:  # gRPC may select an expired authority, although its renewal follows
+            files = files._replace(ca=without_invalid(files.ca, time.time()))
+        return channel_credentials(tls, files)
 
     def _newest_usable(self, tls: Tls) -> PemFiles:
         try:

@@ -15,7 +15,7 @@ from datetime import UTC, datetime
 from typing import Final, NamedTuple
 
 _PEM: Final = re.compile(
-    rb"^(?:\xef\xbb\xbf)?-----BEGIN (?:TRUSTED |X509 )?CERTIFICATE-----([^-]+)-----END ",
+    rb"^(?:\xef\xbb\xbf)?-----BEGIN (?:TRUSTED |X509 )?CERTIFICATE-----([^-]+)-----END [^-]+-----",
     re.MULTILINE,
 )
 _VERSION_TAG: Final = b"\xa0"
@@ -46,6 +46,17 @@ def certificates_in(pem: bytes) -> list[bytes]:
             _, trust_settings = _split(der)
             found.append(der.removesuffix(trust_settings))
     return found
+
+
+def without_invalid(pem: bytes, now_s: float) -> bytes:
+    """Return a file without its certificates that are not valid now, unless none would remain."""
+
+    def keep_if_valid(block: re.Match[bytes]) -> bytes:
+        is_valid = all(validity_of(der).includes(now_s) for der in certificates_in(block[0]))
+        return block[0] if is_valid else b""
+
+    rest = _PEM.sub(keep_if_valid, pem)
+    return rest if certificates_in(rest) else pem
 
 
 def validity_of(der: bytes) -> Validity:
