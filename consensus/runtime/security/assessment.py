@@ -22,7 +22,8 @@ from typing import Any, Final, NamedTuple, cast
 
 import attrs
 
-from consensus.runtime.security.tls import TlsFiles, load_authorities, presenting_context
+from consensus.runtime.security.authorities import load_authorities
+from consensus.runtime.security.tls import TlsFiles, presenting_context
 from consensus.runtime.security.validity import Validity, certificates_in, utc_text, validity_of
 from consensus.runtime.security.verification import (
     OUT_OF_DATE,

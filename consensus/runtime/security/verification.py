@@ -14,7 +14,6 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final, Protocol, cast
 
 from consensus.runtime.security.trust import StandardContext
-from consensus.runtime.security.validity import validity_of
 
 UNTRUSTED: Final = frozenset({2, 7, 18, 19, 20, 21})
 """OpenSSL's verification codes for a certificate that no trusted authority has signed."""
@@ -104,7 +103,7 @@ class VerifyingContext(StandardContext):
 
     def note_chain(self, chain: Sequence[bytes]) -> None:
         """Remember until when the session of a verified client may be resumed."""
-        ends_s = [validity_of(der).end_s for der in chain]
+        ends_s = list(map(_end_s, chain))
         self.sessions_end_s = min([self.sessions_end_s, *ends_s])
         self.issuers_end_s = min([self.issuers_end_s, *ends_s[1:]])
 
@@ -133,10 +132,16 @@ def _encoded(chain: Sequence[Any] | None) -> list[bytes]:
     return [ssl.PEM_cert_to_DER_cert(each.public_bytes()) for each in chain or ()]
 
 
+def _end_s(der: bytes) -> float:
+    from consensus.runtime.security.validity import validity_of  # only servers need it
+
+    return validity_of(der).end_s
+
+
 def has_outlived_certificate(session: ssl.SSLObject, issuers_end_s: float = math.inf) -> bool:
     """Return whether a client has resumed a session after the expiry of its certificate."""
     der = session.getpeercert(binary_form=True) if session.session_reused else None
-    return der is not None and time.time() >= min(validity_of(der).end_s, issuers_end_s)
+    return der is not None and time.time() >= min(_end_s(der), issuers_end_s)
 
 
 def report_connection(transport: asyncio.BaseTransport) -> None:
