@@ -158,9 +158,9 @@ class Code(enum.StrEnum):
     See [Change the secret](HOSTING.md#change-the-secret).
     """
     CERTIFICATE_EXPIRING = "certificate-expiring", _WARNING, "Renew the file. No restart is needed."
-    """The certificate or CA of the named flag is in the last tenth of its life, and has less than
-    30 days left. For a CA, the warning stays until the new authority has signed the member's
-    certificate.
+    """A certificate in the file of the named flag is in the last tenth of its life, and has less
+    than 30 days left. If connections only may depend on it, such as a second authority of a CA
+    file, its expiry is no error. The warning then lasts as long again, or until you remove it.
 
     See [Renew certificates](HOSTING.md#renew-certificates).
     """
@@ -175,9 +175,11 @@ class Code(enum.StrEnum):
         _WARNING,
         "Correct the file. No restart is needed.",
     )
-    """A certificate, key or CA file has changed, and cannot be loaded. The member keeps all former
-    files of that port in use, but could not start again. A certificate that is not valid yet is
-    loaded when its validity begins.
+    """A changed file cannot be loaded, or would not work, so the member keeps the former files of
+    that port in use. A certificate that is not valid yet is loaded when its validity begins. If the
+    files in use fail every handshake, for example by a wrong key usage, the problem is an error.
+
+    See [Renew certificates](HOSTING.md#renew-certificates).
     """
 
     # -- Paused members
