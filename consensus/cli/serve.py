@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import ssl
 from pathlib import Path
 from typing import Any, Final, get_args
@@ -35,6 +36,8 @@ from consensus.runtime.timeouts import TRIAL_TIMEOUT_S
 from consensus.settings import EngineName, data_directory
 
 DEFAULT_PEER_URL: Final = "http://localhost:2380"
+YOUNG_OBJECTS_MAX: Final = 50_000
+"""With Python's default, the objects of pending calls grow old, and cause scans of the state."""
 
 
 @click.command()
@@ -240,6 +243,7 @@ def serve(machine: str, data_dir: Path | None, **options: Any) -> None:
         runner.ports.append(MetricsPort(runner, metrics_addresses(flags)))
         return await run_process(runner, clients)
 
+    gc.set_threshold(YOUNG_OBJECTS_MAX)  # before the import of the program, which may change it
     open_standard_streams()
     log_to_stdout(flags["log-level"], flags["log-format"])
     descriptors.raise_fd_limit()

@@ -1,0 +1,1 @@
+"""What the garbage collector costs ``raftyard serve``, with its threshold and with Python's."""
