@@ -12,7 +12,8 @@ import time
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-from benchmarks.library.scheduler.machine import PAGE_ROWS, Scheduler, sample_request
+from benchmarks.library.records.machine import PlainScheduler
+from benchmarks.library.scheduler.machine import PAGE_ROWS, sample_request
 from consensus import Replica, SyncClient, proxy
 
 COROUTINES: Final = 64
@@ -28,8 +29,8 @@ class Loads:
             address, client_address=endpoint, directory=directory, timeout_s=TIMEOUT_S
         )
         self.client = SyncClient([endpoint])
-        self._local = self.replica.replicate(Scheduler())
-        self._remote = proxy(self.client, Scheduler, timeout_s=TIMEOUT_S)
+        self._local = self.replica.replicate(PlainScheduler())
+        self._remote = proxy(self.client, PlainScheduler, timeout_s=TIMEOUT_S)
         self._rows = int(rows)
 
     def start(self) -> int:

@@ -2,6 +2,7 @@
 
 import enum
 import os
+from collections.abc import Mapping
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Final
 
@@ -40,7 +41,7 @@ class Request(Base):
     owner: str
     arguments: list[str]
     limits: dict[str, int]
-    urgency: int = 0
+    priority: int = 0  # the lowest number is first
 
 
 @record
@@ -72,35 +73,37 @@ class Scheduler(MethodMachine, atomic=True):
     """A job is submitted, claimed and completed. It waits again if its claim expires."""
 
     def __init__(self) -> None:
-        self.jobs: Table[int, Job] = Table()
-        self.waiting: Table[tuple[int, int], None] = Table()
+        self.jobs = self._new_table()
         self.next_number = 0
         self.completed = 0
         self.counter = 0
+
+    def _new_table(self) -> Table[int, Job]:
+        return Table(indexes=[("phase", "request.priority")])
+
+    def _next_job(self) -> Job:
+        waiting = self.jobs.where(phase=Phase.WAITING).order_by("request.priority")
+        return next(iter(waiting.values()))
 
     @command
     def submit(self, request: Request) -> Job:
         job = Job(number=self.next_number, request=request, submitted=context.now())
         self.next_number += 1
         self.jobs[job.number] = job
-        self.waiting[-request.urgency, job.number] = None
         return job
 
     @command
     def claim(self, worker: str) -> Job:
-        (_, number), _ = self.waiting.popitem()
-        job = self.jobs[number]
+        job = self._next_job()
         job.phase = Phase.ACTIVE
         job.tries += 1
         job.claim = Claim(worker=worker, until=context.now() + LEASE)
-        context.schedule(self.release, number, after=LEASE, key=number)
+        context.schedule(self.release, job.number, after=LEASE, key=job.number)
         return job
 
     @command
     def release(self, number: int) -> None:
-        job = self.jobs[number]
-        job.phase = Phase.WAITING
-        self.waiting[-job.request.urgency, number] = None
+        self.jobs[number].phase = Phase.WAITING
 
     @command
     def complete(self, number: int) -> None:
@@ -112,8 +115,8 @@ class Scheduler(MethodMachine, atomic=True):
         context.emit(job.claim)
 
     @query
-    def page(self) -> list[Job]:
-        return [job for _, job in self.jobs.range(0, PAGE_ROWS)]
+    def page(self) -> Mapping[int, Job]:
+        return self.jobs.page(PAGE_ROWS)[0]
 
     @query
     def totals(self) -> tuple[int, int]:

@@ -19,20 +19,20 @@ from consensus import SyncClient, proxy
 
 SCHEMA: Final = """
 CREATE TABLE jobs (
-    number BIGSERIAL PRIMARY KEY, request JSONB NOT NULL, urgency INTEGER NOT NULL,
+    number BIGSERIAL PRIMARY KEY, request JSONB NOT NULL, priority INTEGER NOT NULL,
     submitted TIMESTAMPTZ NOT NULL DEFAULT now(), phase TEXT NOT NULL DEFAULT 'waiting',
     tries INTEGER NOT NULL DEFAULT 0, worker TEXT, until TIMESTAMPTZ, ended TIMESTAMPTZ
 );
-CREATE INDEX waiting ON jobs (urgency DESC, number) WHERE phase = 'waiting';
+CREATE INDEX waiting ON jobs (priority, number) WHERE phase = 'waiting';
 CREATE INDEX expiring ON jobs (until) WHERE phase = 'active';
 CREATE TABLE events (number BIGSERIAL PRIMARY KEY, worker TEXT, until TIMESTAMPTZ);
 """
 COLUMNS: Final = "number, request, submitted, phase, tries, worker, until, ended"
-SUBMIT: Final = f"INSERT INTO jobs (request, urgency) VALUES (%s, %s) RETURNING {COLUMNS}"
+SUBMIT: Final = f"INSERT INTO jobs (request, priority) VALUES (%s, %s) RETURNING {COLUMNS}"
 CLAIM: Final = f"""
 UPDATE jobs SET phase = 'active', tries = tries + 1, worker = %s, until = now() + %s
 WHERE number = (
-    SELECT number FROM jobs WHERE phase = 'waiting' ORDER BY urgency DESC, number
+    SELECT number FROM jobs WHERE phase = 'waiting' ORDER BY priority, number
     LIMIT 1 FOR UPDATE SKIP LOCKED
 ) RETURNING {COLUMNS}
 """
@@ -66,7 +66,7 @@ class PostgresScheduler:
         self._cursor.execute(SCHEMA)
 
     def submit(self, request: Request) -> Job:
-        values = self._json(vars(request)), request.urgency
+        values = self._json(vars(request)), request.priority
         return _job_of(self._cursor.execute(SUBMIT, values).fetchone())
 
     def claim(self, worker: str) -> Job:
@@ -77,8 +77,8 @@ class PostgresScheduler:
     def complete(self, number: int) -> None:
         self._cursor.execute(COMPLETE, (number,))
 
-    def page(self) -> list[Job]:
-        return list(map(_job_of, self._cursor.execute(PAGE).fetchall()))
+    def page(self) -> dict[int, Job]:
+        return {row[0]: _job_of(row) for row in self._cursor.execute(PAGE).fetchall()}
 
     def totals(self) -> tuple[int, int]:
         unfinished, completed = self._cursor.execute(TOTALS).fetchone()
