@@ -6,14 +6,15 @@ import asyncio
 import contextlib
 import json
 import tempfile
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from functools import partial
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple, cast
 
 from consensus.backup.file import BackupReader, open_backup, storage_errors
 from consensus.backup.history import StoredState
 from consensus.backup.replay_node import ReplayNode
+from consensus.codec.table.mapping import Table, open_row_count
 from consensus.errors import Halted, Stopped
 from consensus.machines.adapter import Adapter, adapter_of
 from consensus.machines.copies import copy_machine
@@ -21,8 +22,11 @@ from consensus.machines.durable import DurableAdapter, durable_adapters
 from consensus.machines.machine_set import MachineSet
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.router import Router
+from consensus.machines.state.attributes import attributes_of
 from consensus.machines.state.machine_record import FILE_NAME
+from consensus.machines.state.stored_rows import as_texts, classes_to_decode, replace_groups
 from consensus.runtime.concurrency.threads import Flag, start_thread
+from consensus.runtime.progress import COPYING, MIGRATING, Progress
 from consensus.statemachine import StateMachine, read_chunks, run_steps
 from consensus.types import Entry, Position
 
@@ -38,15 +42,25 @@ class MigrationTrial(NamedTuple):
 
 
 def try_migrations(
-    machine: StateMachine, path: Path, skip_calls: Collection[str], timeout_s: float | None = None
+    machine: StateMachine,
+    path: Path,
+    skip_calls: Collection[str],
+    timeout_s: float | None = None,
+    *,
+    states: Mapping[MethodAdapter, Any] | None = None,
+    progress: Progress | None = None,
 ) -> MigrationTrial:
     """Migrate the backup at ``path`` as a switch does, in other instances than ``machine``.
+
+    Args:
+        states: those that the caller has decoded from the backup already. The trial changes them.
+        progress: gets the steps ``COPYING`` and ``MIGRATING``.
 
     Raises:
         ConsensusError: the trial cannot begin, for example because the disk is full.
         TimeoutError: it has not ended within ``timeout_s``.
     """
-    trial = TrialRun(machine, path, skip_calls)
+    trial = TrialRun(machine, path, skip_calls, states=states, progress=progress)
     if timeout_s is None and asyncio._get_running_loop() is None:
         return trial.run()  # Ctrl-C and a debugger reach the caller's thread
     trial.start()
@@ -64,6 +78,7 @@ class TrialRun:
     Args:
         path: the backup; None for the initial state.
         directory: where the copy of the data is, if not in the system's temporary directory.
+        states, progress: see ``try_migrations``.
 
     Attributes:
         uncopied: the machines that take no part, because they have no copy.
@@ -75,7 +90,13 @@ class TrialRun:
         path: Path | None,
         skip_calls: Collection[str],
         directory: Path | None = None,
+        *,
+        states: Mapping[MethodAdapter, Any] | None = None,
+        progress: Progress | None = None,
     ) -> None:
+        self._progress = progress or Progress()
+        self._states: dict[MethodAdapter, Any] = {}
+        """The decoded states, by the adapters of the copies."""
         self._path = path
         self._directory = directory
         self._skip_calls = list(skip_calls)
@@ -89,6 +110,8 @@ class TrialRun:
                 self._skip_calls.append(name)
             else:
                 self._copies[name] = copy
+                if states and (original := cast(MethodAdapter, adapter_of(part))) in states:
+                    self._states[cast(MethodAdapter, adapter_of(copy))] = states[original]
         self.ended = Flag()
         self._abandoned = Flag()
         self._has_begun = False
@@ -137,8 +160,9 @@ class TrialRun:
             state = self._prepare(backup, Path(directory)) if backup else None
             node = ReplayNode(machine, Path(directory), state, self._skip_calls)
             try:
-                runner.run(node.start())
-                _reload_states(node)
+                with self._progress.step(COPYING):
+                    runner.run(node.start())
+                    _reload_states(node)
                 self._has_begun = True
                 self._outcome = runner.run(self._migrate_unless_abandoned(node))
                 return self._outcome
@@ -149,6 +173,9 @@ class TrialRun:
         info = backup.info
         if info.machine is not None:
             (directory / FILE_NAME).write_text(json.dumps(info.machine))
+        while self._states:
+            adapter, state = self._states.popitem()
+            adapter.checked_state = info.index, partial(adapter.state.prepare_load, state)
         position = Position(info.index, info.term, info.clock_ms)
         return StoredState(position, partial(self._chunks, backup))
 
@@ -163,7 +190,7 @@ class TrialRun:
         if self._abandoned:
             raise Stopped(_ABANDONED)
         async with asyncio.TaskGroup() as tasks:
-            migrating = tasks.create_task(_migrate(node))
+            migrating = tasks.create_task(_migrate(node, self._progress))
             abandoning = tasks.create_task(self._abandoned.wait_async())
             await asyncio.wait([migrating, abandoning], return_when=asyncio.FIRST_COMPLETED)
             migrating.cancel()
@@ -184,12 +211,15 @@ def _reload_states(node: ReplayNode) -> None:
     for name in router.in_memory.keys() & router.versions.keys():
         if router.versions[name].active < router.versions[name].declared:
             adapter = router.adapters[name]
-            chunks = read_chunks(adapter.trial_snapshot())
+            chunks: Iterable[bytes] = read_chunks(adapter.trial_snapshot())
+            if adapter.has_json_state:  # the rows of tables are texts, which share no objects
+                classes = classes_to_decode(adapter.description, adapter.description)
+                chunks = replace_groups(chunks, classes, as_texts)
             replace_state = run_steps(adapter.prepare_restore(chunks, node.applied))
             replace_state()
 
 
-async def _migrate(node: ReplayNode) -> MigrationTrial:
+async def _migrate(node: ReplayNode, progress: Progress) -> MigrationTrial:
     """Apply the migrations until none is left, or one has failed or has no effect."""
     node.forget_verdicts()
     admission = node.group.admission
@@ -199,12 +229,20 @@ async def _migrate(node: ReplayNode) -> MigrationTrial:
         clock_ms = applied.clock_ms or node.clock_ms()
         entry = Entry(max(1, applied.term), applied.index + 1, clock_ms, command)
         try:
-            await node.apply_entries([entry])
+            with progress.step(MIGRATING, partial(_used_rows, node.group.router)):
+                await node.apply_entries([entry])
         except Halted as error:  # members would halt, or vote about the error
             problems = _problems(node.group.router) or [node.logged_halt_reason or str(error)]
             return MigrationTrial(problems, is_complete=False)
         previous = command
     return MigrationTrial(_problems(node.group.router), not admission.needs_migration())
+
+
+def _used_rows(router: Router) -> int:
+    """Return the number of rows that the running migration has used. Another thread calls this."""
+    machines = [adapter.machine for adapter in router.in_memory.values()]
+    values = [value for machine in machines for value in attributes_of(machine).values()]
+    return sum(open_row_count(value) for value in values if type(value) is Table)
 
 
 def _problems(router: Router) -> list[str]:

@@ -335,7 +335,7 @@ class Runner:
         if directory is None:
             return None
         if backup is not None and backup.is_file() and stored_identity(directory) is None:
-            return check_backup(self._machine, backup, self._skip_calls, is_restore=True)
+            return check_backup(self._machine, backup, self._skip_calls)
         return check_start(self._machine, directory, self._skip_calls, self._pause_at)
 
     async def _start_node(self, **options: int) -> None:

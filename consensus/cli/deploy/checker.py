@@ -10,11 +10,13 @@ from typing import Any, Final, NamedTuple
 
 import click
 
+from consensus.cli.deploy.progress import erase_progress, shown_progress
 from consensus.errors import ConsensusError, IncompatibleProgram
 from consensus.group.descriptions.findings import Findings
 from consensus.hosting.program.child import run_in_child
 from consensus.hosting.program.compatibility import check_against
 from consensus.hosting.program.loading import load_machines
+from consensus.runtime.progress import COPYING, LOADING, MIGRATING
 
 TIME_LIMIT_S: Final = 600.0
 
@@ -35,6 +37,7 @@ class CheckResult(NamedTuple):
     Args:
         error: why the program cannot start, or was not checked.
         lacks_migration: stored values keep a former type, and no new version converts them.
+        durations: how long loading and migrating have taken, and what wait follows from that.
     """
 
     verdict: CheckOutcome
@@ -42,12 +45,15 @@ class CheckResult(NamedTuple):
     warnings: Sequence[str] = ()
     lacks_migration: bool = False
     notes: Sequence[str] = ()
+    durations: str = ""
 
     def print_findings(self) -> None:
         for warning in self.warnings:
             click.echo(f"warning: {warning}", err=True)
         for note in self.notes:
             click.echo(f"note: {note}", err=True)
+        if self.durations:
+            click.echo(f"time: {self.durations}", err=True)
 
 
 class Check(NamedTuple):
@@ -67,20 +73,25 @@ class Check(NamedTuple):
             error = f"the check takes longer than --check-timeout, {self.time_limit_s:g} s"
         except subprocess.CalledProcessError as ended:
             error = f"the program has ended the check with the exit code {ended.returncode}"
+        finally:
+            erase_progress()
         return CheckResult(CheckOutcome.NOT_CHECKED, error)
 
     def _run_here(self, directory: Path) -> CheckResult:
         try:
             machine = load_machines(self.machines, directory / "machine")
-            findings = check_against(machine, self.against, self.skip_calls, **self.client_options)
+            with shown_progress() as progress:
+                findings = check_against(
+                    machine, self.against, self.skip_calls, progress, **self.client_options
+                )
         except IncompatibleProgram as error:
             return CheckResult(CheckOutcome.CANNOT_START, str(error))
         except ConsensusError as error:
             return CheckResult(CheckOutcome.NOT_CHECKED, str(error))
-        return _result_of(findings)
+        return _result_of(findings, progress.seconds)
 
 
-def _result_of(findings: Findings) -> CheckResult:
+def _result_of(findings: Findings, seconds: Mapping[str, float]) -> CheckResult:
     warnings = findings.all_warnings()
     if findings.lacks_trial:
         return CheckResult(CheckOutcome.NOT_CHECKED, "the migrations have not run", warnings)
@@ -90,4 +101,22 @@ def _result_of(findings: Findings) -> CheckResult:
         verdict = CheckOutcome.NEEDS_SWITCH
     else:
         verdict = CheckOutcome.FITS_RESTART
-    return CheckResult(verdict, "", warnings, findings.lacks_migration, findings.notes)
+    durations = describe_durations(seconds, is_switch=findings.changes_label)
+    return CheckResult(verdict, "", warnings, findings.lacks_migration, findings.notes, durations)
+
+
+def describe_durations(seconds: Mapping[str, float], *, is_switch: bool) -> str:
+    """Return the durations of a check's steps, and the wait on members that are as fast."""
+    load_s, migrate_s = seconds[LOADING], seconds.get(MIGRATING)
+    took = f"loading the data took {load_s:.1f} s"
+    if migrate_s is not None:
+        took += f", and migrating it {migrate_s:.1f} s"
+    if is_switch:
+        # A member runs each migration twice: in its trial on a copy, and then on its state.
+        wait_s = load_s if migrate_s is None else load_s + seconds[COPYING] + 2 * migrate_s
+        wait = f"commands wait for the restart of the members and about {wait_s:.1f} s more"
+    elif migrate_s is None:
+        wait = "each member needs that time at its start"
+    else:
+        wait = f"commands wait about {migrate_s:.1f} s after the last member's restart"
+    return f"{took}. On hosts as fast as this one, {wait}"

@@ -65,6 +65,8 @@ class _JsonReader:
 
     def _object(self, pairs: list[tuple[str, Any]]) -> Any:
         """Create an object whose keys share memory with equal keys of other objects."""
+        if len(pairs) == 2 and pairs[0][0] == pairs[1][0]:
+            return self._object_of(pairs)
         share = self._keys.setdefault
         found = {share(key, key): value for key, value in pairs}
         return found if len(found) == len(pairs) else self._object_of(pairs)

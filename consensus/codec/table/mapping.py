@@ -416,6 +416,11 @@ def declared_indexes(table: Table[Any, Any]) -> list[Fields]:
     return [fields for fields, each in table._rows.indexes.items() if each.is_declared]
 
 
+def open_row_count(table: Table[Any, Any]) -> int:
+    """Return the number of rows that the running command has used. Any thread can call this."""
+    return len(table._open)
+
+
 def current_rows(table: Table[Any, Any]) -> Rows | None:
     """Return the content of a table, or None while it has open rows."""
     return None if table._open else table._rows
@@ -427,6 +432,7 @@ class UsedTables:
     def __init__(self, running: TableUser) -> None:
         self._running = running
         self.tables: list[Table[Any, Any]] = []
+        self._closed: list[Any] = []
         self._is_encoded = False
         """Whether no table was used since ``encode``."""
 
@@ -442,6 +448,16 @@ class UsedTables:
             table._rows = table._with_open_rows(table._codec)
         self._is_encoded = True
 
+    def close(self) -> None:
+        """Encode and close the open rows, so that nothing encodes them again; see ``encode``.
+
+        Call it after the command's method has returned. ``undo`` remains possible.
+        """
+        self.encode()
+        for table in self.tables:
+            self._closed += [row for _, row in table._open.values()]
+            table._open, table._overlay = {}, None
+
     def undo(self) -> None:
         """Return all tables to their contents before the command."""
         for table in self.tables:
@@ -453,7 +469,7 @@ class UsedTables:
         Raises:
             TypeError: a row cannot be encoded. All tables are then as before the command.
         """
-        running, opened = self._running, []
+        running, opened = self._running, self._closed
         adapter = running.machine._raftyard_adapter
         try:
             if not self._is_encoded:

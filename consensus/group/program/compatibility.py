@@ -20,7 +20,7 @@ import contextlib
 import json
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from functools import cached_property, partial
-from typing import Any
+from typing import Any, cast
 
 import attrs
 
@@ -64,6 +64,7 @@ from consensus.machines.state.attributes import renamed_attributes
 from consensus.machines.state.frames import read_sections
 from consensus.machines.state.progress import with_progress
 from consensus.machines.state.stored_rows import as_texts, classes_to_decode, replace_groups
+from consensus.runtime.progress import Progress
 from consensus.runtime.releases import RELEASE_0_3
 from consensus.statemachine import GroupTime, run_steps
 from consensus.storage.program_record import Digests, is_same_program
@@ -100,9 +101,15 @@ class StoredData:
 
 
 class CompatibilityCheck:
-    """One check of the machines of an open router against stored data."""
+    """One check of the machines of an open router against stored data.
 
-    def __init__(self, router: Router, stored: StoredData) -> None:
+    Args:
+        preview: is given for a check before a deployment, and counts its rows. Such a check loads
+            each state, also if no class has changed, and can be asked for ``obstacles``.
+    """
+
+    def __init__(self, router: Router, stored: StoredData, preview: Progress | None = None) -> None:
+        self._preview = preview
         self._router = router
         self._stored = stored
         self._program = describe_program(router)
@@ -252,18 +259,24 @@ class CompatibilityCheck:
 
     def _check_state(self, name: str, chunks: Iterable[bytes]) -> None:
         adapter, former, present = self._adapters[name], self._former(name), self._program[name]
-        classes = classes_to_decode(self._described.get(name), present)
+        # A stored value of a widened class can be an obstacle to a rolling restart.
+        seeks_obstacles = self._preview is not None and not self.changes_label
+        classes = classes_to_decode(self._described.get(name), present, widened=seeks_obstacles)
         has_same_attributes = former is not None and all(
             former.get(key) == present.get(key) for key in ("attributes", "item_types")
         )
-        if classes == set() and has_same_attributes and not adapter.own.load_state:
+        is_unchanged = classes == set() and has_same_attributes and not adapter.own.load_state
+        if is_unchanged and self._preview is None:
             return
         place = self._inspector(name, f"the state of {name}", Impact.FATAL)
-        codec = place.values.for_state_of(adapter.machine)
-        chunks = replace_groups(with_progress(chunks, name), classes, as_texts)
+        codec = cast(Inspector, place.values.for_state_of(adapter.machine))
+        count_rows = (self._preview or Progress()).add_rows
+        chunks = replace_groups(with_progress(chunks, name), classes, as_texts, count_rows)
         with no_garbage_collection():
             state = run_steps(read_steps(chunks, codec))
         self.findings.states[adapter] = state
+        if codec.has_read_machine:
+            self.findings.tied.add(adapter)
         if former and not (adapter.own.dump_state or adapter.own.load_state):
             self._check_attributes(name, former, state, place)
             if isinstance(state, dict) and not self.findings.refusals():

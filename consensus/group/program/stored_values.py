@@ -5,7 +5,7 @@ from __future__ import annotations
 import enum
 import functools
 from collections.abc import Callable, Iterator, Mapping
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from consensus.codec import ClassTable, InvalidValue, Table, ValueCodec
 from consensus.codec.kinds.models import PRIVATE
@@ -33,6 +33,18 @@ from consensus.group.descriptions.shapes import (
 )
 
 _NO_SHAPE: Final = Shape(allowed=None, required=[])
+_WITH_KEYS: Final = ("dict", "set", "frozenset")
+
+_Retyped = list[tuple[str, list[str], list[str]]]
+"""Fields with their former and their present types."""
+
+
+class _Layout(NamedTuple):
+    """What is the same for all stored records of one class that have the same fields."""
+
+    name: str
+    lost_field: str
+    retyped: _Retyped
 
 
 def changed_type(
@@ -109,14 +121,17 @@ class Inspector(ValueCodec):
         self._found = found
         self._removed_field = ""
         """The last field that a value had and its class has lost. It may have told keys apart."""
-        self._unaffected: dict[tuple[str, ...], str] = {}
-        """By tag and stored fields, the records that have no finding, whatever their values are.
-        Each has the result of ``_lost_field``."""
+        self._unchanged: set[str] = set()
+        """The tags whose values have no finding if they can be decoded."""
+        self._layouts: dict[tuple[str, ...], _Layout] = {}
+        """By tag and stored fields, the records in which only a retyped field has findings."""
         self.changed_classes: set[str] = set()
         """The changed classes of which values were read."""
         self.lost_fields: dict[str, bool] = {}
         """Each field that values had and their class has lost, and whether it was required."""
         self.failures = 0
+        self.has_read_machine = False
+        """Whether a value refers to the machine, so that no other instance can load it."""
 
     @functools.cached_property
     def _kinds(self) -> dict[str, type]:
@@ -126,29 +141,42 @@ class Inspector(ValueCodec):
         if len(pairs) != 2 or not pairs[0][0] == pairs[1][0] == "$":
             return dict(pairs)
         (_, tag), (_, content) = pairs
+        if tag in self._unchanged:
+            try:
+                return super().object_of(pairs, shared)
+            except InvalidValue as error:
+                return self._fail(tag, content, error)
         if self.failures and tag in ("rows", "table"):  # no member loads these values
             return Table()
-        if type(content) is dict and (layout := (tag, *content)) in self._unaffected:
-            self._removed_field = self._unaffected[layout] or self._removed_field
+        if type(content) is dict and (layout := self._layouts.get((tag, *content))):
+            self._removed_field = layout.lost_field or self._removed_field
             try:
-                return super().object_of([pairs[0], ("$", dict(content))], shared)
-            except InvalidValue:
-                pass  # it is reported below
-        family, _, name = tag.partition(" ")
-        name = name if name in self._former else name.partition("[")[0]
+                value = super().object_of([pairs[0], ("$", dict(content))], shared)
+            except InvalidValue as error:
+                return self._fail(tag, content, error)
+            if layout.retyped:
+                self._check_types(layout.name, content, layout.retyped)
+            return value
+        return self._inspect(pairs, shared)
+
+    def _inspect(self, pairs: list[tuple[str, Any]], shared: ReadObjects | None) -> Any:
+        """Decode and check a value, and note which later values need fewer checks."""
+        (_, tag), (_, content) = pairs
+        family, name = self._split(tag)
         stored = dict(content) if type(content) is dict else content  # decoding may change it
         try:
             value = super().object_of(pairs, shared)
         except InvalidValue as error:
-            self.failures += 1
-            self._found(self._undecodable(family, name, stored, error), Impact.FATAL)
-            return None
+            return self._fail(tag, stored, error)
         if family in CLASS_FAMILIES and name in self._changed:
             self.changed_classes.add(name)
+        elif tag in self.readers and tag not in _WITH_KEYS:
+            self._unchanged.add(tag)
+        self.has_read_machine |= id(value) in self.owner
         if tag == "table":
             sizes = (len(part.orders) if type(part) is RowGroup else 1 for part in content)
             self._check_keys(sum(sizes), len(value))
-        elif tag in ("dict", "set", "frozenset"):
+        elif tag in _WITH_KEYS:
             self._check_keys(len(content[0] if tag == "dict" else content), len(value))
         elif family in CLASS_FAMILIES and name in self._changed and name in self._present:
             if isinstance(value, enum.Enum):
@@ -157,8 +185,18 @@ class Inspector(ValueCodec):
                 if change := self._lost_member(name, stored):
                     self._found(change, Impact.HARMFUL)
             elif type(stored) is dict and self._check_record(name, stored):
-                self._unaffected[tag, *stored] = self._lost_field(name, stored)
+                lost, retyped = self._lost_field(name, stored), self._retyped_fields(name)
+                self._layouts[tag, *stored] = _Layout(name, lost, retyped)
         return value
+
+    def _split(self, tag: str) -> tuple[str, str]:
+        """Return the family of a tag, and the name under which its class is described."""
+        family, _, name = tag.partition(" ")
+        return family, name if name in self._former else name.partition("[")[0]
+
+    def _fail(self, tag: str, content: Any, error: InvalidValue) -> None:
+        self.failures += 1
+        self._found(self._undecodable(*self._split(tag), content, error), Impact.FATAL)
 
     def _undecodable(self, family: str, name: str, content: Any, error: InvalidValue) -> Change:
         present = self._present.get(name)
@@ -205,7 +243,7 @@ class Inspector(ValueCodec):
         return replacement(name, removed, added, kind)
 
     def _check_record(self, name: str, content: dict[str, Any]) -> bool:
-        """Report the changes of a record; return whether no record with its fields can have any."""
+        """Report the changes of a record; return whether they follow from its ``_Layout``."""
         former = self._former[name]
         present = self._present[name]
         if replaced := self._replacement(name, content):
@@ -214,14 +252,7 @@ class Inspector(ValueCodec):
         for field in {*fields_in(former)}.intersection(content):
             if oldest_name(self._kinds.get(name), field) not in fields_in(present):
                 self.lost_fields[f"{name}.{field}"] = field in former["required"]
-        before = former.get("types", {})
-        after = present.get("types", {})
-        retyped = [field for field in after if before.get(field, after[field]) != after[field]]
-        for field in retyped:
-            if field in content and not self.failures:
-                subject = f"{name}.{field}"
-                if change := changed_type(subject, content[field], before[field], after[field]):
-                    self._found(change, Impact.WARNING)
+        self._check_types(name, content, self._retyped_fields(name))
         computed = [field for field, default in present.get("private", {}).items() if not default]
         for field in computed:
             if field not in content.get(PRIVATE, ()) and field not in former.get("private", ()):
@@ -234,7 +265,18 @@ class Inspector(ValueCodec):
         reused = {f"{name}.{field}" for field in added}.intersection(self._formerly_dropped)
         for field in sorted(reused):
             self._found(reused_name(field), Impact.UNLESS_ROLLBACK)
-        return not (replaced or reused or retyped or computed or UNSET in content)
+        return not (replaced or reused or computed or UNSET in content)
+
+    def _retyped_fields(self, name: str) -> _Retyped:
+        before, after = self._former[name].get("types", {}), self._present[name].get("types", {})
+        return [(k, before[k], after[k]) for k in after if before.get(k, after[k]) != after[k]]
+
+    def _check_types(self, name: str, content: dict[str, Any], retyped: _Retyped) -> None:
+        for field, before, after in () if self.failures else retyped:
+            if field in content and (
+                change := changed_type(f"{name}.{field}", content[field], before, after)
+            ):
+                self._found(change, Impact.WARNING)
 
     def _lost_field(self, name: str, content: dict[str, Any]) -> str:
         """Return the last field that a record has and its class has lost, or ""."""

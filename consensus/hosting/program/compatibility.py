@@ -36,6 +36,7 @@ from consensus.machines.source.command_code import command_code_of
 from consensus.machines.source.sources import source_files
 from consensus.machines.state.machine_record import MachineRecord
 from consensus.remote.client import SyncClient
+from consensus.runtime.progress import FETCHING, LOADING, Progress
 from consensus.statemachine import StateMachine
 from consensus.storage.directory import stored_identity
 from consensus.storage.program_record import all_programs
@@ -47,7 +48,12 @@ _ADDRESS: Final = re.compile(r"://|:\d+$")
 
 
 def check_against(
-    machine: StateMachine, against: Path | str, skip_calls: Collection[str], **options: Any
+    machine: StateMachine,
+    against: Path | str,
+    skip_calls: Collection[str],
+    progress: Progress | None = None,
+    /,
+    **options: Any,
 ) -> Findings:
     """Return the findings for a backup, a directory, or a group with these client ``options``.
 
@@ -56,19 +62,18 @@ def check_against(
         ConsensusError: the data cannot be read.
     """
     _check_new_machines(machine)
-    path = Path(against)
+    path, progress = Path(against), progress or Progress()
     if path.is_dir():
-        findings = _check_directory(machine, path, skip_calls, 0, is_start=False)
+        with progress.step(LOADING):
+            findings = _check_directory(machine, path, skip_calls, 0, progress)
     elif isinstance(against, Path) or path.exists() or not _ADDRESS.search(against):
-        findings = check_backup(machine, path, skip_calls, is_restore=False)
-        _check_migrations(machine, path, skip_calls, findings)
+        findings = _preview_backup(machine, path, path, skip_calls, progress)
     else:
         with tempfile.TemporaryDirectory(prefix="raftyard-") as temporary:
-            with SyncClient(against, **options) as client:
+            with progress.step(FETCHING), SyncClient(against, **options) as client:
                 client.backup(path := Path(temporary, "group.backup"))
             source = f"the group at {against}"
-            findings = check_backup(machine, path, skip_calls, source, is_restore=False)
-            _check_migrations(machine, path, skip_calls, findings)
+            findings = _preview_backup(machine, path, source, skip_calls, progress)
     _try_loading(findings)
     _check_label_covers_commands(machine, findings)
     return findings
@@ -105,14 +110,36 @@ def _check_new_machines(machine: StateMachine) -> None:
             raise IncompatibleProgram(f"a new {name} cannot be stored: {error}") from None
 
 
+def _preview_backup(
+    machine: StateMachine,
+    backup: Path,
+    source: Path | str,
+    skip_calls: Collection[str],
+    progress: Progress,
+) -> Findings:
+    with progress.step(LOADING):
+        findings = check_backup(machine, backup, skip_calls, source, progress)
+    _check_migrations(machine, backup, skip_calls, findings, progress)
+    return findings
+
+
 def _check_migrations(
-    machine: StateMachine, backup: Path, skip_calls: Collection[str], findings: Findings
+    machine: StateMachine,
+    backup: Path,
+    skip_calls: Collection[str],
+    findings: Findings,
+    progress: Progress,
 ) -> None:
     """Refuse a switch that would not finish. Without a switch, a failure stops no commands."""
     from consensus.backup.migrations import try_migrations  # a member does not need a replay
 
+    states = {
+        adapter: state
+        for adapter, state in findings.states.items()
+        if not (adapter in findings.tied or adapter.own.load_state)  # see ``_try_loading``
+    }
     try:
-        trial = try_migrations(machine, backup, skip_calls)
+        trial = try_migrations(machine, backup, skip_calls, states=states, progress=progress)
     except ConsensusError as error:
         text = f"the migrations could not be tried: {_cause(str(error))}"
         findings.add(Change(text, "Try them in a group that is restored from a backup"), "")
@@ -156,24 +183,24 @@ def check_backup(
     machine: StateMachine,
     path: Path,
     skip_calls: Collection[str],
-    source: str = "",
-    *,
-    is_restore: bool,
+    source: Path | str = "",
+    preview: Progress | None = None,
 ) -> Findings:
     """Check a program against a backup, which errors call ``source``; see ``check_against``.
 
-    Without ``is_restore``, the backup stands for its group, which is to be upgraded.
+    With ``preview``, the backup stands for its group, which is to be upgraded. Otherwise a member
+    is about to restore the backup.
     """
     with open_backup(path) as backup:
         record = MachineRecord(None, backup.info.machine)
-        has_peers = len(backup.info.members) > 1 and not is_restore
+        has_peers = len(backup.info.members) > 1 and preview is not None
         stored = StoredData(
             snapshot=backup.chunks(),
             index=backup.info.index,
             has_peers=has_peers,
             all_programs=backup.info.programs,
         )
-        return _check(machine, source or path, record, stored, skip_calls, is_start=is_restore)
+        return _check(machine, source or path, record, stored, skip_calls, preview)
 
 
 def check_start(
@@ -190,7 +217,7 @@ def check_start(
     if identity is None or identity.rebuild_reason not in ("", REPLACING):
         return None
     try:
-        return _check_directory(machine, directory, skip_calls, pause_at, is_start=True)
+        return _check_directory(machine, directory, skip_calls, pause_at, None)
     except IncompatibleProgram:
         raise
     except (StorageError, Unsupported):
@@ -202,15 +229,12 @@ def _check_directory(
     directory: Path,
     skip_calls: Collection[str],
     pause_at: int,
-    *,
-    is_start: bool,
+    preview: Progress | None,
 ) -> Findings:
     history = read_history(directory)
     with storage_errors(f"cannot read the data directory {directory}"):
         stored = _with_last_run(_stored_data(machine, history, pause_at), directory)
-        return _check(
-            machine, directory, MachineRecord(directory), stored, skip_calls, is_start=is_start
-        )
+        return _check(machine, directory, MachineRecord(directory), stored, skip_calls, preview)
 
 
 def _stored_data(machine: StateMachine, history: StoredHistory, pause_at: int) -> StoredData:
@@ -262,8 +286,7 @@ def _check(
     record: MachineRecord,
     stored: StoredData,
     skip_calls: Collection[str],
-    *,
-    is_start: bool,
+    preview: Progress | None,
 ) -> Findings:
     adapter = adapter_of(machine)
     if not takes_calls(adapter):  # only the machine knows what its bytes mean
@@ -275,7 +298,7 @@ def _check(
     with _as_refusal():
         router.open(record, frozenset(skip_calls))
     try:
-        check = CompatibilityCheck(router, stored)
+        check = CompatibilityCheck(router, stored, preview)
         findings = check.run()
     except ValueError as error:
         raise StorageError(f"the snapshot in {path} cannot be read: {error}") from None
@@ -285,7 +308,7 @@ def _check(
         first = f"this program cannot use the data in {path}. Nothing was changed."
         raise IncompatibleProgram("\n- ".join([first, *refusals]))
     findings.changes_label = check.changes_label
-    if is_start:
+    if preview is None:  # the member starts
         _keep_states(findings, stored.index)
         return findings
     check.check_types()

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import codecs
 import json
+import operator
 import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from typing import Any, Final
@@ -25,20 +26,39 @@ ReplaceGroup = Callable[[list[str], list[str]], str]
 
 
 def classes_to_decode(
-    stored: Mapping[str, Any] | None, own: Mapping[str, Any] | None
+    stored: Mapping[str, Any] | None, own: Mapping[str, Any] | None, *, widened: bool = False
 ) -> set[str] | None:
     """Return the classes whose stored values may be read differently now; None for all values.
 
     Args:
         stored, own: the descriptions of one machine in a snapshot and in this program.
+        widened: also return the classes that have only gained types of fields, or members.
     """
     if not stored or not own or not own.get("release") or stored.get("release") != own["release"]:
         return None
+    is_kept = operator.eq if widened else _includes
     return {
         name
         for name, shape in stored["classes"].items()
-        if shape != own["classes"].get(name) or shape.get("runs_own_code")
+        if shape.get("runs_own_code") or not is_kept(own["classes"].get(name), shape)
     }
+
+
+def _includes(new: Mapping[str, Any] | None, old: Mapping[str, Any]) -> bool:
+    """Return whether a class accepts all values of its former shape, and gives them equal texts.
+
+    No text depends on an annotation, or on the other members of an enumeration.
+    """
+    if new is None:
+        return False
+    if "members" in old:
+        ignored = dict.fromkeys(["members", "allowed"])
+        is_wider = old["members"].items() <= new.get("members", {}).items()
+    else:
+        ignored = {"types": None}
+        before, after = old.get("types", {}), new.get("types", {})
+        is_wider = all({*before[name]} <= {*after[name]} for name in before.keys() & after.keys())
+    return is_wider and {**old, **ignored} == {**new, **ignored}
 
 
 def as_texts(keys: list[str], rows: list[str]) -> str:
@@ -47,7 +67,10 @@ def as_texts(keys: list[str], rows: list[str]) -> str:
 
 
 def replace_groups(
-    chunks: Iterable[bytes], classes: Collection[str] | None, replace: ReplaceGroup
+    chunks: Iterable[bytes],
+    classes: Collection[str] | None,
+    replace: ReplaceGroup,
+    count_rows: Callable[[int], object] = lambda rows: None,
 ) -> Iterator[bytes]:
     """Yield a machine's snapshot, and replace each group of rows that has none of the classes.
 
@@ -69,7 +92,8 @@ def replace_groups(
         if start < 0:
             end = len(text) if has_ended else len(text) - len(_START)
         elif group := _measure_group(text, first := start + len(_START)):
-            _, end = group
+            rows, end = group
+            count_rows(rows)
             is_kept = classes is None or needs_decoding(text, start, end)
             group_text = text[start:end] if is_kept else replace(*_split_group(text, first, *group))
             # With the next character, without which the reader would read the group again.

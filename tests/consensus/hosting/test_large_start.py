@@ -1,15 +1,18 @@
-"""A member whose records have changed decodes its state once."""
+"""A member whose records have changed decodes its state once, or not at all."""
 
 import itertools
 import logging
 
 import pytest
 
+from consensus.codec.table import rows
 from consensus.machines.state import progress
+from consensus.testing import check_release
 from tests.consensus.hosting.shop import declare
 from tests.consensus.hosting.shop import member as member
 from tests.consensus.hosting.shop import release as release
 
+LOGGER = "consensus.machines.progress"
 ROWS = 20_000
 FILL = declare(f"""@command
     def fill(self):
@@ -28,6 +31,15 @@ COUNTED_FIELD = (
         Person.created += 1
 """,
 )
+MIGRATION = declare("""@migration(2)
+    def pay(self):
+        assert all(item is self for item in self.items)
+        self.rows[1].paid = True
+""")
+VERSION = (
+    ("(MethodMachine)", '(MethodMachine, label="v2", version=2)'),
+    ("context, query", "context, migration, query"),
+)
 
 
 @pytest.mark.slow
@@ -43,9 +55,45 @@ def test_each_row_is_decoded_once(member, release, tmp_path, restores):
     assert vars(shop.row(ROWS - 1)) == {"mail": str(ROWS - 1), "paid": False}
 
 
+@pytest.fixture
+def encoded(monkeypatch):
+    """The key of each row that is encoded."""
+    keys, encode = [], rows._pair_text
+    monkeypatch.setattr(rows, "_pair_text", lambda *it: keys.append(it[0]) or encode(*it))
+    return keys
+
+
+@pytest.mark.slow
+def test_a_widened_class_keeps_the_texts_of_its_rows(member, release, encoded):
+    first = release()
+    member(first).put(1, [first.Person("ann@"), first.Color.GREEN])
+    member.stop()
+    later = release(("mail: str", "mail: str | None"), ("GREEN = 2", "GREEN = 2\n    BLUE = 3"))
+    encoded.clear()
+    assert member(later).read()[2] == [[later.Person("ann@"), later.Color.GREEN]]
+    assert encoded == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("refers_to_machine", [False, True])
+def test_the_check_encodes_a_row_to_load_it_and_after_the_migration(
+    member, release, tmp_path, encoded, refers_to_machine
+):
+    owner = ("self.items = []", "self.items = [self]" if refers_to_machine else "self.items = []")
+    first = release(owner)
+    member(first).put(1, first.Person("ann@"))
+    member.replica.backup(tmp_path / "backup")
+    member.stop()
+    later = release(owner, COUNTED_FIELD, MIGRATION, *VERSION)
+    encoded.clear()
+    assert check_release(later.Shop(), tmp_path / "backup") == []
+    # A state that refers to its machine is loaded again, for the machine's copy.
+    assert len(encoded) == 2 + refers_to_machine
+
+
 @pytest.mark.parametrize(("step_s", "lines"), [(0, 0), (progress.INTERVAL_S, 3)])
 def test_only_a_long_read_logs_its_progress(monkeypatch, caplog, step_s, lines):
     monkeypatch.setattr(progress, "monotonic", itertools.count(0, step_s).__next__)
-    with caplog.at_level(logging.INFO, progress.__name__):
+    with caplog.at_level(logging.INFO, LOGGER):
         assert list(progress.with_progress([b"a", b"b"], "Shop")) == [b"a", b"b"]
-    assert sum(record.name == progress.__name__ for record in caplog.records) == lines
+    assert sum(record.name == LOGGER for record in caplog.records) == lines

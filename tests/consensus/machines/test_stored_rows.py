@@ -44,3 +44,21 @@ def test_changed_classes_and_those_with_own_code_are_decoded():
     assert classes_to_decode(stored, own) == {"Changed", "Gone", "Own"}
     assert classes_to_decode(stored, {**own, "release": "2"}) is None
     assert classes_to_decode(None, own) is None
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "is_decoded"),
+    [
+        ({"types": {"a": ["str"]}}, {"types": {"a": ["NoneType", "str"]}}, False),
+        ({"types": {"a": ["str"]}}, {"types": {}}, False),
+        ({"types": {"a": ["int", "str"]}}, {"types": {"a": ["str"]}}, True),
+        ({"types": {}, "fields": ["a"]}, {"types": {"b": ["str"]}, "fields": ["a", "b"]}, True),
+        ({"members": {"A": 1}}, {"members": {"A": 1, "B": 2}}, False),
+        ({"members": {"A": 1}}, {"members": {"B": 1, "A": 2}}, True),
+        ({"members": {"A": 1}}, {"fields": ["A"]}, True),
+    ],
+)
+def test_a_class_that_only_accepts_more_values_keeps_its_texts(old, new, is_decoded):
+    stored, own = ({"release": "1", "classes": {"Row": shape}} for shape in (old, new))
+    assert bool(classes_to_decode(stored, own)) is is_decoded
+    assert classes_to_decode(stored, own, widened=True) == {"Row"}

@@ -1,0 +1,1 @@
+"""The CPU time that a changed record class costs a member and the check."""
