@@ -9,13 +9,13 @@ import tempfile
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, NamedTuple, cast
+from typing import Final, NamedTuple
 
 from consensus.backup.file import BackupReader, open_backup, storage_errors
 from consensus.backup.history import StoredState
 from consensus.backup.replay_node import ReplayNode
 from consensus.codec.table.mapping import Table, open_row_count
-from consensus.errors import Halted, Stopped
+from consensus.errors import Halted, SnapshotFailed, Stopped
 from consensus.machines.adapter import Adapter, adapter_of
 from consensus.machines.copies import copy_machine
 from consensus.machines.durable import DurableAdapter, durable_adapters
@@ -25,9 +25,10 @@ from consensus.machines.router import Router
 from consensus.machines.state.attributes import attributes_of
 from consensus.machines.state.machine_record import FILE_NAME
 from consensus.machines.state.stored_rows import as_texts, classes_to_decode, replace_groups
+from consensus.machines.storage import ReplaceState
 from consensus.runtime.concurrency.threads import Flag, start_thread
 from consensus.runtime.progress import COPYING, MIGRATING, Progress
-from consensus.statemachine import StateMachine, read_chunks, run_steps
+from consensus.statemachine import StateMachine, StateSnapshot, Steps, read_chunks, run_steps
 from consensus.types import Entry, Position
 
 THREAD_NAME: Final = "raftyard-trial"
@@ -47,20 +48,21 @@ def try_migrations(
     skip_calls: Collection[str],
     timeout_s: float | None = None,
     *,
-    states: Mapping[MethodAdapter, Any] | None = None,
+    snapshots: Mapping[Adapter, StateSnapshot] | None = None,
     progress: Progress | None = None,
 ) -> MigrationTrial:
     """Migrate the backup at ``path`` as a switch does, in other instances than ``machine``.
 
     Args:
-        states: those that the caller has decoded from the backup already. The trial changes them.
+        snapshots: of the backup's states in memory, as this program has read them. A copy that
+            loads such a snapshot need not convert the rows again.
         progress: gets the steps ``COPYING`` and ``MIGRATING``.
 
     Raises:
         ConsensusError: the trial cannot begin, for example because the disk is full.
         TimeoutError: it has not ended within ``timeout_s``.
     """
-    trial = TrialRun(machine, path, skip_calls, states=states, progress=progress)
+    trial = TrialRun(machine, path, skip_calls, snapshots=snapshots, progress=progress)
     if timeout_s is None and asyncio._get_running_loop() is None:
         return trial.run()  # Ctrl-C and a debugger reach the caller's thread
     trial.start()
@@ -78,7 +80,7 @@ class TrialRun:
     Args:
         path: the backup; None for the initial state.
         directory: where the copy of the data is, if not in the system's temporary directory.
-        states, progress: see ``try_migrations``.
+        snapshots, progress: see ``try_migrations``.
 
     Attributes:
         uncopied: the machines that take no part, because they have no copy.
@@ -91,12 +93,12 @@ class TrialRun:
         skip_calls: Collection[str],
         directory: Path | None = None,
         *,
-        states: Mapping[MethodAdapter, Any] | None = None,
+        snapshots: Mapping[Adapter, StateSnapshot] | None = None,
         progress: Progress | None = None,
     ) -> None:
         self._progress = progress or Progress()
-        self._states: dict[MethodAdapter, Any] = {}
-        """The decoded states, by the adapters of the copies."""
+        self._snapshots: dict[Adapter, StateSnapshot] = {}
+        """By the adapters of the copies."""
         self._path = path
         self._directory = directory
         self._skip_calls = list(skip_calls)
@@ -110,8 +112,8 @@ class TrialRun:
                 self._skip_calls.append(name)
             else:
                 self._copies[name] = copy
-                if states and (original := cast(MethodAdapter, adapter_of(part))) in states:
-                    self._states[cast(MethodAdapter, adapter_of(copy))] = states[original]
+                if snapshots and adapter_of(part) in snapshots:
+                    self._snapshots[adapter_of(copy)] = snapshots[adapter_of(part)]
         self.ended = Flag()
         self._abandoned = Flag()
         self._has_begun = False
@@ -161,8 +163,9 @@ class TrialRun:
             node = ReplayNode(machine, Path(directory), state, self._skip_calls)
             try:
                 with self._progress.step(COPYING):
+                    reloaded = self._offer_snapshots(state.position) if state else set()
                     runner.run(node.start())
-                    _reload_states(node)
+                    _reload_states(node, reloaded)
                 self._has_begun = True
                 self._outcome = runner.run(self._migrate_unless_abandoned(node))
                 return self._outcome
@@ -173,11 +176,22 @@ class TrialRun:
         info = backup.info
         if info.machine is not None:
             (directory / FILE_NAME).write_text(json.dumps(info.machine))
-        while self._states:
-            adapter, state = self._states.popitem()
-            adapter.checked_state = info.index, partial(adapter.state.prepare_load, state)
         position = Position(info.index, info.term, info.clock_ms)
         return StoredState(position, partial(self._chunks, backup))
+
+    def _offer_snapshots(self, position: Position) -> set[Adapter]:
+        """Let copies load their snapshots in place of the backup, and return those copies."""
+        offered = set()
+        while self._snapshots:
+            adapter, snapshot = self._snapshots.popitem()
+            with contextlib.suppress(SnapshotFailed, TypeError):  # the backup shows if it matters
+                chunks = read_chunks(snapshot)
+                adapter.checked_state = (
+                    position.index,
+                    partial(_read_own, adapter, chunks, position),
+                )
+                offered.add(adapter)
+        return offered
 
     def _chunks(self, backup: BackupReader) -> Iterator[bytes]:
         for chunk in backup.chunks():
@@ -205,18 +219,23 @@ def _has_migrations(machine: StateMachine) -> bool:
     return isinstance(adapter, MethodAdapter) and adapter.versions.declared > 1
 
 
-def _reload_states(node: ReplayNode) -> None:
+def _reload_states(node: ReplayNode, reloaded: Collection[Adapter]) -> None:
     """Encode and decode each state, because the defaults of new fields can be shared objects."""
     router = node.group.router
     for name in router.in_memory.keys() & router.versions.keys():
-        if router.versions[name].active < router.versions[name].declared:
-            adapter = router.adapters[name]
-            chunks: Iterable[bytes] = read_chunks(adapter.trial_snapshot())
-            if adapter.has_json_state:  # the rows of tables are texts, which share no objects
-                classes = classes_to_decode(adapter.description, adapter.description)
-                chunks = replace_groups(chunks, classes, as_texts)
-            replace_state = run_steps(adapter.prepare_restore(chunks, node.applied))
+        adapter, versions = router.adapters[name], router.versions[name]
+        if versions.active < versions.declared and adapter not in reloaded:
+            chunks = read_chunks(adapter.trial_snapshot())
+            replace_state = run_steps(_read_own(adapter, chunks, node.applied))
             replace_state()
+
+
+def _read_own(adapter: Adapter, chunks: Iterable[bytes], position: Position) -> Steps[ReplaceState]:
+    """Read a snapshot that this program has written. Rows stay texts, which share no objects."""
+    if adapter.has_json_state:
+        classes = classes_to_decode(adapter.description, adapter.description)
+        chunks = replace_groups(chunks, classes, as_texts)
+    return adapter.prepare_restore(chunks, position)
 
 
 async def _migrate(node: ReplayNode, progress: Progress) -> MigrationTrial:

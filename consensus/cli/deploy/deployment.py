@@ -22,6 +22,7 @@ import click
 
 from consensus.cli.deploy.checker import Check, CheckOutcome, CheckResult
 from consensus.cli.deploy.decision import START_GRACE_S, STILL_OPEN, Goal, Voters
+from consensus.cli.deploy.progress import shown_step
 from consensus.cli.deploy.rollout import (
     POLL_S,
     DeployCommand,
@@ -168,7 +169,8 @@ class Deployment:
 def begin(client: SyncClient, label: str, timeout_s: float | None = None) -> int:
     """Begin a switch, or abort the open switch from ``label``; return the index of that step."""
     before = leaders_report(client)
-    index = client.begin_switch(label, timeout_s)
+    with shown_step("waiting for the members to save their state"):
+        index = client.begin_switch(label, timeout_s)
     if before and before.label == label:
         click.echo(f"the open switch was aborted, and the group continues with {program(label)}")
     else:

@@ -14,7 +14,7 @@ from consensus.runtime.progress import Progress
 REDRAW_S: Final = 0.25
 LINE_S: Final = 10.0
 """Without a terminal, one line is printed in this time."""
-_COLUMNS: Final = 60
+_COLUMNS: Final = 70
 """Each redraw covers so many columns. Spaces erase text also where escape codes do not."""
 
 

@@ -25,6 +25,7 @@ from consensus.cli.deploy.decision import (
     failed_migrations,
     have_all_failed,
 )
+from consensus.cli.deploy.progress import erase_progress, shown_step
 from consensus.errors import ReadFailed, SwitchRefused
 from consensus.group.program.switch.messages import program
 from consensus.problems import Code, Severity
@@ -139,10 +140,12 @@ class Rollout:
     def run(self) -> None:
         """Return if the deployment has succeeded; otherwise raise ``DeploymentFailed``."""
         self._command.start()
-        while not self._step(self._report()):
-            if self._command.ended_s is None:
+        is_done = False
+        while not is_done and self._command.ended_s is None:  # the command has the terminal
+            if not (is_done := self._step(self._report())):
                 self._command.wait(POLL_S)
-            else:
+        with shown_step("waiting for the members to load and migrate the data"):
+            while not is_done and not self._step(self._report()):
                 time.sleep(POLL_S)
         if failure := self._command.failure:
             raise DeploymentFailed(
@@ -227,10 +230,12 @@ class Rollout:
         """Print a problem's ``line``, unless other members have reported the same ``text``."""
         if text not in self._printed:
             self._printed.add(text)
+            erase_progress()
             click.echo(line, err=True)
 
 
 def _print_result(report: GroupReport) -> None:
+    erase_progress()
     click.echo(f"the group runs {program(report.label)}")
     for problem in report.details[report.leader or ""].problems:
         if problem.severity is Severity.ERROR:

@@ -57,8 +57,6 @@ class Findings:
         """Intended effects that the operator should know before the deployment."""
         self.states: dict[MethodAdapter, Any] = {}
         """The states that the check has decoded. They are complete unless a change is refused."""
-        self.tied: set[MethodAdapter] = set()
-        """The machines to which their own states refer. No other instance can load such a state."""
 
     def add(self, change: Change, place: str, *, refuses: bool = False) -> None:
         """Count one value; ``place`` is empty if the data could not be searched."""

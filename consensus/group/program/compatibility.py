@@ -20,7 +20,7 @@ import contextlib
 import json
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from functools import cached_property, partial
-from typing import Any, cast
+from typing import Any
 
 import attrs
 
@@ -269,14 +269,12 @@ class CompatibilityCheck:
         if is_unchanged and self._preview is None:
             return
         place = self._inspector(name, f"the state of {name}", Impact.FATAL)
-        codec = cast(Inspector, place.values.for_state_of(adapter.machine))
+        codec = place.values.for_state_of(adapter.machine)
         count_rows = (self._preview or Progress()).add_rows
         chunks = replace_groups(with_progress(chunks, name), classes, as_texts, count_rows)
         with no_garbage_collection():
             state = run_steps(read_steps(chunks, codec))
         self.findings.states[adapter] = state
-        if codec.has_read_machine:
-            self.findings.tied.add(adapter)
         if former and not (adapter.own.dump_state or adapter.own.load_state):
             self._check_attributes(name, former, state, place)
             if isinstance(state, dict) and not self.findings.refusals():

@@ -130,8 +130,6 @@ class Inspector(ValueCodec):
         self.lost_fields: dict[str, bool] = {}
         """Each field that values had and their class has lost, and whether it was required."""
         self.failures = 0
-        self.has_read_machine = False
-        """Whether a value refers to the machine, so that no other instance can load it."""
 
     @functools.cached_property
     def _kinds(self) -> dict[str, type]:
@@ -172,7 +170,6 @@ class Inspector(ValueCodec):
             self.changed_classes.add(name)
         elif tag in self.readers and tag not in _WITH_KEYS:
             self._unchanged.add(tag)
-        self.has_read_machine |= id(value) in self.owner
         if tag == "table":
             sizes = (len(part.orders) if type(part) is RowGroup else 1 for part in content)
             self._check_keys(sum(sizes), len(value))

@@ -27,7 +27,7 @@ from consensus.group.former_checkpoint import former_checkpoint
 from consensus.group.plain import plain_files
 from consensus.group.program.compatibility import CompatibilityCheck, StoredData
 from consensus.group.reports import table as reports
-from consensus.machines.adapter import adapter_of
+from consensus.machines.adapter import Adapter, adapter_of
 from consensus.machines.labels import label_of
 from consensus.machines.machine_set import MachineSet
 from consensus.machines.method_adapter import MethodAdapter
@@ -37,7 +37,7 @@ from consensus.machines.source.sources import source_files
 from consensus.machines.state.machine_record import MachineRecord
 from consensus.remote.client import SyncClient
 from consensus.runtime.progress import FETCHING, LOADING, Progress
-from consensus.statemachine import StateMachine
+from consensus.statemachine import StateMachine, StateSnapshot
 from consensus.storage.directory import stored_identity
 from consensus.storage.program_record import all_programs
 
@@ -133,13 +133,13 @@ def _check_migrations(
     """Refuse a switch that would not finish. Without a switch, a failure stops no commands."""
     from consensus.backup.migrations import try_migrations  # a member does not need a replay
 
-    states = {
-        adapter: state
+    snapshots: dict[Adapter, StateSnapshot] = {
+        adapter: adapter.state.snapshot_of(state)
         for adapter, state in findings.states.items()
-        if not (adapter in findings.tied or adapter.own.load_state)  # see ``_try_loading``
+        if adapter.versions.declared > 1 and not (adapter.own.dump_state or adapter.own.load_state)
     }
     try:
-        trial = try_migrations(machine, backup, skip_calls, states=states, progress=progress)
+        trial = try_migrations(machine, backup, skip_calls, snapshots=snapshots, progress=progress)
     except ConsensusError as error:
         text = f"the migrations could not be tried: {_cause(str(error))}"
         findings.add(Change(text, "Try them in a group that is restored from a backup"), "")

@@ -37,7 +37,7 @@ from consensus.machines.router import Router
 from consensus.machines.state.attributes import shared_class_attributes
 from consensus.problems import cause_of
 from consensus.runtime.logs import get_logger
-from consensus.statemachine import releasing
+from consensus.statemachine import StateSnapshot, Steps, freeze, releasing
 from consensus.storage.durable import sync_directory
 from consensus.storage.json_file import JsonFile
 
@@ -147,7 +147,8 @@ class Trials:
         if not self._timeout_s:
             return Trial.OMITTED, ""
         skip_calls = self._group.context.skipped_calls
-        run = TrialRun(self._node.machine, backup, skip_calls, self._directory)
+        snapshots = await self._snapshots(begun) if backup else {}
+        run = TrialRun(self._node.machine, backup, skip_calls, self._directory, snapshots=snapshots)
         if obstacle := self._obstacle(run):
             return Trial.OMITTED, obstacle
         # A migration can write each page of a database to its write-ahead log.
@@ -155,6 +156,25 @@ class Trials:
         await on_disk(NOTE.write, self._data, self._note(begun))
         log.info("trying the migrations on a copy of the data", label=self._gate.label)
         return await self._outcome_of(run)
+
+    async def _snapshots(self, begun: SwitchState) -> dict[Adapter, StateSnapshot]:
+        """Return the states in memory that are to be migrated, if they are those of the backup.
+
+        That holds until Migrate, because the member runs no command between Begin and that step.
+        """
+        snapshots: dict[Adapter, StateSnapshot] = {}
+
+        def take() -> Steps[None]:
+            if begun.is_migrating or self._gate.state.value != begun:
+                return
+            for adapter in filter(_pending_count, self._router.in_memory.values()):
+                if adapter.has_json_state:
+                    with contextlib.suppress(Exception):  # the trial then reads the backup
+                        snapshots[adapter] = yield from freeze(adapter.trial_snapshot())
+
+        with contextlib.suppress(ConsensusError):
+            await self._group.parts.applier.run_between_batches(take())
+        return snapshots
 
     async def _outcome_of(self, run: TrialRun) -> Outcome:
         run.start()

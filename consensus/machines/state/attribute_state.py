@@ -77,6 +77,10 @@ class AttributeState:
         self._freeze_later(snapshot)
         return snapshot
 
+    def snapshot_of(self, state: Any) -> StateSnapshot:
+        """Return the snapshot of a state that was decoded, but not loaded."""
+        return JsonSnapshot(type(self._machine).__name__, state, self._codec(), attributes=True)
+
     def _json_snapshot(self, share: bool = True) -> JsonSnapshot:
         name, attributes = type(self._machine).__name__, not self._own.dump_state
         return JsonSnapshot(name, self.dump(), self._codec(), attributes=attributes, share=share)

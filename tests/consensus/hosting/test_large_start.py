@@ -87,8 +87,18 @@ def test_the_check_encodes_a_row_to_load_it_and_after_the_migration(
     later = release(owner, COUNTED_FIELD, MIGRATION, *VERSION)
     encoded.clear()
     assert check_release(later.Shop(), tmp_path / "backup") == []
-    # A state that refers to its machine is loaded again, for the machine's copy.
-    assert len(encoded) == 2 + refers_to_machine
+    assert len(encoded) == 2
+
+
+@pytest.mark.slow
+def test_a_switch_encodes_a_row_to_load_it_and_after_both_migrations(member, release, encoded):
+    first = release()
+    member(first).put(1, first.Person("ann@"))
+    member.replica.begin_switch("v2")
+    encoded.clear()
+    shop = member(release(COUNTED_FIELD, MIGRATION, *VERSION))
+    assert shop.read()[2][0].paid
+    assert len(encoded) == 3
 
 
 @pytest.mark.parametrize(("step_s", "lines"), [(0, 0), (progress.INTERVAL_S, 3)])
