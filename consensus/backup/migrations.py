@@ -27,7 +27,7 @@ from consensus.machines.state.machine_record import FILE_NAME
 from consensus.machines.state.stored_rows import as_texts, classes_to_decode, replace_groups
 from consensus.machines.storage import ReplaceState
 from consensus.runtime.concurrency.threads import Flag, start_thread
-from consensus.runtime.progress import COPYING, MIGRATING, Progress
+from consensus.runtime.progress import COPYING, MIGRATING, WorkProgress
 from consensus.statemachine import StateMachine, StateSnapshot, Steps, read_chunks, run_steps
 from consensus.types import Entry, Position
 
@@ -49,7 +49,7 @@ def try_migrations(
     timeout_s: float | None = None,
     *,
     snapshots: Mapping[Adapter, StateSnapshot] | None = None,
-    progress: Progress | None = None,
+    progress: WorkProgress | None = None,
 ) -> MigrationTrial:
     """Migrate the backup at ``path`` as a switch does, in other instances than ``machine``.
 
@@ -94,9 +94,9 @@ class TrialRun:
         directory: Path | None = None,
         *,
         snapshots: Mapping[Adapter, StateSnapshot] | None = None,
-        progress: Progress | None = None,
+        progress: WorkProgress | None = None,
     ) -> None:
-        self._progress = progress or Progress()
+        self._progress = progress or WorkProgress()
         self._snapshots: dict[Adapter, StateSnapshot] = {}
         """By the adapters of the copies."""
         self._path = path
@@ -238,7 +238,7 @@ def _read_own(adapter: Adapter, chunks: Iterable[bytes], position: Position) -> 
     return adapter.prepare_restore(chunks, position)
 
 
-async def _migrate(node: ReplayNode, progress: Progress) -> MigrationTrial:
+async def _migrate(node: ReplayNode, progress: WorkProgress) -> MigrationTrial:
     """Apply the migrations until none is left, or one has failed or has no effect."""
     node.forget_verdicts()
     admission = node.group.admission

@@ -14,7 +14,7 @@ COPYING: Final = "copying the data"
 MIGRATING: Final = "migrating the copy"
 
 
-class Progress:
+class WorkProgress:
     """One thread does the work and names its steps. Any other thread can ask for the ``text``."""
 
     def __init__(self) -> None:

@@ -9,7 +9,7 @@ import threading
 from collections.abc import Iterator
 from typing import Final
 
-from consensus.runtime.progress import Progress
+from consensus.runtime.progress import WorkProgress
 
 REDRAW_S: Final = 0.25
 LINE_S: Final = 10.0
@@ -19,9 +19,9 @@ _COLUMNS: Final = 70
 
 
 @contextlib.contextmanager
-def shown_progress() -> Iterator[Progress]:
-    """Show the steps of a ``Progress`` during the block. Short work shows nothing."""
-    progress, ended = Progress(), threading.Event()
+def shown_progress() -> Iterator[WorkProgress]:
+    """Show the steps of a ``WorkProgress`` during the block. Short work shows nothing."""
+    progress, ended = WorkProgress(), threading.Event()
     is_terminal = _is_terminal()
 
     def show() -> None:

@@ -64,7 +64,7 @@ from consensus.machines.state.attributes import renamed_attributes
 from consensus.machines.state.frames import read_sections
 from consensus.machines.state.progress import with_progress
 from consensus.machines.state.stored_rows import as_texts, classes_to_decode, replace_groups
-from consensus.runtime.progress import Progress
+from consensus.runtime.progress import WorkProgress
 from consensus.runtime.releases import RELEASE_0_3
 from consensus.statemachine import GroupTime, run_steps
 from consensus.storage.program_record import Digests, is_same_program
@@ -108,7 +108,9 @@ class CompatibilityCheck:
             each state, also if no class has changed, and can be asked for ``obstacles``.
     """
 
-    def __init__(self, router: Router, stored: StoredData, preview: Progress | None = None) -> None:
+    def __init__(
+        self, router: Router, stored: StoredData, preview: WorkProgress | None = None
+    ) -> None:
         self._preview = preview
         self._router = router
         self._stored = stored
@@ -270,7 +272,7 @@ class CompatibilityCheck:
             return
         place = self._inspector(name, f"the state of {name}", Impact.FATAL)
         codec = place.values.for_state_of(adapter.machine)
-        count_rows = (self._preview or Progress()).add_rows
+        count_rows = (self._preview or WorkProgress()).add_rows
         chunks = replace_groups(with_progress(chunks, name), classes, as_texts, count_rows)
         with no_garbage_collection():
             state = run_steps(read_steps(chunks, codec))

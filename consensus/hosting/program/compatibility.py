@@ -36,7 +36,7 @@ from consensus.machines.source.command_code import command_code_of
 from consensus.machines.source.sources import source_files
 from consensus.machines.state.machine_record import MachineRecord
 from consensus.remote.client import SyncClient
-from consensus.runtime.progress import FETCHING, LOADING, Progress
+from consensus.runtime.progress import FETCHING, LOADING, WorkProgress
 from consensus.statemachine import StateMachine, StateSnapshot
 from consensus.storage.directory import stored_identity
 from consensus.storage.program_record import all_programs
@@ -51,7 +51,7 @@ def check_against(
     machine: StateMachine,
     against: Path | str,
     skip_calls: Collection[str],
-    progress: Progress | None = None,
+    progress: WorkProgress | None = None,
     /,
     **options: Any,
 ) -> Findings:
@@ -62,7 +62,7 @@ def check_against(
         ConsensusError: the data cannot be read.
     """
     _check_new_machines(machine)
-    path, progress = Path(against), progress or Progress()
+    path, progress = Path(against), progress or WorkProgress()
     if path.is_dir():
         with progress.step(LOADING):
             findings = _check_directory(machine, path, skip_calls, 0, progress)
@@ -115,7 +115,7 @@ def _preview_backup(
     backup: Path,
     source: Path | str,
     skip_calls: Collection[str],
-    progress: Progress,
+    progress: WorkProgress,
 ) -> Findings:
     with progress.step(LOADING):
         findings = check_backup(machine, backup, skip_calls, source, progress)
@@ -128,7 +128,7 @@ def _check_migrations(
     backup: Path,
     skip_calls: Collection[str],
     findings: Findings,
-    progress: Progress,
+    progress: WorkProgress,
 ) -> None:
     """Refuse a switch that would not finish. Without a switch, a failure stops no commands."""
     from consensus.backup.migrations import try_migrations  # a member does not need a replay
@@ -184,7 +184,7 @@ def check_backup(
     path: Path,
     skip_calls: Collection[str],
     source: Path | str = "",
-    preview: Progress | None = None,
+    preview: WorkProgress | None = None,
 ) -> Findings:
     """Check a program against a backup, which errors call ``source``; see ``check_against``.
 
@@ -229,7 +229,7 @@ def _check_directory(
     directory: Path,
     skip_calls: Collection[str],
     pause_at: int,
-    preview: Progress | None,
+    preview: WorkProgress | None,
 ) -> Findings:
     history = read_history(directory)
     with storage_errors(f"cannot read the data directory {directory}"):
@@ -286,7 +286,7 @@ def _check(
     record: MachineRecord,
     stored: StoredData,
     skip_calls: Collection[str],
-    preview: Progress | None,
+    preview: WorkProgress | None,
 ) -> Findings:
     adapter = adapter_of(machine)
     if not takes_calls(adapter):  # only the machine knows what its bytes mean
