@@ -11,7 +11,7 @@ from consensus.engines.native import NativeEngine
 from consensus.engines.native.member import RunningMember
 from consensus.engines.native.membership.replacement import recent_replacements
 from consensus.errors import Stopped
-from consensus.problems import Code, Problem
+from consensus.problems import Code, Problem, advised
 from consensus.types import EngineStatus, NodeId
 
 
@@ -31,7 +31,8 @@ def problems(engine: Engine) -> Iterator[Problem]:
     strangers = {name for name, refusal in refused.items() if refusal.is_other_group}
     if names := sorted(strangers - foreign):
         text = f"members of another group try to connect: {', '.join(names)}"
-        yield Problem(Code.OTHER_GROUP, text, names).as_warning()
+        remedy = "Stop them, or correct the addresses in their settings"
+        yield advised(Code.OTHER_GROUP, text, names, remedy=remedy).as_warning()
     for name, former in recent_replacements(members).items():
         text = f"{name} has started with an empty directory, and has replaced {former}"
         yield Problem(Code.MEMBER_REPLACED, text, [name, former])

@@ -22,7 +22,7 @@ from consensus.group.failures.votes import QUESTION
 from consensus.group.node import Node
 from consensus.hosting.start import wildcards
 from consensus.hosting.start.engines import peer_tls
-from consensus.problems import Code, Problem
+from consensus.problems import Code, Problem, advised
 from consensus.runtime.concurrency.tasks import cancel_and_wait
 from consensus.runtime.net.sockets import is_wildcard
 from consensus.runtime.timeouts import CHANGE_TIMEOUT_S, READ_TIMEOUT_S
@@ -264,7 +264,8 @@ async def join(
                     await engine.request_change(steps, engine.scaled_timeout_s(ASK_TIMEOUT_S))
                 except errors.MemberExists:  # its log has not arrived yet
                     reason = await _why_without_state(engine)
-                    report(Problem(Code.NOT_JOINED, f"{NOT_JOINED}: {reason}"))
+                    remedy = "If that lasts, read the leader's status and log"
+                    report(advised(Code.NOT_JOINED, f"{NOT_JOINED}: {reason}", remedy=remedy))
             else:
                 await node.read_index(engine.scaled_timeout_s(READ_TIMEOUT_S))
                 if (replacement := Replacement.decode(own.context)) and replacement.was_learner:
