@@ -90,7 +90,7 @@ class _Columns:
         """Return plain records whose contents have exactly their fields; None for other values."""
         if not tag.startswith(("class ", "record ")) or type(contents[0]) is not dict:
             return None
-        kind = class_of_tag(self._codec, tag)
+        kind: Any = class_of_tag(self._codec, tag)
         form = standard_form(kind)
         if not (form and form.is_record and records.is_plain(kind)):
             return None

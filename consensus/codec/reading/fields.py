@@ -10,9 +10,10 @@ import functools
 import json
 from collections.abc import Collection
 from contextvars import Context
-from datetime import datetime
+from datetime import UTC, date, datetime
 from types import NoneType
 from typing import Any, Final
+from uuid import UUID
 
 from consensus.codec.kinds import records
 from consensus.codec.reading import decoding
@@ -22,6 +23,7 @@ from consensus.codec.table.rows import SEPARATOR
 from consensus.codec.table.rowtree import Order
 
 SHARED_PARTS_MAX: Final = 4096
+OPENED_MAX: Final = 16
 _ORDERED_TAGS: Final = frozenset(
     {"UUID", "date", "datetime", "timedelta", "Decimal", "bytes", "int", "tuple"}
     | {kind.__name__ for kind in FURTHER_TYPES}
@@ -44,11 +46,17 @@ class FieldReader:
         self._codec = codec
         self._shared: dict[Any, Entry] = {}
         """The parts of recent texts and members of enumerations, so that rows share them."""
+        self._opened: dict[str, tuple[list[Fields], list[Entry]]] = {}
         self._stored_name = functools.lru_cache(maxsize=4096)(self._find_stored_name)
+        self._is_copied = functools.lru_cache(maxsize=4096)(self._is_plain_field)
+        self._is_exact = functools.lru_cache(maxsize=1024)(self._has_exact_text)
         self._may_have_order = functools.cache(self._has_ordered_class)
 
     def entries(self, indexes: Collection[Fields], order: Order, text: str) -> list[Entry]:
         """Return the entry of a row in each of some indexes."""
+        known_indexes, known = self._opened.get(text, (None, None))
+        if known and known_indexes == [*indexes]:
+            return known
         row = _scan(text, text.index(SEPARATOR) + 1)[0]
         key = part_of(order)
         found = []
@@ -61,6 +69,38 @@ class FieldReader:
                 )
             found.append(entry + key)
         return found
+
+    def entries_of(self, indexes: Collection[Fields], order: Order, row: Any) -> list[Entry]:
+        """Return the same for a row that was just encoded or decoded, without parsing a text.
+
+        The result is empty unless the text certainly has the same values as the object.
+        """
+        key = part_of(order)
+        found = []
+        for fields in indexes:
+            entry: Entry = ()
+            for path in fields:
+                value = row
+                for name in path:
+                    kind: type = type(value)
+                    if not self._is_copied(kind, name):
+                        return []
+                    value = getattr(value, name, _UNKNOWN)
+                kind = type(value)
+                if kind is str and value.isascii():  # JSON joins two surrogates
+                    entry += self._part(value)
+                elif self._is_exact(kind) or (kind is datetime and value.tzinfo is UTC):
+                    entry += value_part(value)
+                else:
+                    return []
+            found.append(entry + key)
+        return found
+
+    def note_opened(self, indexes: Collection[Fields], order: Order, text: str, row: Any) -> None:
+        """Keep the entries of a row that has just been decoded, in case its command changes it."""
+        if len(self._opened) >= OPENED_MAX:
+            self._opened.clear()
+        self._opened[text] = [*indexes], self.entries_of(indexes, order, row)
 
     def value(self, text: str, path: FieldPath) -> Any:
         """Return the value of a field; if it has no order, perhaps another such value."""
@@ -133,6 +173,15 @@ class FieldReader:
         if name in layout.present_names:
             return None
         return layout.stored_names.get(name, name), _UNKNOWN if name in layout.fields else None
+
+    def _is_plain_field(self, kind: type, name: str) -> bool:
+        is_plain = self._codec.is_record(kind) and records.is_plain(kind)
+        return is_plain and name in records.layout_of(kind).fields
+
+    def _has_exact_text(self, kind: type) -> bool:
+        if type(kind) is enum.EnumType:
+            return bool(self._codec.form_of(kind).family == "class")
+        return kind in (NoneType, bool, int, float, date, UUID)
 
     def _has_ordered_class(self, tag: str) -> bool:
         if tag.partition(" ")[0] not in decoding.CLASS_FAMILIES:

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import heapq
 from collections import Counter
-from collections.abc import Collection, Mapping
-from itertools import islice
+from collections.abc import Collection, Iterable, Mapping
+from itertools import islice, repeat
 from typing import Any, Final, NamedTuple, Protocol
 
 from consensus.codec.table import rowtree
@@ -18,12 +18,17 @@ from consensus.codec.table.rowtree import Order, Tree
 from consensus.statemachine import Steps
 
 STEP_ROWS: Final = 4 * rowtree.CHILDREN_MAX
+_NO_ENTRIES: Final[Iterable[Entry | None]] = repeat(None)
 
 
 class TextReader(Protocol):
     """The part of ``FieldReader`` that tables use."""
 
     def entries(self, indexes: Collection[Fields], order: Order, text: str) -> list[Entry]: ...
+    def entries_of(self, indexes: Collection[Fields], order: Order, row: Any) -> list[Entry]: ...
+    def note_opened(
+        self, indexes: Collection[Fields], order: Order, text: str, row: Any
+    ) -> None: ...
     def value(self, text: str, path: FieldPath) -> Any: ...
     def is_declared(self, name: str) -> bool: ...
 
@@ -40,15 +45,18 @@ class Index(NamedTuple):
         """Return the index in which a row has another entry. None stands for no row."""
         if old == new:
             return self
-        tree, kinds = self.tree, dict(self.kinds)
+        tree, kinds = self.tree, self.kinds
+        lost = gained = None
         if old:
-            tree = rowtree.with_text(tree, old, None)
-            if count := kinds.pop(found := kinds_in(old[:-2])) - 1:
-                kinds[found] = count
+            tree, lost = rowtree.with_text(tree, old, None), kinds_in(old[:-2])
         if new:
-            tree = rowtree.with_text(tree, new, "")
-            found = kinds_in(new[:-2])
-            kinds[found] = kinds.get(found, 0) + 1
+            tree, gained = rowtree.with_text(tree, new, ""), kinds_in(new[:-2])
+        if lost != gained:
+            kinds = dict(kinds)
+            if lost and (count := kinds.pop(lost) - 1):
+                kinds[lost] = count
+            if gained:
+                kinds[gained] = kinds.get(gained, 0) + 1
         return Index(tree, kinds, self.is_declared)
 
 
@@ -72,12 +80,21 @@ def emptied(indexes: Indexes) -> Indexes:
 
 
 def changed(
-    indexes: Indexes, reader: TextReader, order: Order, old: str | None, new: str | None
+    indexes: Indexes,
+    reader: TextReader,
+    order: Order,
+    old: str | None,
+    new: str | None,
+    row: Any = None,
 ) -> Indexes:
-    """Return the indexes after the change of one text."""
-    absent = [None] * len(indexes)
-    before = reader.entries(indexes, order, old) if old else absent
-    after = reader.entries(indexes, order, new) if new else absent
+    """Return the indexes after the change of one text. ``row`` is the object of the new text."""
+    before = after = _NO_ENTRIES
+    if old:
+        before = reader.entries(indexes, order, old)
+    if new:
+        after = reader.entries_of(indexes, order, row) or reader.entries(indexes, order, new)
+    if before == after:
+        return indexes
     return dict(zip(indexes, map(Index.moved, indexes.values(), before, after), strict=True))
 
 

@@ -164,7 +164,7 @@ def _check_names(table: Source, path: FieldPath) -> None:
 
 def _lacks(holder: Any, name: str) -> bool:
     """Return whether instances like this one never have a field."""
-    kind = type(holder)
+    kind: type = type(holder)
     if isinstance(holder, dict) or declares(kind, name) or name in getattr(holder, "__dict__", ()):
         return False
     if kind in SCALARS or has_declarations(kind):

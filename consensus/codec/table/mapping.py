@@ -157,6 +157,8 @@ class Table(MutableMapping[K, V]):
         row: V = self._codec.loads(row_text)
         if opens and row_text[0] in "[{":
             self._open[order] = key, row
+            if self._rows.indexes:
+                self._codec.fields.note_opened(self._rows.indexes, order, text, row)
         return row
 
     def __setitem__(self, key: K, row: V) -> None:

@@ -103,12 +103,14 @@ class Rows:
     indexes: index.Indexes = _NO_INDEXES
     """Those that were built so far. A build assigns a new dictionary; nothing else changes."""
 
-    def with_text(self, order: Order, old: str | None, new: str | None, codec: Any) -> Rows:
+    def with_text(
+        self, order: Order, old: str | None, new: str | None, codec: Any, row: Any = None
+    ) -> Rows:
         size = self.size + (new is not None) - (old is not None)
         tree = rowtree.with_text(self.tree, order, new)
         indexes = self.indexes
         if indexes and (old or new):
-            indexes = index.changed(indexes, codec.fields, order, old, new)
+            indexes = index.changed(indexes, codec.fields, order, old, new, row)
         return Rows(tree, size, self.digest + _digest(new) - _digest(old), indexes)
 
     def groups(self) -> Iterator[str]:
@@ -158,7 +160,9 @@ class Rows:
                 rows.indexes = run_steps(index.build_steps(rows.tree, self.indexes, codec.fields))
             return rows
         for order, (old, text) in changes.items():
-            rows = rows.with_text(order, old, text, codec)
+            rows = rows.with_text(
+                order, old, text, codec, opened[order][1] if rows.indexes else None
+            )
         return rows
 
 

@@ -51,12 +51,18 @@ def _changed(tree: Tree, key: Order, text: str | None) -> list[Tree]:
         end = at + (keys[at : at + 1] == (key,))
         new_keys, new = ((), ()) if text is None else ((key,), (text,))
     if new_keys != keys[at:end]:
-        keys = keys[:at] + new_keys + keys[end:]
-    children = (*children[:at], *new, *children[end:])
+        keys = _replaced(keys, at, end, new_keys)
+    children = _replaced(children, at, end, new)
     if len(keys) <= CHILDREN_MAX:
         return [(height, keys, children)] if keys else []
     half = len(keys) // 2
     return [(height, keys[:half], children[:half]), (height, keys[half:], children[half:])]
+
+
+def _replaced(items: tuple[Any, ...], start: int, end: int, new: Sequence[Any]) -> tuple[Any, ...]:
+    changed = list(items)  # joining slices would copy most items once more
+    changed[start:end] = new
+    return tuple(changed)
 
 
 def nodes_of(height: int, keys: Sequence[Order], children: Sequence[Any]) -> list[Tree]:

@@ -34,12 +34,18 @@ class _Items(ItemsView[K, V]):
     def __iter__(self) -> Iterator[tuple[K, V]]:
         return self._mapping._pairs(with_rows=True)
 
+    def __deepcopy__(self, copies: dict[int, Any]) -> ItemsView[K, V]:
+        return self._mapping.__deepcopy__(copies).items()
+
 
 class _Values(ValuesView[V]):
     _mapping: TableView[Any, V]
 
     def __iter__(self) -> Iterator[V]:
         return (row for _, row in self._mapping._pairs(with_rows=True))
+
+    def __deepcopy__(self, copies: dict[int, Any]) -> ValuesView[V]:
+        return self._mapping.__deepcopy__(copies).values()
 
 
 class TableView(Mapping[K, V]):
@@ -175,13 +181,14 @@ class TableView(Mapping[K, V]):
         return iter(self._with(_reverse=not self._reverse))
 
     def __contains__(self, key: object) -> bool:
-        self._range(counts=True)  # it checks the arguments
         order = keys.order_in(self._table._rows.tree, key)
         self._table._use(order)
-        if rowtree.find(self._table._rows.tree, order) is None:
-            return False
-        equal = {path: parts.value_part(self._value(order, path)) for path in self._equal}
-        return equal == self._equal and self._first <= self._position(order) < self._end
+        if rowtree.find(self._table._rows.tree, order) is not None:
+            equal = {path: parts.value_part(self._value(order, path)) for path in self._equal}
+            if equal == self._equal and self._first <= self._position(order) < self._end:
+                return True
+        self._range(counts=True)  # the cause may be a mistake in the arguments
+        return False
 
     def __getitem__(self, key: K) -> V:
         if key not in self:

@@ -182,7 +182,8 @@ def decode_result(result: Any, table: MethodTable) -> Any:
     """Return the value of an ``encoded_result``, or raise the error for which ``result`` stands."""
     if isinstance(result, dict) and result.keys() == {_ENCODED}:
         try:
-            return loads_columnwise(table.codec, result[_ENCODED])
+            # A page has stored texts, whose fields only this codec puts back in order.
+            return loads_columnwise(table.codec.for_rows(), result[_ENCODED])
         except InvalidValue as error:
             raise InvalidValue(
                 f"the call has run, but in its result {error}. Do not repeat the call: give this "

@@ -20,6 +20,7 @@ from consensus.codec.table import index, lookups, overlay
 from consensus.engines.local import LocalEngine
 from consensus.errors import SnapshotFailed
 from consensus.machines.adapter import adapter_of
+from consensus.machines.outcomes.results import copy_result
 from consensus.machines.queries import table_watches
 from consensus.testing.group import ReplicaGroup
 from consensus.types import Position
@@ -163,6 +164,21 @@ def test_a_malformed_cursor_raises_value_error() -> None:
     for cursor in *cursors, "", "x", "é", 3, shop.page("ann")[1] + "!":
         with pytest.raises(ValueError, match="not a cursor"):
             shop.page("ann", cursor)
+
+
+def test_the_copy_of_a_result_does_not_follow_the_table() -> None:
+    shop = filled(Shop())
+    view = shop.orders.where(customer="bob")
+    copies = copy_result([view, view.keys(), view.values(), view.items()])
+    order = shop.orders.pop(6)
+    assert [list(each) for each in copies] == [[6], [6], [order], [(6, order)]]
+
+
+def test_a_row_is_removed_from_an_index_although_its_text_differs_from_its_object() -> None:
+    shop = filled(Shop())
+    shop.place(7, Order.model_construct(customer="\ud83d\ude00"))
+    shop.place(7, Order(customer="bob"))
+    assert shop.orders.count_by("customer") == {"ann": 5, "bob": 2}
 
 
 def test_a_view_cannot_be_stored() -> None:
@@ -311,6 +327,7 @@ def test_views_arrive_as_dictionaries(is_remote: bool, caplog: pytest.LogCapture
         rows, cursor = shop.page("ann")
         assert (type(rows), list(rows)) == (dict, [5, 4])
         assert rows[5] == Order(customer="ann", tags={"red"})
+        assert list(rows[5].model_dump()) == ["customer", "paid", "due", "tags"]
         group.restart()
         assert list(shop.page("ann", cursor)[0]) == [3, 2]
         assert shop.pay_all("bob") == {6: Order(customer="bob", tags={"red"}, paid=True)}

@@ -1,0 +1,1 @@
+"""Indexes and pages of a Table, next to a second table and to another release."""
