@@ -50,11 +50,12 @@ def run_in_child(
 
 def _serve() -> None:
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # the parent handles Ctrl-C
-    function, tempfile.tempdir = pickle.load(sys.stdin.buffer)
-    directory = Path(tempfile.gettempdir())
-    threading.Thread(target=_end_with_parent, args=[os.dup(0)], daemon=True).start()
+    function, directory = pickle.load(sys.stdin.buffer)
+    tempfile.tempdir = directory
+    watcher = threading.Thread(target=_end_with_parent, args=[os.dup(0)], daemon=True)
     os.dup2(os.open(os.devnull, os.O_RDONLY), 0)  # for a program that reads its input
-    (directory / _RESULT).write_bytes(pickle.dumps(function(directory)))
+    watcher.start()
+    Path(directory, _RESULT).write_bytes(pickle.dumps(function(Path(directory))))
     sys.stdout.flush()
     os._exit(0)  # the program may have started threads
 
