@@ -19,7 +19,7 @@ import functools
 import json
 from collections import defaultdict, deque
 from collections.abc import Callable, Sequence
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from consensus.codec import cycles
 from consensus.codec.corrections import are_corrected
@@ -41,7 +41,6 @@ from consensus.codec.kinds.levels import TAG, TRAILERS, Level
 from consensus.codec.pieces import no_garbage_collection
 from consensus.codec.plain import LARGE_CHARACTERS, SCALARS, dumps_scalar, plain_text
 from consensus.codec.reading import decoding
-from consensus.codec.reading.fields import FieldReader
 from consensus.codec.reading.readers import Reader
 from consensus.codec.references import ReadObjects, References
 from consensus.codec.table.mapping import Table, encoded_rows
@@ -49,6 +48,9 @@ from consensus.codec.table.rows import Rows
 from consensus.codec.writing.deep import DeepWalk, write_deep
 from consensus.codec.writing.selection import Writers
 from consensus.codec.writing.walk import CyclicRow, quote
+
+if TYPE_CHECKING:
+    from consensus.codec.table.index import TextReader
 
 SETS: Final = (set, frozenset)
 
@@ -116,8 +118,10 @@ class ValueCodec:
         return codec
 
     @functools.cached_property
-    def fields(self) -> FieldReader:
+    def fields(self) -> TextReader:
         """Reads single fields from the texts of rows."""
+        from consensus.codec.reading.fields import FieldReader  # a client does not need it
+
         return FieldReader(self)
 
     def rows_of(self, table: Table[Any, Any]) -> Rows:

@@ -41,6 +41,10 @@ class Index(NamedTuple):
     """The number of rows for each combination of kinds that their fields have."""
     is_declared: bool = False
 
+    def emptied(self) -> Index:
+        """Return the same index without rows."""
+        return Index(is_declared=self.is_declared)
+
     def moved(self, old: Entry | None, new: Entry | None) -> Index:
         """Return the index in which a row has another entry. None stands for no row."""
         if old == new:
@@ -72,11 +76,6 @@ def declared(indexes: Any) -> Indexes:
         raise TypeError('indexes must be a list, such as ["customer", ("status", "due")]')
     names = ([each] if isinstance(each, str) else each for each in indexes)
     return dict.fromkeys(map(paths_of, names), Index(is_declared=True))
-
-
-def emptied(indexes: Indexes) -> Indexes:
-    """Return the same indexes without rows."""
-    return {fields: Index(is_declared=each.is_declared) for fields, each in indexes.items()}
 
 
 def changed(

@@ -20,19 +20,21 @@ from collections.abc import (
 )
 from contextvars import Context
 from itertools import islice
-from typing import Any, Final, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 
 from consensus.codec.corrections import are_corrected
 from consensus.codec.current import CURRENT, TableUser
-from consensus.codec.table import index, keys, rowtree
+from consensus.codec.table import keys, rowtree
 from consensus.codec.table.keys import HIGHEST, LOWEST, order_in, order_of
-from consensus.codec.table.overlay import Overlay
 from consensus.codec.table.parts import Fields
 from consensus.codec.table.reads import EVERYTHING, note_read
 from consensus.codec.table.rows import SEPARATOR, UNWRITTEN, RowCodec, RowGroup, Rows
 from consensus.codec.table.rowtree import Order
 from consensus.codec.table.view import TableView
 from consensus.runtime.logs import get_logger
+
+if TYPE_CHECKING:
+    from consensus.codec.table.overlay import Overlay
 
 log = get_logger("consensus.methods")
 
@@ -134,6 +136,8 @@ class Table(MutableMapping[K, V]):
             self._open[order] = self._open.get(order, (key,))[0], row
         self._rows = Rows.of_texts(sorted(self._open), [UNWRITTEN] * len(self._open), 0)
         if indexes is not None:
+            from consensus.codec.table import index  # a client does not need it
+
             self._rows.indexes = index.declared(indexes)
         if (running := CURRENT.get()) is not None and running.may_change:
             self._join(running)
@@ -271,7 +275,8 @@ class Table(MutableMapping[K, V]):
     def clear(self) -> None:
         """Remove all rows."""
         self._use_to_change(LOWEST)
-        self._rows = Rows(indexes=index.emptied(self._rows.indexes))
+        indexes = {fields: each.emptied() for fields, each in self._rows.indexes.items()}
+        self._rows = Rows(indexes=indexes)
         self._open, self._overlay = {}, None
 
     def __copy__(self) -> Self:

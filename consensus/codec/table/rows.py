@@ -23,15 +23,18 @@ from collections.abc import (
     Sequence,
 )
 from itertools import islice
-from typing import Any, Final, Protocol
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 import attrs
 
 from consensus.codec.pieces import nests_deeper
-from consensus.codec.table import index, rowtree
+from consensus.codec.table import rowtree
 from consensus.codec.table.keys import order_of
 from consensus.codec.table.rowtree import Order, Tree
 from consensus.statemachine import run_steps
+
+if TYPE_CHECKING:
+    from consensus.codec.table.index import Indexes, TextReader
 
 ROW_DEPTH_MAX: Final = 100
 GROUP_CHARACTERS: Final = 16 * 1024
@@ -42,14 +45,14 @@ SEPARATOR: Final = "\n"
 _GRAPH_ROW: Final = SEPARATOR + GRAPH_START
 UNWRITTEN: Final = ""
 """The text of a row that exists only as an object so far."""
-_NO_INDEXES: Final[index.Indexes] = {}
+_NO_INDEXES: Final[Indexes] = {}
 
 
 class RowCodec(Protocol):
     """The part of ``ValueCodec`` that tables use."""
 
     @property
-    def fields(self) -> index.TextReader: ...
+    def fields(self) -> TextReader: ...
     def dumps(self, value: Any) -> str: ...
     def row_texts(self, row: Any) -> tuple[str, str, Sequence[str] | None]: ...
     def loads(self, text: str) -> Any: ...
@@ -100,7 +103,7 @@ class Rows:
     size: int = 0
     digest: int = 0
     """The sum of the hashes of all texts."""
-    indexes: index.Indexes = _NO_INDEXES
+    indexes: Indexes = _NO_INDEXES
     """Those that were built so far. A build assigns a new dictionary; nothing else changes."""
 
     def with_text(
@@ -110,6 +113,8 @@ class Rows:
         tree = rowtree.with_text(self.tree, order, new)
         indexes = self.indexes
         if indexes and (old or new):
+            from consensus.codec.table import index  # a client does not need it
+
             indexes = index.changed(indexes, codec.fields, order, old, new, row)
         return Rows(tree, size, self.digest + _digest(new) - _digest(old), indexes)
 
@@ -157,6 +162,8 @@ class Rows:
             orders = sorted(changes)
             rows = Rows.of_texts(orders, [changes[order][1] for order in orders])
             if self.indexes:
+                from consensus.codec.table import index
+
                 rows.indexes = run_steps(index.build_steps(rows.tree, self.indexes, codec.fields))
             return rows
         for order, (old, text) in changes.items():

@@ -1,4 +1,7 @@
-"""``TableView``: the rows of a table that have certain values, in the order of some fields."""
+"""``TableView``: the rows of a table that have certain values, in the order of some fields.
+
+A client uses no view, so the modules that do the work are imported at their first use.
+"""
 
 from __future__ import annotations
 
@@ -6,16 +9,18 @@ import copy
 import sys
 from collections.abc import ItemsView, Iterator, Mapping, ValuesView
 from itertools import chain, islice
-from typing import Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from consensus.codec.current import is_in_query
-from consensus.codec.table import cursors, keys, lookups, parts, rowtree
+from consensus.codec.table import keys, parts, rowtree
 from consensus.codec.table.keys import HIGHEST, LOWEST
 from consensus.codec.table.parts import NONE, UNORDERED, Entry, FieldPath, Fields, Kind
-from consensus.codec.table.probes import value_in
 from consensus.codec.table.reads import EVERYTHING, ViewRead, note_read
 from consensus.codec.table.rows import SEPARATOR
 from consensus.codec.table.rowtree import Order, Tree
+
+if TYPE_CHECKING:
+    from consensus.codec.table.lookups import Source
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -59,8 +64,8 @@ class TableView(Mapping[K, V]):
     values besides None and none of them is of the wanted kind.
     """
 
-    def __init__(self, table: lookups.Source) -> None:
-        self._table = table
+    def __init__(self, table: Any) -> None:
+        self._table: Source = table
         self._equal: dict[FieldPath, Entry] = {}
         """The part that each of these fields must have."""
         self._ordered: Fields = ()
@@ -139,6 +144,8 @@ class TableView(Mapping[K, V]):
         Raises:
             ValueError: ``after`` is not a cursor, or ``limit`` is not positive.
         """
+        from consensus.codec.table import cursors
+
         if not isinstance(limit, int) or limit < 1:
             raise ValueError("the limit of a page must be a whole number, and at least 1")
         view = self
@@ -229,6 +236,8 @@ class TableView(Mapping[K, V]):
 
     def _range(self, *, counts: bool = False) -> tuple[Tree, Entry, Entry]:
         """Check the arguments, and return a tree with the limits of the view in it."""
+        from consensus.codec.table import lookups
+
         table, equal, ordered = self._table, self._equal, self._ordered
         table._use(_NO_KEYS, is_range=True)
         try:
@@ -285,8 +294,10 @@ class TableView(Mapping[K, V]):
         return codec.loads(text.partition(SEPARATOR)[0]) if text else self._table._open[order][0]
 
     def _value(self, order: Order, path: FieldPath) -> Any:
+        from consensus.codec.table import lookups, probes
+
         if opened := self._table._open.get(order):
-            return value_in(opened[1], path)
+            return probes.value_in(opened[1], path)
         return lookups.reader_of(self._table).value(self._text(order), path)
 
     def _position(self, order: Order) -> Entry:

@@ -7,7 +7,6 @@ from typing import Any, ClassVar, Final
 
 from consensus.codec import Table
 from consensus.codec.kinds.records import with_stored_names
-from consensus.codec.table.lookups import declare_steps
 from consensus.codec.table.mapping import declared_indexes
 from consensus.codec.table.parts import Fields
 from consensus.machines.state.attributes import attributes_of
@@ -54,14 +53,14 @@ class MachineIndexes:
         """Build the declared indexes of the tables that commands have assigned to attributes."""
         for name, indexes in self.declared.items():
             if type(table := getattr(self._machine, name, None)) is Table:
-                yield from declare_steps(table, indexes)
+                yield from _declare_steps(table, indexes)
 
     def steps_for(self, state: Any) -> Steps[None]:
         """Build the declared indexes of a decoded snapshot."""
         if isinstance(state, Mapping):
             for name, indexes in with_stored_names(type(self._machine), self.declared).items():
                 if type(table := state.get(name, None)) is Table:
-                    yield from declare_steps(table, indexes)
+                    yield from _declare_steps(table, indexes)
 
     def note_build(self, table: object, fields: Fields, seconds: float) -> None:
         """Log the declaration that would have saved a call from building an index."""
@@ -86,3 +85,9 @@ class MachineIndexes:
             machine=type(self._machine).__name__,
             seconds=round(seconds, 3),
         )
+
+
+def _declare_steps(table: Table[Any, Any], indexes: list[Fields]) -> Steps[None]:
+    from consensus.codec.table.lookups import declare_steps  # a client does not need it
+
+    return declare_steps(table, indexes)
