@@ -82,7 +82,7 @@ class FieldReader:
             for path in fields:
                 value = row
                 for name in path:
-                    kind: type = type(value)
+                    kind: Any = type(value)
                     if not self._is_copied(kind, name):
                         return []
                     value = getattr(value, name, _UNKNOWN)

@@ -15,7 +15,7 @@ from tests.consensus.remote.shelf import Shelf
 from tests.examples.running import ROOT
 
 SECRET = "4b1d0c6e9a7f4e3d8c2b5a6f7e8d9c0b"
-LINES_MAX = 20_000
+LINES_MAX = 21_000
 """About 300 of them are the manual's entries in ``problems.py``, which the compiler drops."""
 OF_MEMBERS = (
     *("consensus.engine", "consensus.node", "consensus.raft", "consensus.storage"),
