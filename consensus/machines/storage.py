@@ -7,7 +7,6 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from consensus.codec.current import CURRENT
 from consensus.errors import SnapshotFailed
 from consensus.statemachine import (
     Hashes,
@@ -56,7 +55,7 @@ class StateStorage:
         """Raise ``TypeError`` if the beginning of a snapshot cannot be written."""
 
     def check_completely(self) -> None:
-        """Raise ``TypeError`` or ``SnapshotFailed`` if a migration leaves no storable state."""
+        """Raise ``TypeError`` or ``SnapshotFailed`` if a snapshot cannot be written."""
 
     def remember_initial_state(self) -> None:
         """Let ``reset`` return the machine to its current state."""
@@ -98,9 +97,6 @@ class MemoryStorage(StateStorage):
                 raise TypeError(str(error)) from None
 
     def check_completely(self) -> None:
-        if (running := CURRENT.get()) is not None and running.tables is not None:
-            with contextlib.suppress(Exception):  # the snapshot reports it, with the path
-                running.tables.close()
         run_steps(digest_steps(self._adapter.trial_snapshot()))
 
     def remember_initial_state(self) -> None:

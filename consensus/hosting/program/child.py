@@ -12,7 +12,7 @@ import tempfile
 import threading
 from collections.abc import Callable
 from pathlib import Path
-from typing import Final, TypeVar, cast
+from typing import Any, Final, TypeVar, cast
 
 T = TypeVar("T")
 
@@ -23,7 +23,7 @@ _RESULT: Final = "result.pickle"
 def run_in_child(
     function: Callable[[Path], T],
     time_limit_s: float,
-    start: Callable[..., subprocess.Popen[bytes]] = subprocess.Popen,
+    start: Callable[..., subprocess.Popen[Any]] = subprocess.Popen,
     scratch: Path | None = None,
 ) -> T:
     """Return the result of a function that can be pickled. ``start`` creates the process.

@@ -133,6 +133,7 @@ def _run_atomically(machine: Any, name: str) -> None:
 
     def run(_: Any) -> None:
         getattr(machine, name)()
+        adapter.state.close_rows()
         try:
             adapter.storage.check_completely()
         except (SnapshotFailed, TypeError) as error:  # the latter at the beginning of a state

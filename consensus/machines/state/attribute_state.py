@@ -174,6 +174,12 @@ class AttributeState:
         if found:
             self.change(completion.complete_models, found)
 
+    def close_rows(self) -> None:
+        """Encode the rows that the running migration has used, once for all that follows."""
+        if (running := RUNNING.get()) and running.tables and running.machine is self._machine:
+            with contextlib.suppress(Exception):  # a snapshot reports it, with the path
+                running.tables.close()
+
     def change_atomically(
         self, machine: Any, function: Callable[..., Any], arguments: dict[str, Any]
     ) -> Any:
