@@ -36,8 +36,6 @@ READING = re.compile(
     r"(starts|ends)with|r?(partition|split|find)|replace|remove(pre|suf)fix|search|(full)?match|sub"
 )
 MAY_READ = {
-    "consensus/hosting/program/compatibility.py": "pending",
-    "consensus/group/program/compatibility.py": "pending",
     "consensus/runtime/reasons.py": "the texts of members of release 0.6",
     "consensus/calls/channels.py": "Python's texts",
     "consensus/machines/calls/arguments.py": "the texts of a user's class",

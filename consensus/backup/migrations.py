@@ -26,6 +26,7 @@ from consensus.machines.state.attributes import attributes_of
 from consensus.machines.state.machine_record import FILE_NAME
 from consensus.machines.state.stored_rows import as_texts, classes_to_decode, replace_groups
 from consensus.machines.storage import ReplaceState
+from consensus.problems import cause_of
 from consensus.runtime.concurrency.threads import Flag, start_thread
 from consensus.runtime.progress import COPYING, MIGRATING, WorkProgress
 from consensus.statemachine import StateMachine, StateSnapshot, Steps, read_chunks, run_steps
@@ -251,7 +252,7 @@ async def _migrate(node: ReplayNode, progress: WorkProgress) -> MigrationTrial:
             with progress.step(MIGRATING, partial(_used_rows, node.group.router)):
                 await node.apply_entries([entry])
         except Halted as error:  # members would halt, or vote about the error
-            problems = _problems(node.group.router) or [node.logged_halt_reason or str(error)]
+            problems = _problems(node.group.router) or [node.logged_halt_reason or cause_of(error)]
             return MigrationTrial(problems, is_complete=False)
         previous = command
     return MigrationTrial(_problems(node.group.router), not admission.needs_migration())

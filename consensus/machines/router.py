@@ -44,14 +44,18 @@ _PLAIN_METHOD_AT_END: Final = re.compile(rb',"method":"\w+"\}\Z')
 SectionReader = Callable[[Iterable[bytes]], Steps[None]]
 
 
-def missing_machine(name: str) -> str:
-    """Return the message for a machine that the group has and this program lacks."""
+def missing_machine_parts(name: str) -> tuple[str, str]:
+    """Return the cause and the remedy for a machine that the group has and this program lacks."""
     return (
-        f"the group has a machine {name!r} that this program does not have. Check that this "
-        f'member runs the group\'s program. A renamed machine keeps name="{name}". Only if the '
-        "machine was removed on purpose, discard its "
-        f'state with skip_calls=["{name}"] (--skip-call {name}) on every member'
+        f"the group has a machine {name!r} that this program does not have",
+        "Check that this member runs the group's program. A renamed machine keeps "
+        f'name="{name}". Only if the machine was removed on purpose, discard its state with '
+        f'skip_calls=["{name}"] (--skip-call {name}) on every member',
     )
+
+
+def _missing_machine(name: str) -> str:
+    return ". ".join(missing_machine_parts(name))
 
 
 def _read_state(
@@ -153,7 +157,7 @@ class Router:
                         f'Use another name, or declare renamed_from="{classes[-1]}" in the class'
                     )
             elif name not in self.skipped:
-                raise StorageError(missing_machine(name))
+                raise StorageError(_missing_machine(name))
 
     def write_record(self, record: MachineRecord) -> None:
         """Record the machines."""
@@ -247,7 +251,7 @@ class Router:
             return (yield from self.adapters[name].apply_steps(entries))
         if name in self.skipped:
             return [refusal_result(f"skipped: there is no machine {name!r}")] * len(entries)
-        raise UnknownCall(missing_machine(name))
+        raise UnknownCall(_missing_machine(name))
 
     def snapshot(
         self, extra: Mapping[str, StateSnapshot] | None = None, omitted: Collection[str] = ()
@@ -284,7 +288,7 @@ class Router:
             elif extra and name in extra:
                 yield from extra[name](section.chunks)
             elif section.used and name not in self.skipped:
-                raise UnknownCall(missing_machine(name))
+                raise UnknownCall(_missing_machine(name))
             for _ in section.chunks:
                 yield None
 

@@ -59,7 +59,7 @@ from consensus.machines.calls.encoding import decode_call
 from consensus.machines.commands.versions import PREFIX, missing_version
 from consensus.machines.labels import label_of
 from consensus.machines.method_adapter import MethodAdapter
-from consensus.machines.router import PROGRAM, Router, SectionReader, missing_machine
+from consensus.machines.router import PROGRAM, Router, SectionReader, missing_machine_parts
 from consensus.machines.state.attributes import renamed_attributes
 from consensus.machines.state.frames import read_sections
 from consensus.machines.state.progress import with_progress
@@ -415,8 +415,7 @@ def _retyped_attributes(
 
 
 def _lacks_machine(name: str) -> Change:
-    text, _, remedy = missing_machine(name).partition(". ")
-    return Change(text, remedy)
+    return Change(*missing_machine_parts(name))
 
 
 class _Place:

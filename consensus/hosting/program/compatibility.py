@@ -35,6 +35,7 @@ from consensus.machines.router import Router, SingleRouter
 from consensus.machines.source.command_code import command_code_of
 from consensus.machines.source.sources import source_files
 from consensus.machines.state.machine_record import MachineRecord
+from consensus.problems import cause_of
 from consensus.remote.client import SyncClient
 from consensus.runtime.progress import FETCHING, LOADING, WorkProgress
 from consensus.statemachine import StateMachine, StateSnapshot
@@ -141,22 +142,17 @@ def _check_migrations(
     try:
         trial = try_migrations(machine, backup, skip_calls, snapshots=snapshots, progress=progress)
     except ConsensusError as error:
-        text = f"the migrations could not be tried: {_cause(str(error))}"
+        text = f"the migrations could not be tried: {cause_of(error)}"
         findings.add(Change(text, "Try them in a group that is restored from a backup"), "")
         findings.lacks_trial = True
         return
-    causes = [_cause(problem) for problem in trial.problems]
+    causes = [cause_of(problem) for problem in trial.problems]
     if findings.changes_label and not trial.is_complete:
         first = "a switch would not finish: this program cannot migrate a copy of the data."
         raise IncompatibleProgram("\n- ".join([first, *causes]))
     for cause in causes:
         change = Change(f"in a copy of the data, {cause}", "The members would report that error")
         findings.add(change, "")
-
-
-def _cause(message: str) -> str:
-    """Return the first sentence. The others are advice for the operator of a running member."""
-    return message.partition(". ")[0]
 
 
 def _try_loading(findings: Findings) -> None:
