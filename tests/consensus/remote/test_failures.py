@@ -9,8 +9,10 @@ from click.testing import CliRunner
 
 from consensus import MethodMachine, SyncClient, command
 from consensus.cli.app import main
-from consensus.errors import ConsensusError
+from consensus.errors import ConsensusError, InvalidCommand
 from consensus.launcher.ports import free_addresses
+from consensus.remote import wire
+from consensus.runtime.reasons import UNCONVERTED_DICT
 from tests.waiting import wait_until_sync
 
 SECRET = "the secret of this test group"
@@ -105,3 +107,11 @@ def test_a_group_that_is_down_is_deployed_behind_a_balancer(handle, tmp_path):
         result = deploy(address, tmp_path / "deployed")
     assert (result.exit_code, (tmp_path / "deployed").exists()) == (3, True), result.output
     assert "secret" not in result.output
+
+
+def test_the_facts_of_a_refusal_reach_the_client():
+    refusal = InvalidCommand("any words")
+    refusal.reason = UNCONVERTED_DICT
+    assert wire.decode_error(wire.encode_error(refusal)[1]).reason == UNCONVERTED_DICT
+    failure = wire.decode_error(wire.encode_failure(KeyError("a")))
+    assert failure._failed == {"error": "KeyError", "message": "'a'"}
