@@ -7,21 +7,13 @@ The cost of a call therefore grows with the state.
 from __future__ import annotations
 
 import contextlib
-import datetime
-import os
-import random
 import reprlib
-import secrets
-import socket
-import sys
-import time
-import uuid
 import zlib
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from contextvars import copy_context
-from types import FrameType
 from typing import Any, Final
 
+from consensus.group.checks.clocks import watch_calls
 from consensus.group.checks.hashing import complete_steps
 from consensus.group.checks.problems import ReportProblem
 from consensus.machines.adapter import Adapter, adapter_of
@@ -30,33 +22,13 @@ from consensus.machines.calls.signatures import Method
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.outcomes.results import ErrorResult, dump_result
 from consensus.machines.running import RunningCommand
-from consensus.machines.source.code import is_own_code
 from consensus.machines.state.attributes import copy_state, put_back
 from consensus.problems import Code, Problem
 from consensus.statemachine import run_steps
 
-_NOW: Final = "use context.now() or context.time()"
-_RANDOM: Final = "use context.random() or context.uuid4()"
-_ARGUMENT: Final = "pass the value as an argument"
-_FUNCTIONS: Final[Mapping[str, list[Any]]] = {
-    _NOW: [
-        *(time.time, time.time_ns, datetime.date.today),
-        *(datetime.datetime.now, datetime.datetime.utcnow, datetime.datetime.today),
-    ],
-    _RANDOM: [uuid.uuid1, uuid.uuid4, random.random, random.getrandbits],
-    _ARGUMENT: [
-        *(os.urandom, os.getpid, socket.gethostname),
-        *(secrets.token_bytes, secrets.token_hex, secrets.token_urlsafe),
-    ],
-}
-"""Functions whose results differ between members, also where two runs in a row agree."""
-_ADVICE: Final = {
-    getattr(each, "__code__", each): advice
-    for advice, functions in _FUNCTIONS.items()
-    for each in functions
-}
-_GLOBAL_GENERATOR: Final = random.random.__self__  # type: ignore[attr-defined]
-
+RAISED_AFTER_CHANGE: Final = (
+    "raised after it had changed {}: raise before the first change, or use @command(atomic=True)"
+)
 
 Trace = Callable[[int, str, int, int], None]
 """Receives the index and name of a command, and checksums of the state before and after it."""
@@ -76,22 +48,19 @@ def run_command(
     shown = ", ".join(f"{name}={_short_text(value)}" for name, value in arguments.items())
     before = hashes_of(adapter)
     copy_hashes, copy_outcome = _run_on_copy(adapter, running, call)
-    with _watch_calls(type(adapter.machine)) as mistakes:
+    with watch_calls(type(adapter.machine)) as mistakes:
         result = adapter.commands.run(running, method, arguments, call)
     after = hashes_of(adapter)
     name = f"{type(adapter.machine).__name__}.{method.name}"
     if before and after:
         checksums = [zlib.crc32(b"".join(each.values())) for each in (before, after)]
         trace(running.entry.index, name, *checksums)
-    if names := _differing(after, copy_hashes):
+    if names := differing_parts(after, copy_hashes):
         mistakes.append(f"is not deterministic: two runs left different values in {names}")
     elif copy_outcome != _outcome(adapter, running, result):
         mistakes.append("is not deterministic: two runs had different results or events")
-    if type(result) is ErrorResult and (names := _differing(before, after)):
-        mistakes.append(
-            f"raised after it had changed {names}: raise before the first change, or use "
-            "@command(atomic=True)"
-        )
+    if type(result) is ErrorResult and (names := differing_parts(before, after)):
+        mistakes.append(RAISED_AFTER_CHANGE.format(names))
     if not mistakes:
         return result
     mistake = f"at index {running.entry.index} {mistakes[0]}"
@@ -116,7 +85,7 @@ def run_query(
     try:
         return run()
     finally:
-        if names := _differing(before, hashes_of(adapter)):
+        if names := differing_parts(before, hashes_of(adapter)):
             name = f"{type(adapter.machine).__name__}.{method.name}"
             mistake = f"{name} is a query, but changed {names}"
             report(f"mistake in {method.name}", Problem(Code.RULE_BROKEN, mistake, [name]))
@@ -150,32 +119,9 @@ def _outcome(adapter: MethodAdapter, running: RunningCommand, result: Any) -> An
     return type(result) is ErrorResult or dump_result(result, adapter.table.codec), running.events
 
 
-def _differing(one: Mapping[str, bytes] | None, other: Mapping[str, bytes] | None) -> str:
+def differing_parts(one: Mapping[str, bytes] | None, other: Mapping[str, bytes] | None) -> str:
+    """Return the names of the attributes whose hashes differ."""
     if one is None or other is None:
         return ""
     names = sorted({name for name, _ in one.items() ^ other.items()})
     return ", ".join(name or "the state" for name in names)
-
-
-@contextlib.contextmanager
-def _watch_calls(machine: type) -> Iterator[list[str]]:
-    """Collect the program's calls of clocks and random numbers, unless a profiler runs."""
-    mistakes: list[str] = []
-
-    def watch(frame: FrameType, event: str, function: Any) -> None:
-        caller, advice, name = frame.f_back, None, frame.f_code.co_name
-        if event == "c_call":
-            caller, advice, name = frame, _ADVICE.get(function), function.__name__
-        elif event == "call":
-            advice = _ADVICE.get(frame.f_code)
-            if frame.f_globals is vars(random) and frame.f_locals.get("self") is _GLOBAL_GENERATOR:
-                advice = _RANDOM
-        if advice and caller and is_own_code(caller.f_globals, machine):
-            place = f"{caller.f_code.co_filename}:{caller.f_lineno}"
-            mistakes.append(f"is not deterministic: it called {name}() at {place}; {advice}")
-
-    with contextlib.ExitStack() as stack:
-        if sys.getprofile() is None:
-            stack.callback(sys.setprofile, None)
-            sys.setprofile(watch)
-        yield mistakes

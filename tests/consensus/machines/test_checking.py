@@ -2,18 +2,57 @@
 
 import collections
 import datetime
+import email.utils
+import gzip
 import itertools
 import logging
 import random
 import time
 import uuid
 
+import pydantic
 import pytest
 
 from consensus import MethodMachine, Node, Refused, command, context, proxy, query
 from consensus.engines.local import LocalEngine
 from statemachines import Locks
 
+
+class Invoice(pydantic.BaseModel):
+    day: datetime.date = pydantic.Field(default_factory=datetime.date.today)
+
+
+class Folder(pydantic.BaseModel):
+    invoices: list[Invoice]
+
+
+DAY = datetime.date(2020, 1, 1)
+EARLIER = Invoice()
+READERS = [
+    ("monotonic", lambda: time.monotonic()),
+    ("perf_counter_ns", lambda: time.perf_counter_ns()),
+    ("strftime", lambda: time.strftime("%Y")),
+    ("gmtime", lambda: time.gmtime()),
+    ("localtime", lambda: time.localtime()),
+    ("ctime", lambda: time.ctime()),
+    ("formatdate", lambda: email.utils.formatdate()),
+    ("compress", lambda: gzip.compress(b"", mtime=None)),
+    ("today", lambda: Invoice()),
+    ("today", lambda: Invoice.model_validate_json("{}")),
+    ("today", lambda: Folder(invoices=[{}])),
+    ("today", lambda: pydantic.TypeAdapter(list[Invoice]).validate_python([{}])),
+]
+CONVERTERS = [
+    lambda: time.strftime("%Y", time.gmtime(0)),
+    lambda: time.ctime(*[0]),
+    lambda: email.utils.formatdate(0),
+    lambda: gzip.compress(b"", mtime=0),
+    lambda: Invoice(day=DAY),
+    lambda: Folder(invoices=[EARLIER]),
+    lambda: Folder(invoices=iter([EARLIER])),
+    lambda: Invoice.model_validate(EARLIER),
+    lambda: EARLIER.model_copy(),
+]
 NUMBERS = itertools.count()
 SOURCES = {
     "time": lambda: int(time.time() / 1e6),
@@ -37,6 +76,14 @@ class Orders(MethodMachine):
         self.orders["a"].append(SOURCES[source]())
         context.emit(source)
         return len(self.orders["a"])
+
+    @command
+    def read(self, number):
+        READERS[number][1]()
+
+    @command
+    def convert(self, number):
+        CONVERTERS[number]()
 
     @command
     def number(self):
@@ -68,6 +115,20 @@ async def test_a_clock_or_random_number_is_named_with_its_line(node, source):
     with pytest.raises(AssertionError, match=expected):
         await proxy(node, Orders).add.aio(source)
     assert node.status().problems[0].startswith("Orders.add at index 1 is not deterministic")
+
+
+@pytest.mark.parametrize("number", range(len(READERS)))
+async def test_each_reader_of_a_clock_is_named_with_its_line(node, number):
+    name, reader = READERS[number]
+    place = f"test_checking.py:{reader.__code__.co_firstlineno};"
+    with pytest.raises(AssertionError, match=rf"it called {name}\(\) at .*{place}"):
+        await proxy(node, Orders).read.aio(number)
+
+
+async def test_a_time_that_is_given_is_no_mistake(node):
+    for number in range(len(CONVERTERS)):
+        await proxy(node, Orders).convert.aio(number)
+    assert not node.status().problems
 
 
 @pytest.mark.parametrize(
