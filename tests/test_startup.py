@@ -72,6 +72,26 @@ def test_help_does_not_load_the_server() -> None:
     assert not imported_by("-m", "kvstore.cli.server", "--help") & (HEAVY | {"kvstore.server"})
 
 
+def test_help_of_raftyard_loads_no_command() -> None:
+    modules = imported_by("-m", "consensus.cli", "--help")
+    assert not modules & (HEAVY | {"asyncio", "attrs", "statemachines"})
+
+
+@pytest.mark.slow
+def test_commands_of_a_client_load_nothing_of_a_member() -> None:
+    modules = imported_by("-c", "import consensus.cli.calls, consensus.cli.status")
+    parts = "engine", "engines", "group.node", "hosting", "node", "raft", "settings", "storage"
+    assert not modules & (HEAVY | {f"consensus.{part}" for part in parts})
+
+
+@pytest.mark.slow
+def test_a_member_loads_rich_only_if_its_program_uses_it() -> None:
+    start = "import consensus.cli.serve as serve; serve.log_to_stdout()"
+    assert imported_by("-c", start) & HEAVY == {"uvicorn"}
+    draw = "structlog.dev.rich_traceback(sys.stdout, (ValueError, ValueError(), None))"
+    assert "rich" in imported_by("-c", f"{start}; import structlog, sys; {draw}")
+
+
 @pytest.mark.slow
 def test_server_is_ready_without_heavy_modules(server: tuple[str, Path]) -> None:
     before, after = map(imported, server[1].read_text().split(READY))

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import functools
-from importlib.metadata import entry_points
-from typing import Any, Final, cast
+from typing import TYPE_CHECKING, Any, Final, cast
 
 import click
 
@@ -14,6 +13,9 @@ from consensus.cli.output import protect_streams
 from consensus.errors import ChangeRefused, ConsensusError, OutcomeUnknown
 from consensus.runtime.commands import LazyCommands
 from consensus.runtime.extras import MissingExtra, needs_extra
+
+if TYPE_CHECKING:
+    from importlib.metadata import EntryPoints
 
 COMMANDS: Final = {
     "activate": "consensus.cli.operations:activate",
@@ -43,8 +45,44 @@ COMMANDS: Final = {
     "transfer-leadership": "consensus.cli.operations:transfer_leadership",
 }
 
+SUMMARIES: Final = {
+    "activate": "Activate the version that each machine declares, and run its migrations.",
+    "backup": "Save, inspect and restore backups.",
+    "bench": "Measure the rate and the latency of a command or query.",
+    "call": "Run a command of the served machine and print its result as JSON.",
+    "check": "Check whether a program can use stored data, and how to deploy it.",
+    "console": "Show a group in the browser: members, problems, charts, log, state and calls.",
+    "consumer": "List, move and remove the named consumers of events.",
+    "consumers": "List the named consumers, with the events that they have not handled.",
+    "correct-time": "Set the group's time back to the wall clocks of a majority.",
+    "credential": "Print a credential that applications use instead of the secret.",
+    "dev": "Run three members and the console on this host, for development.",
+    "diff": "Show the first values that differ between the members at --endpoints.",
+    "health": "Check each member.",
+    "label": "Print the label of a program.",
+    "log": "List the commands in a member's log: index, time, command and arguments.",
+    "member": "Change the members of a served group (native engine).",
+    "query": "Run a query of the served machine and print its result as JSON.",
+    "serve": "Run one member of a group that replicates a state machine.",
+    "skip": "Let the group continue without the command at INDEX.",
+    "snapshot": "Let the member NAME write a snapshot and shorten its log.",
+    "sql": "Run SQL on a served database.",
+    "state": "Print the state of a running group, or of a data directory, as JSON.",
+    "status": "Show the members, problems, backups, timers and consumers of the group.",
+    "switch": "Deploy a program: `raftyard switch --machine shop:Shop -- ./deploy.sh`.",
+    "timers": "List the failing timers, and the pending ones in the order of their next runs.",
+    "transfer-leadership": "Make NAME the leader, or else any other voter.",
+}
+"""The first sentence of the help of each command, so that ``--help`` imports none of them."""
+
 COMMANDS_GROUP: Final = "raftyard.commands"
 """The group of entry points by which other packages add a ``click.Command``."""
+
+
+def _added_commands() -> EntryPoints:
+    from importlib import metadata  # it is slow to import, and the usual commands do not need it
+
+    return metadata.entry_points(group=COMMANDS_GROUP)
 
 
 class _Commands(click.Group):
@@ -56,7 +94,16 @@ class _Commands(click.Group):
         return super().main(*args, **options)
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        return sorted({*self.commands, *entry_points(group=COMMANDS_GROUP).names})
+        return sorted({*self.commands, *_added_commands().names})
+
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        listing = click.Group()
+        for name in self.list_commands(ctx):
+            if name in SUMMARIES:
+                listing.add_command(click.Command(name, help=SUMMARIES[name]))
+            elif command := self.get_command(ctx, name):
+                listing.add_command(command, name)
+        listing.format_commands(ctx, formatter)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         if cmd_name in self.commands:
@@ -65,7 +112,7 @@ class _Commands(click.Group):
                     return self.commands[cmd_name]
             except MissingExtra as error:
                 fail(error)
-        for entry in entry_points(group=COMMANDS_GROUP, name=cmd_name):
+        for entry in _added_commands().select(name=cmd_name):
             try:
                 return cast(click.Command, entry.load())
             except Exception as error:

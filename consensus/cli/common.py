@@ -5,15 +5,15 @@ from __future__ import annotations
 import functools
 import sys
 from collections.abc import Callable, Mapping
-from typing import Any, Final, NoReturn
+from typing import Any, Final, NoReturn, TypeVar
 
 import click
 
-from consensus.cli.flags import read_secret
+from consensus.cli.secret_files import read_secret
 from consensus.errors import ConsensusError
-from consensus.node.node import PROPOSE_TIMEOUT_S
-from consensus.remote.client import SyncClient
-from consensus.statemachine import T
+from consensus.runtime.timeouts import PROPOSE_TIMEOUT_S
+
+T = TypeVar("T")
 
 DEFAULT_CLIENT_URL: Final = "http://localhost:2379"
 EXIT_FAILED: Final = 1
@@ -43,6 +43,8 @@ def with_client(function: Callable[..., None]) -> Callable[..., None]:
 
     @functools.wraps(function)
     def command(**options: Any) -> None:
+        from consensus.remote.client import SyncClient  # --help and serve start without it
+
         with connector(SyncClient, options)() as client:
             for name in ("endpoints", "timeout", *_TLS_OPTIONS):
                 del options[name.replace("-", "_")]

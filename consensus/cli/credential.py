@@ -6,7 +6,7 @@ from typing import Literal
 
 import click
 
-from consensus.cli.flags import read_secret
+from consensus.cli.secret_files import read_secret
 from consensus.errors import ConfigError
 from consensus.runtime.security.credentials import RIGHTS, create_credential
 

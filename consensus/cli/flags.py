@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any, Final
 from urllib.parse import urlsplit
 
+from consensus.cli.secret_files import read_file
 from consensus.errors import ConfigError
 from consensus.runtime.net.addresses import split_members
 from consensus.runtime.security.certificates import Certificates
@@ -131,7 +132,7 @@ def _engine_options(flags: Flags, certificates: Certificates) -> dict[str, Any]:
     }
     password_file = flags["peer-password-file"]
     if flags["engine"] == "pysyncobj":
-        password = password_file and _read_file(password_file, "--peer-password-file").decode()
+        password = password_file and read_file(password_file, "--peer-password-file").decode()
         return {**options, "password": password}
     if password_file is not None:
         raise ConfigError("--peer-password-file belongs to --engine pysyncobj; remove it")
@@ -233,31 +234,3 @@ def _check_url(url: str, flag: str, schemes: tuple[str, ...]) -> str:
         pass
     expected = " or ".join(f"{scheme}://host:port" for scheme in schemes)
     raise ConfigError(f"{flag}: {url!r} is not {expected}")
-
-
-def read_secret(path: Path | str | None) -> bytes | None:
-    """Return the content of ``--secret-file``, or else of ``RAFTYARD_SECRET``."""
-    if path is not None:
-        return _read_file(Path(path), "--secret-file")
-    secret = os.environ.get("RAFTYARD_SECRET")
-    return None if secret is None else os.fsencode(secret)
-
-
-def read_accepted_secret(path: Path | str | None) -> bytes:
-    """Return the content of ``--accepted-secret-file``, or else of ``RAFTYARD_ACCEPTED_SECRET``.
-
-    An empty content means no such secret, so that the flag can stay in a service's definition.
-    """
-    if path is not None:
-        return _read_file(Path(path), "--accepted-secret-file", may_be_empty=True)
-    return os.fsencode(os.environ.get("RAFTYARD_ACCEPTED_SECRET", "")).strip()
-
-
-def _read_file(path: Path, flag: str, *, may_be_empty: bool = False) -> bytes:
-    try:
-        content = path.read_bytes().strip()
-    except OSError as error:
-        raise ConfigError(f"{flag}: {path}: {error.strerror}") from None
-    if not content and not may_be_empty:
-        raise ConfigError(f"{flag}: {path} is empty")
-    return content

@@ -17,7 +17,6 @@ from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
 import click
-from rich.cells import cell_len
 
 from consensus.runtime.system.outputs import open_unbuffered, write_as_on_linux
 
@@ -27,6 +26,15 @@ _CONTROL: Final = re.compile(rf"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f{_DIRECTIONS
 _CONTROL_IN_LINE: Final = re.compile(rf"[\x00-\x1f\x7f-\x9f{_DIRECTIONS}]")
 _WRAPPED_WIDTH_MIN: Final = 20
 _UNITS: Final = (("d", 86400), ("h", 3600), ("min", 60))
+
+
+def cell_len(text: str) -> int:
+    """Return the width of a text in a terminal. Most texts do not need the slow import of rich."""
+    if text.isascii() and text.isprintable():
+        return len(text)
+    from rich import cells
+
+    return cells.cell_len(text)
 
 
 def _escape(found: re.Match[str]) -> str:

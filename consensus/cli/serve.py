@@ -17,9 +17,8 @@ from consensus.cli.flags import (
     load_certificates,
     member_settings,
     metrics_addresses,
-    read_accepted_secret,
-    read_secret,
 )
+from consensus.cli.secret_files import read_accepted_secret, read_secret
 from consensus.hosting.backups import create_schedule
 from consensus.hosting.ports.port import ClientPort, MetricsPort
 from consensus.hosting.process import run_process

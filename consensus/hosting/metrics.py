@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import accumulate
 from operator import attrgetter
 from pathlib import Path
-from typing import Any, Final
+from typing import Any
 
 from prometheus_client import CollectorRegistry, Metric, generate_latest
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily
@@ -22,8 +22,6 @@ from consensus.machines.calls.slow_calls import SLOW_CALL_S
 from consensus.report import CommandCounts, GroupReport, Histogram, MemberDetails, recent_failures
 from consensus.runtime.stats import Durations, EngineStats
 from consensus.types import Role
-
-CONTENT_TYPE: Final = b"text/plain; version=0.0.4; charset=utf-8"
 
 
 class MemberCollector(Collector):

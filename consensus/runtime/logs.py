@@ -11,8 +11,10 @@ import asyncio
 import logging
 import os
 import sys
+from collections.abc import Callable
 from typing import Any, Final, TextIO
 
+from consensus.runtime.imports import deferred_modules
 from consensus.runtime.logoutput import stream_output
 
 _STANDARD_FRAMES: Final = 3
@@ -30,6 +32,11 @@ LEVELS: Final = {
     "fatal": logging.CRITICAL,
 }
 """The values of ``--log-level``."""
+
+WARNING_LISTENERS: Final[list[Callable[[str, str, dict[str, Any]], None]]] = []
+"""They receive the logger's name, the event and the fields of each warning, at any log level."""
+FURTHER_HANDLERS: Final[list[logging.Handler]] = []
+"""``log_to_stdout`` also gives them the records of ``logging``, and their format."""
 
 _structlog_defaults: Final[dict[str, Any]] = {}
 
@@ -65,6 +72,8 @@ class Logger:
         self._log(logging.INFO, "info", event, fields)
 
     def warning(self, event: str, **fields: Any) -> None:
+        for listener in WARNING_LISTENERS:
+            listener(self._standard.name, event, fields)
         self._log(logging.WARNING, "warning", event, fields)
 
     def error(self, event: str, **fields: Any) -> None:
@@ -142,30 +151,44 @@ def with_priority(_: object, level: str, text: Any) -> str:
     return prefix + str(text).replace("\n", f"\n{prefix}")
 
 
-class _JournalFormatter(logging.Formatter):
-    def format(self, record: logging.LogRecord) -> str:
-        return with_priority(None, record.levelname.lower(), super().format(record))
-
-
 def log_to_stdout(level: str = "info", form: str = "console") -> None:
     """Configure structlog for a server that logs to standard output.
 
-    Tracebacks do not show local variables, which contain commands.
+    The records of ``logging``, which the program and libraries use, get the same level and form,
+    and the name of their logger. They go to standard error, as by default, but without blocking.
 
     Args:
         level: one of ``LEVELS``.
         form: "console", "json", or "auto" for JSON unless the output is a terminal.
     """
+    with deferred_modules("rich", "console", "pretty", "traceback"):  # they are slow to import
+        import structlog
+
+    is_json = form == "json" or (form == "auto" and not sys.stdout.isatty())
+    for_records = [
+        structlog.stdlib.add_logger_name,
+        structlog.stdlib.ProcessorFormatter.remove_processors_meta,
+        *_processors(sys.stderr, is_json=is_json),
+    ]
+    output: Any = stream_output(sys.stdout)
+    structlog.configure(
+        _processors(sys.stdout, is_json=is_json),
+        wrapper_class=structlog.make_filtering_bound_logger(LEVELS[level]),
+        logger_factory=structlog.WriteLoggerFactory(output),
+    )
+    errors: Any = stream_output(sys.stderr)
+    handlers = [logging.StreamHandler(errors), *FURTHER_HANDLERS]
+    for handler in handlers:
+        handler.setFormatter(structlog.stdlib.ProcessorFormatter(processors=for_records))
+    logging.basicConfig(level=LEVELS[level], handlers=handlers)
+
+
+def _processors(stream: TextIO, *, is_json: bool) -> list[Any]:
+    """Return structlog's processors. Tracebacks omit local variables, which contain commands."""
     import structlog
 
-    colors = bool(os.environ.get("FORCE_COLOR") or sys.stdout.isatty())
-    renderer = structlog.dev.ConsoleRenderer(
-        colors=colors and not os.environ.get("NO_COLOR"),
-        exception_formatter=structlog.dev.plain_traceback,
-    )
-    processors = [*structlog.get_config()["processors"][:-1], renderer]
-    formatter = _JournalFormatter() if is_journal(sys.stderr) else logging.Formatter()
-    if form == "json" or (form == "auto" and not sys.stdout.isatty()):
+    processors: list[Any]
+    if is_json:
         processors = [
             structlog.processors.add_log_level,
             structlog.processors.TimeStamper(fmt="iso", utc=True, key="ts"),
@@ -173,20 +196,11 @@ def log_to_stdout(level: str = "info", form: str = "console") -> None:
             structlog.processors.EventRenamer("msg"),
             structlog.processors.JSONRenderer(),
         ]
-        of_libraries = [structlog.stdlib.ProcessorFormatter.remove_processors_meta, *processors]
-        if is_journal(sys.stderr):
-            of_libraries.append(with_priority)
-        formatter = structlog.stdlib.ProcessorFormatter(processors=of_libraries)
-    if is_journal(sys.stdout):
-        processors.append(with_priority)
-    output: Any = stream_output(sys.stdout)
-    structlog.configure(
-        processors,
-        wrapper_class=structlog.make_filtering_bound_logger(LEVELS[level]),
-        logger_factory=structlog.WriteLoggerFactory(output),
-    )
-    # Libraries use ``logging``: warnings on standard error, as by default, but without blocking.
-    errors: Any = stream_output(sys.stderr)
-    handler = logging.StreamHandler(errors)
-    handler.setFormatter(formatter)
-    logging.basicConfig(level=max(logging.WARNING, LEVELS[level]), handlers=[handler])
+    else:
+        colors = bool(os.environ.get("FORCE_COLOR") or (stream and stream.isatty()))
+        renderer = structlog.dev.ConsoleRenderer(
+            colors=colors and not os.environ.get("NO_COLOR"),
+            exception_formatter=structlog.dev.plain_traceback,
+        )
+        processors = [*structlog.get_config()["processors"][:-1], renderer]
+    return [*processors, with_priority] if is_journal(stream) else processors

@@ -16,7 +16,6 @@ import attrs
 
 from consensus.backup.entries import LogFilter
 from consensus.errors import ConfigError, QueueFull, Stopped
-from consensus.hosting import metrics
 from consensus.hosting.operations import LocalOperations
 from consensus.hosting.ports.browsing import StateBrowser
 from consensus.hosting.ports.call_routes import CallRoutes
@@ -40,6 +39,7 @@ from consensus.runtime.security.rights import Right, needed_by, needs
 from consensus.statemachine import releasing
 from consensus.types import Consistency, NodeStatus
 
+METRICS_CONTENT_TYPE: Final = b"text/plain; version=0.0.4; charset=utf-8"
 SERVE_STATE_VARIABLE: Final = "RAFTYARD_SERVE_STATE"
 """With the value 1, ``GET /state`` returns a snapshot, so that ``chaos`` can compare members."""
 
@@ -116,7 +116,7 @@ class MonitoringApplication(HttpRouter):
         return membership.identity_fields(self._runner.node.engine, self._runner.status().engine)
 
     async def _metrics(self, _: Request) -> Response:
-        return Response((await self._operations.metrics()).encode(), metrics.CONTENT_TYPE)
+        return Response((await self._operations.metrics()).encode(), METRICS_CONTENT_TYPE)
 
 
 def _status(is_good: bool) -> HTTPStatus:

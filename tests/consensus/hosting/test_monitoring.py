@@ -2,6 +2,7 @@
 
 import dataclasses
 import json
+import re
 import subprocess
 import sys
 
@@ -107,3 +108,21 @@ def test_serve_has_a_level_and_a_format_for_its_log(tmp_path):
     result = subprocess.run(words, cwd=tmp_path, capture_output=True, text=True, timeout=100)
     assert json.loads(result.stdout).items() >= {"msg": "own", "number": 1}.items()
     assert '"msg": "of a library"' in result.stderr
+
+
+@pytest.mark.slow
+def test_serve_shows_the_records_of_the_program(tmp_path):
+    def logged(*flags):
+        words = [sys.executable, "-m", "consensus.cli", "serve", "shop:create", *flags]
+        result = subprocess.run(words, cwd=tmp_path, capture_output=True, text=True, timeout=100)
+        return result.stderr.splitlines()[0]
+
+    (tmp_path / "shop.py").write_text(
+        "import logging\n"
+        "logging.getLogger('shop').debug('hidden')\n"
+        "logging.getLogger('shop').info('sold %s', 'tea')\n"
+    )
+    assert re.fullmatch(r"\d{4}-.* \[info +\] sold tea +\[shop\] *", logged())
+    record = json.loads(logged("--log-format=json"))
+    assert record.pop("ts")
+    assert record == {"level": "info", "logger": "shop", "msg": "sold tea"}

@@ -3,6 +3,7 @@
 import subprocess
 import sys
 
+import click
 import pytest
 
 import chaos.cli
@@ -27,6 +28,14 @@ def test_each_command_is_listed_under_its_name(group):
     assert [command.name for command in group.commands.values()] == list(group.commands)
 
 
+def test_the_summaries_are_those_of_the_commands():
+    main, summaries = consensus.cli.app.main, consensus.cli.app.SUMMARIES
+    assert summaries.keys() >= main.commands.keys()
+    context = click.Context(main)
+    own = {name: main.get_command(context, name).get_short_help_str(200) for name in summaries}
+    assert summaries == own
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("command", ["call", "health"])
 def test_a_command_of_a_client_needs_no_engine(command):
@@ -35,9 +44,8 @@ def test_a_command_of_a_client_needs_no_engine(command):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("argument", ["serve", "--help"])
-def test_a_missing_package_of_a_command_is_named_in_one_line(argument):
-    done = raftyard_without("uvicorn", argument)
+def test_a_missing_package_of_a_command_is_named_in_one_line():
+    done = raftyard_without("uvicorn", "serve")
     assert done.returncode == 1
     (line,) = done.stderr.splitlines()
     assert line.startswith("raftyard: uvicorn is missing: pip install")
