@@ -14,6 +14,7 @@ from consensus.console.development import DevelopmentGroup
 from consensus.console.operations import ConsoleOperations
 from consensus.console.server import serving
 from consensus.remote.client import Client
+from consensus.runtime.logs import LEVELS
 from consensus.runtime.system.processes import export_commands, on_stop
 from consensus.runtime.timeouts import PROPOSE_TIMEOUT_S
 
@@ -65,8 +66,24 @@ def console(port: int, **options: Any) -> None:
     show_default=True,
     help="As for `serve`. Only the native engine keeps the data when the source changes.",
 )
+@click.option(
+    "--log-level",
+    type=click.Choice(list(LEVELS), case_sensitive=False),
+    default="info",
+    show_default=True,
+    help="The lowest level of the program's records that is shown.",
+)
+@click.option(
+    "--log-format", type=click.Choice(["console", "json"]), default="console", show_default=True
+)
 def dev(
-    machine: str, application: tuple[str, ...], port: int, client_port: int, engine: str
+    machine: str,
+    application: tuple[str, ...],
+    port: int,
+    client_port: int,
+    engine: str,
+    log_level: str,
+    log_format: str,
 ) -> None:
     """Run three members and the console on this host, for development.
 
@@ -93,8 +110,9 @@ def dev(
             )
             await group.follow_source()
 
+    flags = "--log-level", log_level, "--log-format", log_format
     with (
         contextlib.suppress(KeyboardInterrupt, asyncio.CancelledError),
-        DevelopmentGroup(machine, click.echo, client_port, engine) as group,
+        DevelopmentGroup(machine, click.echo, client_port, engine, flags) as group,
     ):
         asyncio.run(run(group))

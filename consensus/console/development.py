@@ -18,6 +18,7 @@ import attrs
 
 from consensus.backup.restore import restore_backup
 from consensus.console.journal import JournalReader
+from consensus.console.problems import MIGRATION_CODES, NewProblems
 from consensus.console.processes import Children
 from consensus.console.release import check_source
 from consensus.console.sources import Stamp, stamp_of
@@ -34,13 +35,13 @@ from consensus.runtime.concurrency.threads import in_thread
 
 POLL_S: Final = 0.1
 WATCH_S: Final = 0.3
+PROBLEMS_S: Final = 1.0
 REQUEST_TIMEOUT_S: Final = 3.0
 SAVE_TIMEOUT_S: Final = 10.0
 OUTPUT_BYTES: Final = 32_000
 ERROR_BYTES: Final = 1500
 BACKUP_FILE: Final = "state.backup"
 
-_MIGRATION_CODES: Final = (Code.MIGRATION_FAILED, Code.MIGRATION_EDITED, Code.MIGRATION_UNKNOWN)
 _REMEDY: Final = "Correct the source, or press Reset data in the console."
 
 
@@ -60,9 +61,10 @@ class DevelopmentGroup:
 
     Args:
         machine: "module:Machine", as for ``raftyard serve``.
-        announce: shows the user a step of a restart, or a line that a command has printed.
+        announce: shows the user a step of a restart, a problem, or the output of a command.
         client_port: the first of three consecutive ports for clients; 0 for any free ports.
         engine: as for ``raftyard serve``.
+        flags: further flags of ``raftyard serve``.
     """
 
     def __init__(
@@ -71,7 +73,10 @@ class DevelopmentGroup:
         announce: Callable[[str], None],
         client_port: int = 0,
         engine: str = "native",
+        flags: Sequence[str] = (),
     ) -> None:
+        self._flags = ["--engine", engine, *flags]
+        self._problems = NewProblems()
         self._engine = engine
         self._edits = 0
         self._label = ""
@@ -94,9 +99,7 @@ class DevelopmentGroup:
             self._journal = JournalReader(directory / "journal")
             program = Program.serve(self._machine)
             names = NAMES[:1] if self._engine == "local" else NAMES
-            self._cluster = Cluster(
-                program, directory, flags=["--engine", self._engine], names=names
-            )
+            self._cluster = Cluster(program, directory, flags=self._flags, names=names)
             self._members = self._cluster.members
             for offset, member in enumerate(self._members if self._client_port else ()):
                 member.client = f"{HOST}:{self._client_port + offset}"
@@ -160,7 +163,36 @@ class DevelopmentGroup:
         self._children.spawn_application(command, RAFTYARD_ENDPOINTS=",".join(self.endpoints))
 
     async def follow_source(self) -> None:
-        """Show the output of commands, and restart the members after a change, until cancelled."""
+        """Show output and problems, and restart the members after a change, until cancelled."""
+        showing = asyncio.create_task(self._show_problems())
+        try:
+            await self._follow_source()
+        finally:
+            showing.cancel()
+
+    async def _show_problems(self) -> None:
+        async with Client(self.endpoints) as client:
+            while True:
+                await asyncio.sleep(PROBLEMS_S)
+                known, problems = self._problems, self._ended_members()
+                with contextlib.suppress(ConsensusError):
+                    problems += (await client.report(REQUEST_TIMEOUT_S)).problems
+                # After a restart, the report may be of the former source.
+                if known is self._problems and not self._restarting.locked():
+                    for text in known.texts(problems):
+                        self._announce(text)
+
+    def _ended_members(self) -> list[Problem]:
+        """Return a problem if a member has ended, unless the user or a restart has caused that."""
+        if self._release["state"] != "current" or self._restarting.locked():
+            return []
+        return [
+            Problem(Code.MEMBER_HALTED, self._failure_of(member, "has ended"), ["process"])
+            for member in self._members
+            if member.process is not None and not member.running
+        ]
+
+    async def _follow_source(self) -> None:
         while True:
             await asyncio.sleep(WATCH_S)
             async with self._restarting:
@@ -191,6 +223,8 @@ class DevelopmentGroup:
             self._show("refused", "The new source was refused. No member was restarted.", refusal)
             return
         self._show("restarting", "Restarting the members with the new source.")
+        self._problems = NewProblems()
+        self._journal.forget_source()
         self._edits += 1
         self._set_label(f"edit-{self._edits}" if keeps_data else "")
         if not keeps_data:
@@ -316,10 +350,10 @@ class DevelopmentGroup:
             return self._failure_of(waiting[0]) if waiting else ""
         return ""
 
-    def _failure_of(self, member: MemberProcess) -> str:
+    def _failure_of(self, member: MemberProcess, event: str = "did not start") -> str:
         written = member.log.stat().st_size - self._output_starts[member.name]
         output = log_tail(member.log, min(written, ERROR_BYTES)) or "It has printed nothing."
-        return f"the member {member.name} did not start:\n{output}"
+        return f"the member {member.name} {event}:\n{output}"
 
     async def _show_result(self, success: str) -> None:
         """Show the failures of migrations, or else ``success``."""
@@ -359,4 +393,4 @@ async def _migration_failures(endpoints: Sequence[str]) -> str:
             async with Client([endpoint]) as client:
                 report = await client.report(REQUEST_TIMEOUT_S)
             problems.update(report.details[report.reporter].problems)
-    return "\n".join(sorted(problem for problem in problems if problem.code in _MIGRATION_CODES))
+    return "\n".join(sorted(problem for problem in problems if problem.code in MIGRATION_CODES))

@@ -6,18 +6,32 @@ label share the directory STAMPS.
 
 from __future__ import annotations
 
+import logging
 import runpy
 import sys
 import traceback
+from functools import partial
 from pathlib import Path
-from typing import Any, TextIO
+from typing import Any, Final, TextIO
 
 from consensus.console.journal import JournalWriter
+from consensus.console.mistakes import MistakeFinder
+from consensus.console.problems import use_remedies_for_temporary_data
 from consensus.console.sources import record_sources, require_same_sources
 from consensus.machines.labels import override_label
+from consensus.machines.method_adapter import ATTACH_LISTENERS
 from consensus.machines.outcomes.tracebacks import FAILURE_LISTENERS, traceback_text
 from consensus.machines.running import RUNNING, RunningCommand
 from consensus.machines.state.indexes import MachineIndexes
+from consensus.runtime.logs import FURTHER_HANDLERS, WARNING_LISTENERS
+
+_PROGRAM_LOGGERS: Final = (
+    "consensus.codec",
+    "consensus.machines",
+    "consensus.methods",
+    "statemachines",
+)
+"""The warnings of these loggers concern the program, and not the group."""
 
 
 class _CopyingStream:
@@ -28,13 +42,45 @@ class _CopyingStream:
         self._journal = journal
 
     def write(self, text: str) -> int:
-        if (running := RUNNING.get()) is not None:
-            index = running.entry.index if isinstance(running, RunningCommand) else 0
+        if (index := _running_index()) is not None:
             self._journal.add_output(index, text)
         return self._stream.write(text)
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._stream, name)
+
+
+class _CopyingHandler(logging.Handler):
+    """Copies the records of ``logging`` into the journal."""
+
+    def __init__(self, journal: JournalWriter) -> None:
+        super().__init__()
+        self._journal = journal
+
+    def emit(self, record: logging.LogRecord) -> None:
+        try:
+            text = self.format(record)
+            if (index := _running_index()) is not None:
+                self._journal.add_output(index, f"{text}\n")
+            else:
+                self._journal.add_record(f"{record.pathname}:{record.lineno}", text)
+        except Exception:
+            self.handleError(record)
+
+
+def _running_index() -> int | None:
+    """Return the index of the running command, 0 in a query, and None outside of calls."""
+    if (running := RUNNING.get()) is None:
+        return None
+    return running.entry.index if isinstance(running, RunningCommand) else 0
+
+
+def _copy_warning(journal: JournalWriter, logger: str, event: str, fields: dict[str, Any]) -> None:
+    """Copy a warning about the program. The terminal has the traceback of an error already."""
+    if logger.startswith(_PROGRAM_LOGGERS) and "error" not in fields:
+        names = [value for value in fields.values() if isinstance(value, str)]
+        details = [f"{name}={value}" for name, value in fields.items()]
+        journal.add_warning(" ".join([event, *names]), " ".join(["warning:", event, *details]))
 
 
 def _print_failure(error: BaseException) -> None:
@@ -48,6 +94,10 @@ if __name__ == "__main__":
     require_same_sources(Path(sys.argv.pop(1)))
     override_label(sys.argv.pop(1))
     FAILURE_LISTENERS.append(_print_failure)
+    FURTHER_HANDLERS.append(_CopyingHandler(_journal))
+    WARNING_LISTENERS.append(partial(_copy_warning, _journal))
+    ATTACH_LISTENERS.append(MistakeFinder)
+    use_remedies_for_temporary_data()
     MachineIndexes.names_quick_builds = True
     sys.stdout = _CopyingStream(sys.stdout, _journal)
     sys.stderr = _CopyingStream(sys.stderr, _journal)

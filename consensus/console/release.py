@@ -89,4 +89,6 @@ def _describe(error: BaseException, sources: dict[str, Stamp]) -> str:
     if isinstance(error, ConsensusError) and not (frames or isinstance(cause, SyntaxError)):
         return str(error)
     lines = [*traceback.format_list(frames), *traceback.format_exception_only(cause)]
+    if isinstance(cause, ModuleNotFoundError) and cause is not error:
+        lines[-1] = str(error)  # it names the environment
     return "".join(lines).rstrip()

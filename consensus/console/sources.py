@@ -67,6 +67,8 @@ def _at_first_use(suffixes: dict[str, tuple[str, ...]], use: Callable[[str], Non
     """
     own = [Path(__file__).parents[2] / package for package in ("consensus", "statemachines")]
     installed = [sysconfig.get_path("stdlib"), *site.getsitepackages(), site.getusersitepackages()]
+    # On Windows, ``site`` also names the environment itself, which may be the project's directory.
+    installed = [each for each in installed if each not in (sys.prefix, sys.exec_prefix)]
     libraries = tuple(f"{directory}{os.sep}" for directory in (*own, *installed))
     used: set[str] = set()
 

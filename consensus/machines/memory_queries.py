@@ -272,7 +272,7 @@ class MemoryQueries:
         The usual case avoids ``QueryRunner.answer``, which is measurably slower.
         """
         codec = adapter.table.codec
-        if self._loop_methods or codec.classes.has_defaults:
+        if self._loop_methods or codec.classes.has_defaults or adapter.observer.run_query:
             return adapter.queries.answer(request, self._run_outside_loop)
         try:
             method, call, arguments = adapter.queries.resolve(request)

@@ -52,13 +52,16 @@ _STORING: Final = frozenset({"position", "snapshot", "restore", "restore_steps"}
 
 RunCommand = Callable[[RunningCommand, Method, dict[str, Any], Call], Any]
 
+ATTACH_LISTENERS: Final[list[Callable[[MethodAdapter], object]]] = []
+"""They may give the observer a ``run_command``, and a ``run_query`` that works in any thread."""
+
 
 class AdapterObserver:
     """Receives the events of one method machine. ``group.checks`` has the implementation."""
 
     run_command: RunCommand | None = None
     run_query: RunQuery | None = None
-    """In checking mode, these two run each call and check it."""
+    """In checking mode and under ``raftyard dev``, these two run each call and check it."""
 
     def command(self, method: Method, call: Call) -> ErrorResult | None:
         """Called after a successful command. A returned error replaces the command's result."""
@@ -160,6 +163,8 @@ class MethodAdapter(Adapter):
         self.indexes.attach(is_checked=self.observer.run_query is not None)
         # A class's own ``query`` is promised the loop, and the checking mode takes hashes.
         self.queries_leave_loop = not (self.own.query or self.observer.run_query)
+        for listener in ATTACH_LISTENERS:
+            listener(self)
 
     def clock_ms(self) -> int:
         return self.context.clock_ms() if self.context else direct_clock_ms()

@@ -83,6 +83,8 @@ def _find(name: str, form: str, kind: type, noun: str) -> Any:
     try:
         found: Any = importlib.import_module(module_name)
     except ImportError as error:
+        if hint := _environment_hint(error, module_name):
+            raise ConfigError(f"cannot import {module_name!r}: {error}. {hint}") from None
         raise ConfigError(
             f"cannot import {module_name!r}: {error}. Check the spelling, and that it is installed "
             f"or located in {os.getcwd()}"
@@ -99,6 +101,17 @@ def _find(name: str, form: str, kind: type, noun: str) -> Any:
             raise ConfigError(f"{module_name!r} has no {path!r}; {has}")
         found = getattr(found, part)
     return found
+
+
+def _environment_hint(error: ImportError, module_name: str) -> str:
+    """Return the advice for a missing package that a module imports; "" for other errors."""
+    missing = error.name if isinstance(error, ModuleNotFoundError) else None
+    if not missing or "." in missing or missing == module_name.partition(".")[0]:
+        return ""
+    return (
+        f"This command runs in the Python environment {sys.prefix}. Install {missing} there, or "
+        "install Raftyard in the environment of your program"
+    )
 
 
 def _classes(module: Any, kind: type) -> list[str]:

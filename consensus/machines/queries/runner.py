@@ -47,7 +47,9 @@ class QueryRunner:
         except InvalidCommand as error:
             return invalid_call_result(str(error))
         run = functools.partial(method.body, adapter.machine, **arguments)
-        if runner := runner or adapter.observer.run_query:
+        if check := adapter.observer.run_query:
+            run = functools.partial(check, method, run)
+        if runner:
             run = functools.partial(runner, method, run)
         codec = adapter.table.codec
         may_add_keys = codec.classes.has_defaults and not adapter.is_durable

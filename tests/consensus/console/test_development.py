@@ -248,6 +248,80 @@ def test_killed_members_and_failed_migrations_leave_the_acknowledged_state(tmp_p
         assert not console.call("report")["report"]["problems"]
 
 
+MISTAKES = """
+import logging, time
+from consensus import MethodMachine, Refused, command, query
+
+log = logging.getLogger("visits")
+log.info("imported")
+CACHE = []
+
+class Visits(MethodMachine):
+    def __init__(self):
+        self.seen, self.reads, self.tries = {}, 0, 0
+
+    @command
+    def visit(self, user: str):
+        log.debug("hidden")
+        log.info("visit of %s", user)
+        CACHE.append(user)
+        self.seen[user] = time.time()
+        return user
+
+    @command
+    def attempt(self):
+        self.tries += 1
+        raise Refused("no")
+
+    @query
+    def read(self):
+        self.reads += 1
+        return "read"
+"""
+
+
+def test_mistakes_and_records_are_shown_once_and_change_no_result(tmp_path):
+    def line_of(text):
+        return MISTAKES[: MISTAKES.index(text)].count("\n") + 1
+
+    (tmp_path / "visits.py").write_text(MISTAKES)
+    with raftyard(tmp_path, "dev", "visits:Visits") as console:
+        assert read(console) == "read"
+        console.wait_for(rf"read is a query, but changed reads at \S+:{line_of('self.reads +=')};")
+        console.call("command", method="attempt")
+        console.wait_for(rf"attempt raised after it had changed tries .*:{line_of('tries +=')}:")
+        for user in "ada", "bob":
+            answer = console.call("command", method="visit", arguments={"user": user})
+            assert answer["text"] == f'"{user}"'
+        console.wait_for(rf"it called time\(\) at \S+visits.py:{line_of('time.time()')};")
+        console.wait_for(r"\d \[info +\] visit of bob +\[visits\]")
+        console.wait_for("visits.CACHE has changed")
+        console.wait_for(r"error state-differs: .*Visits.seen .*\n.*Reset data")
+        for text in "imported", "visit of ada", "it called time", "CACHE has", "Visits.seen":
+            assert console.output.count(text) == 1, console.output
+        assert "hidden" not in console.output
+        assert "back up" not in str(console.call("report")["report"]["problems"])
+
+
+def test_a_missing_package_names_the_environment(project):
+    (project / "labels.py").write_text("import absent")
+    with run_dev(project) as process:
+        errors = process.communicate(timeout=TIMEOUT_S)[1]
+    assert 'labels.py", line 1' in errors
+    assert f"environment {sys.prefix}. Install absent there" in errors
+
+
+def test_a_project_that_is_its_own_environment_is_watched(project):
+    program = (
+        "import os, site, sys, consensus.console.sources as sources\n"
+        "sys.prefix = os.getcwd()\n"
+        "site.getsitepackages = lambda: [sys.prefix]  # as on Windows\n"
+        "sources.record_sources(print)\n"
+        "import labels"
+    )
+    assert b"labels.py" in subprocess.check_output([sys.executable, "-c", program], cwd=project)
+
+
 def test_another_engine_begins_without_data_after_an_edit(tmp_path):
     path = tmp_path / "guests.py"
     path.write_text(GUESTS)

@@ -1,0 +1,59 @@
+"""The search for mistakes under ``raftyard dev`` limits its work, and changes no result."""
+
+import time
+
+import pytest
+
+from consensus import MethodMachine, Node, command, proxy, query
+from consensus.console import mistakes
+from consensus.console.problems import NewProblems
+from consensus.engines.local import LocalEngine
+from consensus.machines import method_adapter
+from consensus.problems import Code, Problem
+
+
+class Visits(MethodMachine):
+    def __init__(self):
+        self.reads = 0
+
+    @command
+    def visit(self, calls_before: int):
+        for number in range(calls_before):
+            abs(number)
+        return time.time() > 0
+
+    @query
+    def read(self):
+        self.reads += 1
+        return self.reads
+
+
+@pytest.fixture
+async def visits(monkeypatch):
+    monkeypatch.setattr(method_adapter, "ATTACH_LISTENERS", [mistakes.MistakeFinder])
+    async with Node(Visits(), LocalEngine()) as node:
+        yield proxy(node, Visits)
+
+
+async def test_the_watch_of_a_long_command_ends(visits, caplog):
+    assert await visits.visit.aio(mistakes.WATCHED_EVENTS_MAX)
+    assert "it called time()" not in caplog.text
+    assert await visits.visit.aio(0)
+    assert "it called time()" in caplog.text
+
+
+async def test_a_large_state_is_not_compared(visits, caplog, monkeypatch):
+    monkeypatch.setattr(mistakes, "HASH_CPU_S_MAX", -1)
+    assert [await visits.read.aio() for _ in range(2)] == [1, 2]
+    assert caplog.text.count("too large to compare") == 1
+    assert "is a query" not in caplog.text
+
+
+def test_only_new_and_unexpected_problems_are_shown():
+    def failing(timer, count):
+        return Problem(Code.TIMER_FAILING, f"{timer} has failed {count} times")
+
+    new = NewProblems()
+    assert len(new.texts([failing("ring", 1), Problem(Code.NO_LEADER, "no leader")])) == 1
+    (text,) = new.texts([failing("ring", 20), failing("close", 1)])
+    assert text.startswith("warning timer-failing: close has failed")
