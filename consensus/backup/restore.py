@@ -22,6 +22,7 @@ from consensus.machines.state.machine_record import FILE_NAME
 from consensus.raft.configuration import Configuration
 from consensus.raft.messages import SnapshotMeta
 from consensus.runtime.logs import get_logger
+from consensus.runtime.system.files import replace_file
 from consensus.settings import Members, MemberSettings, data_directory, named_members
 from consensus.storage.directory import IDENTITY, RESTORED_ORIGIN, RESTORING, stored_group
 from consensus.storage.durable import (
@@ -104,7 +105,7 @@ def _restore(path: Path, settings: MemberSettings) -> BackupInfo:
             _write(backup, staging, cluster, settings)
             for name in _PARTS:
                 if (staging / name).exists():
-                    (staging / name).replace(directory / name)
+                    replace_file(staging / name, directory / name)
                     sync_directory(directory)
             shutil.rmtree(staging)
             sync_directory(directory.parent)

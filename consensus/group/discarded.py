@@ -14,7 +14,7 @@ from typing import Final
 from consensus.errors import DataDamaged, StorageError
 from consensus.machines.adapter import Adapter
 from consensus.runtime.logs import get_logger
-from consensus.runtime.system.files import sync_path
+from consensus.runtime.system.files import replace_file, sync_path
 from consensus.storage.durable import make_directory, sync_directory
 
 log = get_logger(__name__)
@@ -60,7 +60,7 @@ def set_aside(adapter: Adapter, directory: Path, *, is_open: bool = True) -> Non
         ):  # the machine must stay on that disk
             _copy(directory, kept)
         else:
-            directory.rename(kept)
+            replace_file(directory, kept)
             directory.mkdir(0o700)
         sync_directory(parent)
         sync_directory(directory.parent)

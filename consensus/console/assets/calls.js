@@ -17,7 +17,6 @@ import {
 } from "./dom.js";
 import { number } from "./format.js";
 import { group, reportView } from "./group.js";
-import { slowCalls } from "./problems.js";
 import { latency } from "./units.js";
 
 const ROWS_MAX = 12;
@@ -150,7 +149,9 @@ function counts() {
     .filter(({ reachable, details }) => reachable && details?.commands.length)
     .sort((a, b) => b.details.uptime_s - a.details.uptime_s);
   if (!member) return null;
-  const slow = new Map(slowCalls(report).map(({ call, count }) => [call, count]));
+  const slow = new Map(
+    member.details.slow_calls.map(({ machine, method, count }) => [`${machine}.${method}`, count]),
+  );
   const marked = (count) => h(count ? "strong.bad" : "span", number(count));
   const row = ({ machine, command, calls, failures, errors, seconds }) => [
     h("span.mono", `${machine}.${command}`),

@@ -14,7 +14,7 @@ const NO_BACKUPS = {
 };
 
 /** Returns the calls that were slow, the members that ran them, and how often. */
-export function slowCalls({ members }) {
+function slowCalls({ members }) {
   const found = new Map();
   for (const { name, details } of members)
     for (const { machine, kind, method, count } of details?.slow_calls ?? []) {

@@ -37,6 +37,7 @@ from consensus.machines.router import Router
 from consensus.machines.state.attributes import shared_class_attributes
 from consensus.problems import cause_of
 from consensus.runtime.logs import get_logger
+from consensus.runtime.system.files import replace_file
 from consensus.statemachine import StateSnapshot, Steps, freeze, releasing
 from consensus.storage.durable import sync_directory
 from consensus.storage.json_file import JsonFile
@@ -214,7 +215,7 @@ class Trials:
             is_complete = await self._write_backup(path)
             if begun.is_migrating or not is_complete:
                 return path
-            await asyncio.wrap_future(self._group.files.submit(path.replace, kept.path))
+            await asyncio.wrap_future(self._group.files.submit(replace_file, path, kept.path))
         # A replay can come to a Begin that precedes the note.
         is_latest = kept.note is None or kept.note.step_index <= begun.step_index
         if is_latest and self._gate.state.value == begun:

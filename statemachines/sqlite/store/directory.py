@@ -19,7 +19,7 @@ from typing import Any, BinaryIO, Final
 
 from consensus import Position
 from consensus.plugins import Step, Steps, sync_data, sync_directory
-from consensus.runtime.system.files import remove_leftover
+from consensus.runtime.system.files import remove_leftover, replace_file
 from statemachines.sqlite.store import tables
 from statemachines.sqlite.store.errors import storage_errors
 from statemachines.sqlite.store.session import SessionSettings, connect
@@ -68,9 +68,8 @@ class Directory:
                 for suffix in "", "-wal":
                     (self._path / f"{_DISCARDED}{suffix}").unlink(missing_ok=True)
                     with contextlib.suppress(FileNotFoundError):
-                        Path(f"{self._current}{suffix}").rename(
-                            self._path / f"{_DISCARDED}{suffix}"
-                        )
+                        current = Path(f"{self._current}{suffix}")
+                        replace_file(current, self._path / f"{_DISCARDED}{suffix}")
             self._number += 1
             self.open()
             sync_directory(self._path)
@@ -85,7 +84,7 @@ class Directory:
                     yield from _write_steps(file, chunks)
                 yield from _finished(in_thread(partial(_set_position, incoming, position)))
                 self._number += 1
-                incoming.rename(self._current)
+                replace_file(incoming, self._current)
                 sync_directory(self._path)
             except BaseException:
                 self._remove(f"{_INCOMING}*")
