@@ -219,6 +219,7 @@ def upgrade_group(run: Run) -> None:
     run.timeline.stand_still()
     run.settle()
     wait_for_timers(run)  # or some members would run one with each release
+    run.settle()
     label = _label(run, earlier=False)
     needs_switch = label != _label(run, earlier=True)
     if needs_switch:

@@ -133,9 +133,7 @@ class Lifecycle:
         choices = Choices(random, subjects, seed // SEEDS_PER_EXAMPLES)
         for examples in (each for subject in subjects for each in subject.examples.values()):
             examples.draw(choices.examples_seed)  # Hypothesis changes settings of the whole process
-        last = []
-        if "stop" not in self._without:  # so that a snapshot must hold what the history has left
-            last.append(Step("stop", member=choices.member()))
+        last = [step for step in _last_restart(choices) if step.operation not in self._without]
         if random.random() < 0.1 and _LAST not in self._without:
             last.append(Step(_LAST, **OPERATIONS[_LAST].draw(choices)))
         return self._run(setup, self._generate(choices), self._patience_s, steps, last)
@@ -169,9 +167,9 @@ class Lifecycle:
             target = step.arguments.get("member", 0)
             if target != "all" and random.random() < 0.6:
                 calls.arguments["member"] = target
-            if "silence" in self._without:
-                calls.arguments.pop("withhold", None)
-            yield calls
+            yield from self._with_calls(calls, choices)
+        if "silence" in self._without:
+            step.arguments.pop("withhold", None)
         yield step
 
     def _new_run(self, subjects: Sequence[Subject], setup: Setup, patience_s: float) -> Run:
@@ -250,6 +248,16 @@ class Lifecycle:
                 if place >= len(simpler):
                     break
         return best
+
+
+def _last_restart(choices: Choices) -> list[Step]:
+    """Return steps for which a member's snapshot must hold all that the history has left."""
+    member, machine = choices.member(), choices.random.choice(choices.subjects).name
+    return [
+        Step("stop", member=member),
+        Step("subscribe", machine=machine, member=member),
+        Step("repeat_key", member=member),
+    ]
 
 
 def draw_step(name: str, choices: Choices, overlap_share: float) -> Step:

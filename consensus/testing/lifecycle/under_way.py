@@ -27,7 +27,7 @@ POLL_S: Final = 0.002
 
 
 @operation(
-    0,
+    6,
     partial(Choices.call_with_results, kind="command"),
     member=Choices.member_or_leader,
     query=range(4),

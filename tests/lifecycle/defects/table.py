@@ -46,10 +46,10 @@ DEFECTS = [
     Defect(
         "calls",
         Mutant(
-            "the key of another call is not refused",
-            CallRecords.admit,
-            'return refusal_result("the idempotency key was used for another call")',
-            "pass",
+            "an unknown outcome is reported as a dropped command",
+            Dispatcher._settle,
+            "command.error = command.uncertain or outcome",
+            "command.error = ProposalDropped('') if command.uncertain else outcome",
         ),
     ),
     Defect(
@@ -64,10 +64,10 @@ DEFECTS = [
     Defect(
         "reads",
         Mutant(
-            "a query does not wait for its index",
+            "a member that has a state asks no leader before a query",
             LinearizableReads._run,
-            "await self._applier.wait_applied(index)",
-            "pass",
+            "index = await self._engine.read_index(self._timeout_s)",
+            "index = self._applier.applied.index or await self._engine.read_index(self._timeout_s)",
         ),
     ),
     Defect("timers", LOST_TIMERS),
