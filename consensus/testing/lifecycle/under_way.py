@@ -81,7 +81,10 @@ def begin_calls(
     applied_index = run.records.last_index + len(own_commands) + len(other_commands)
     if withhold:
         run.withhold(chosen.name)
-    for call in (*queries, *own_commands, write_and_read):
+    for call in queries:
+        run.begin("begin_calls", call)
+        time.sleep(POLL_S if withhold else 0)  # so that the leader answers it before the commands
+    for call in (*own_commands, write_and_read):
         run.begin("begin_calls", call)
     ends_s = time.monotonic() + WAIT_ELECTIONS * run.election_s
     while withhold and chosen.name in run.majority() and time.monotonic() < ends_s:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from consensus.calls.dispatcher import Dispatcher
-from consensus.codec.table.mapping import UsedTables
+from consensus.codec.table.mapping import Table
 from consensus.codec.table.rows import Rows
 from consensus.group.calls.records import CallRecords
 from consensus.group.events.history import EventHistory
@@ -55,10 +55,10 @@ DEFECTS = [
     Defect(
         "reads",
         Mutant(
-            "a query shares an earlier ReadIndex",
-            LinearizableReads._run,
-            "self._finish()",
-            "self._finish(); self._current, self._next = self._next, {}; self._finish()",
+            "a command does not wake the readers that wait",
+            GroupMachine._applied_runs,
+            "self.changes.pop(name).set()",
+            "pass",
         ),
     ),
     Defect(
@@ -123,6 +123,7 @@ DEFECTS = [
             "self._keys.update(items)",
             "pass",
         ),
+        seed=1,
     ),
     Defect(
         "tables",
@@ -131,10 +132,10 @@ DEFECTS = [
     Defect(
         "tables",
         Mutant(
-            "an atomic command that fails keeps its rows",
-            UsedTables.undo,
-            "for table in self.tables:",
-            "for table in ():",
+            "a change inside a row is lost",
+            Table.__getitem__,
+            "self._open[order] = key, row",
+            "pass",
         ),
     ),
     Defect(
