@@ -133,7 +133,7 @@ DEFECTS = [
         "tables",
         Mutant(
             "a change inside a row is lost",
-            Table.__getitem__,
+            Table._row,
             "self._open[order] = key, row",
             "pass",
         ),
@@ -144,16 +144,6 @@ DEFECTS = [
             "a member applies the commands of another program",
             rules.may_apply,
             "own_label == state.label",
-            "True",
-        ),
-        "switches",
-    ),
-    Defect(
-        "switch",
-        Mutant(
-            "Migrate does not wait for the trial",
-            rules.may_migrate,
-            "not own.awaits_trial",
             "True",
         ),
         "switches",

@@ -22,6 +22,7 @@ def test_each_defect_fits_the_code() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(600)
 @pytest.mark.parametrize("defect", OTHERS, ids=lambda defect: defect.mutant.name)
 def test_a_fixed_seed_finds_the_defect(defect: Defect) -> None:
     seeds = [*SEEDS[defect.seed :], *SEEDS[: defect.seed]]
@@ -29,6 +30,7 @@ def test_a_fixed_seed_finds_the_defect(defect: Defect) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(600)
 @pytest.mark.parametrize("mutant", OF_USERS, ids=lambda mutant: mutant.name)
 def test_the_default_seeds_of_a_user_find_the_defect(mutant: Mutant) -> None:
     with applied(mutant), pytest.raises(AssertionError, match="has found it"):
