@@ -133,7 +133,7 @@ class Lifecycle:
         choices = Choices(random, subjects, seed // SEEDS_PER_EXAMPLES)
         for examples in (each for subject in subjects for each in subject.examples.values()):
             examples.draw(choices.examples_seed)  # Hypothesis changes settings of the whole process
-        last = [step for step in _last_restart(choices) if step.operation not in self._without]
+        last = [step for step in self._ending(choices) if step.operation not in self._without]
         if random.random() < 0.1 and _LAST not in self._without:
             last.append(Step(_LAST, **OPERATIONS[_LAST].draw(choices)))
         return self._run(setup, self._generate(choices), self._patience_s, steps, last)
@@ -171,6 +171,25 @@ class Lifecycle:
         if "silence" in self._without:
             step.arguments.pop("withhold", None)
         yield step
+
+    def _ending(self, choices: Choices) -> list[Step]:
+        """Return the last steps, so that no history leaves two common kinds of defects to chance.
+
+        One member crashes before it can answer commands that were applied. Then the snapshot of
+        another member must hold all that the history has left.
+        """
+        crashing = choices.member()
+        stopping = crashing + 1
+        call = choices.call("command")
+        return [
+            Step("settle"),
+            Step("begin_calls", **call, member=crashing, withhold="silence" not in self._without),
+            Step("crash", member=crashing),
+            Step("settle"),
+            Step("stop", member=stopping),
+            Step("subscribe", machine=call["machine"], member=stopping),
+            Step("repeat_key", member=stopping),
+        ]
 
     def _new_run(self, subjects: Sequence[Subject], setup: Setup, patience_s: float) -> Run:
         return Run(subjects, setup, patience_s, self._options)
@@ -248,16 +267,6 @@ class Lifecycle:
                 if place >= len(simpler):
                     break
         return best
-
-
-def _last_restart(choices: Choices) -> list[Step]:
-    """Return steps for which a member's snapshot must hold all that the history has left."""
-    member, machine = choices.member(), choices.random.choice(choices.subjects).name
-    return [
-        Step("stop", member=member),
-        Step("subscribe", machine=machine, member=member),
-        Step("repeat_key", member=member),
-    ]
 
 
 def draw_step(name: str, choices: Choices, overlap_share: float) -> Step:
