@@ -363,7 +363,8 @@ class Run:
         commands = [call for call in self.records.calls if call.is_command]
         self.counts.update(f"outcome {call.outcome.value}" for call in commands)
         for call in commands:
-            has_succeeded = any(not answer.is_error for answer in call.answers)
+            # In JSON an exception looks like a result. Those answers have no ``exact``.
+            has_succeeded = any(answer.exact and not answer.is_error for answer in call.answers)
             self.counts[f"success {call.machine}.{call.method}"] += has_succeeded
         self.counts["outcome skipped by an operator"] += len(self.records.skipped)
 
