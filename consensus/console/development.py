@@ -322,7 +322,7 @@ class DevelopmentGroup:
         self._runs_checked_source = not refusal
         if note:
             self._announce(note)
-        return refusal
+        return str(refusal)
 
     async def _start_members(self, members: Sequence[MemberProcess], path: str) -> str:
         """Start members, and wait until they answer ``path``; return why one of them does not.
