@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import codecs
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -64,7 +65,7 @@ def channel_credentials(tls: Tls, files: PemFiles) -> grpc.ChannelCredentials:
 
 
 def _read(path: str | None) -> bytes | None:
-    return None if path is None else Path(path).read_bytes()
+    return None if path is None else Path(path).read_bytes().removeprefix(codecs.BOM_UTF8)
 
 
 @attrs.frozen(slots=True)

@@ -6,6 +6,7 @@ Whether a call is repeated depends on what is known:
 =============================================  ==============================================
 no connection could be opened, or the member   not sent: try the next endpoint, also for writes
 did not answer a check before a write
+the member is a learner, or has no leader      not applied: try the next endpoint, also for writes
 connected, then ``Unavailable``, repeatable    try the next endpoint, round after round, until
 or while it authenticated                      the deadline
 connected, then silence, repeatable            try the next endpoint, too; use the first answer
@@ -17,20 +18,36 @@ the server answered with another status        ``EtcdError``: nothing was applie
 from __future__ import annotations
 
 import asyncio
+import itertools
 import os
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Sequence
-from contextlib import asynccontextmanager
+from contextlib import aclosing, asynccontextmanager
 from functools import partial
 from typing import Any, Final
 
 import grpc
 
 from consensus.runtime.system.forksafety import notice_fork
-from kvstore.client.endpoints import ATTEMPTS, DEFAULT_ENDPOINT, Dialer, Endpoint, Tls, plain_reason
+from kvstore.client.endpoints import (
+    ATTEMPTS,
+    DEFAULT_ENDPOINT,
+    ChannelLimits,
+    Dialer,
+    Endpoint,
+    Tls,
+    plain_reason,
+)
 from kvstore.client.errors import OutcomeUnknown
-from kvstore.client.failover import Failures, HedgedCall, Unreachable, is_etcd_message
-from kvstore.client.link import Link, MemberSilent
-from kvstore.client.rpcs import AUTHENTICATE, Request, Response, Rpc
+from kvstore.client.failover import (
+    LEARNER_REFUSALS,
+    Failures,
+    HedgedCall,
+    Unreachable,
+    cannot_serve,
+    is_etcd_message,
+)
+from kvstore.client.link import Link, MemberSilent, Metadata
+from kvstore.client.rpcs import AUTHENTICATE, DEFRAGMENT, Request, Response, Rpc
 from kvstore.errors import (
     AUTH_NOT_ENABLED,
     AUTH_OLD_REVISION,
@@ -51,7 +68,14 @@ CONNECTIONS_PER_CALL: Final = 3
 """With one endpoint, such a call is sent on new connections, which may reach other members."""
 BALANCER_S: Final = 4.0
 """An only endpoint that is silent is dialled so long: a load balancer may choose a lost member."""
+LEARNER_ROUNDS: Final = 6
+"""Rounds after which a call ends that has reached only learners. They last about a second, in which
+an endpoint with several members behind it is dialled ``CONNECTIONS_PER_CALL`` times."""
 
+REQUIRE_LEADER: Final = (("hasleader", "true"),)
+"""With this metadata, a member without a leader refuses a call instead of waiting for one."""
+
+_REFUSALS: Final = LEARNER_REFUSALS | {NO_LEADER}
 _UNKNOWN_OUTCOMES: Final = frozenset(
     {Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.UNKNOWN, Code.INTERNAL, Code.CANCELED}
 )
@@ -63,10 +87,6 @@ was enabled after the client asked for a token."""
 
 NO_TOKEN: Final = ""
 """The token while authentication is disabled."""
-
-
-class _NotSent(EtcdError):
-    """Authentication failed before the call was sent."""
 
 
 class Connection:
@@ -93,7 +113,7 @@ class Connection:
         password: str | None = None,
     ) -> None:
         texts = endpoints.split(",") if isinstance(endpoints, str) else list(endpoints)
-        self.endpoints = tuple(Endpoint.parse(text, tls is not None) for text in texts)
+        self.endpoints = tuple(Endpoint.parse(it, tls is not None) for it in texts if it.strip())
         if not self.endpoints:
             raise ValueError("no endpoints: give at least one, for example 127.0.0.1:2379")
         self.timeout_s = timeout_s
@@ -105,7 +125,15 @@ class Connection:
         self._token: str | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
         self._process_id = 0
+        self._limits = ChannelLimits()
         self._dialer = Dialer(tls, dial_timeout_s)
+
+    def _configure(self, limits: ChannelLimits, token: str) -> None:
+        """Set what only kvctl offers, before the first call. A token replaces the user."""
+        self._limits = limits
+        if token:
+            self._user = None
+            self._token = token
 
     async def close(self) -> None:
         """Close the connections and cancel calls in progress."""
@@ -133,7 +161,7 @@ class Connection:
             notice_fork()
             self._loop = loop
             self._process_id = process_id
-            self._dialer = Dialer(self._tls, self.dial_timeout_s)
+            self._dialer = Dialer(self._tls, self.dial_timeout_s, self._limits)
         return self._dialer
 
     async def call(
@@ -159,9 +187,11 @@ class Connection:
         limit_s = self.timeout_s if timeout_s is None else timeout_s
         deadline = _now() + limit_s
         backoff_s = BACKOFF_S
-        while True:
+        for round_number in itertools.count(1):
             failures = Failures()
             candidates = self._candidates(endpoint)
+            # A write that waits at a member without a leader could not go to another one.
+            needs_leader = not again and len(candidates) > 1 and rpc.path != DEFRAGMENT.path
             make = partial(
                 self._call_endpoint,
                 rpc,
@@ -169,15 +199,19 @@ class Connection:
                 deadline=deadline,
                 limit_s=limit_s,
                 may_become_current=endpoint is None,
+                conditions=REQUIRE_LEADER if needs_leader else (),
             )
             ask = self._call_repeatable if again else self._call_at_most_once
             answer = await ask(make, candidates, deadline, failures)
             if answer is not None:
                 return answer
             if failures.only_unreachable or _now() + backoff_s > deadline:
-                raise failures.error()
+                break
+            if failures.only_learners and (endpoint or round_number >= LEARNER_ROUNDS):
+                break
             await asyncio.sleep(backoff_s)
             backoff_s = min(2 * backoff_s, BACKOFF_MAX_S)
+        raise failures.error()
 
     async def _call_repeatable(
         self,
@@ -220,15 +254,15 @@ class Connection:
         deadline: float,
         failures: Failures,
     ) -> Response | None:
-        """Make a call that is sent once. Returns None if it certainly was not sent."""
+        """Make a call that must not be applied twice. Returns None if it certainly was not."""
         for index, candidate in enumerate(candidates):
             connect_s = self._connect_s(deadline, len(candidates) - index)
             try:
                 return await make(candidate, connect_s, repeatable=False, checked=True)
             except Unreachable as error:
                 failures.note(candidate, error)
-            except _NotSent as error:
-                if error.status.code is not Code.UNAVAILABLE:
+            except EtcdError as error:
+                if isinstance(error, OutcomeUnknown) or not cannot_serve(error.status):
                     raise
                 failures.note(candidate, error)
         return None
@@ -243,6 +277,7 @@ class Connection:
         deadline: float,
         limit_s: float,
         may_become_current: bool,
+        conditions: Metadata,
         repeatable: bool,
         checked: bool,
         used: dict[Endpoint, Link] | None = None,
@@ -252,6 +287,7 @@ class Connection:
         Args:
             connect_s: limit until the call is sent.
             may_become_current: whether the endpoint may become the current one.
+            conditions: further metadata.
             checked: whether to check first that the member answers.
             used: receives the connection on which the call is sent.
         """
@@ -260,7 +296,7 @@ class Connection:
             link = await self._connect(endpoint, sent_by, checked=checked)
             if used is not None:
                 used[endpoint] = link
-            metadata = await self._metadata(link, sent_by)
+            metadata = (*await self._metadata(link, sent_by), *conditions)
             try:
                 answer = await link.ask(rpc, request, max(deadline - _now(), 0.001), metadata)
             except grpc.aio.AioRpcError as error:
@@ -273,7 +309,7 @@ class Connection:
                 if may_become_current:
                     self._set_current(endpoint)
                 return answer
-            if status.code in (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED):
+            if cannot_serve(status):
                 self._fail_over(link)
             raise call_error(status, endpoint, repeatable, limit_s)
         raise AssertionError("unreachable")
@@ -307,11 +343,13 @@ class Connection:
             raise call_error(error.status, link.endpoint, True, 0.0) from None
         except EtcdError as error:
             self._needs_new_token(error.status, credentials)
+            if cannot_serve(error.status):
+                self._fail_over(link)
             raise
         except grpc.aio.AioRpcError as error:
             status = status_of(error)
             self._needs_new_token(status, credentials)
-            if status.code is Code.UNAVAILABLE:
+            if cannot_serve(status):
                 self._fail_over(link)
             raise call_error(status, link.endpoint, True, timeout_s or 0.0) from None
         finally:
@@ -322,11 +360,32 @@ class Connection:
     ) -> AsyncGenerator[Response, None]:
         """Make a call with a streamed response, without a deadline.
 
-        It fails when the member stops answering, which gRPC's pings detect within 10 seconds.
+        Until the first part has arrived, the call may go to another endpoint. Later it fails when
+        the member stops answering, which gRPC's pings detect within 10 seconds.
         """
-        for last in (False, True):
+        others = 0 if endpoint else len(self.endpoints) - 1
+        needs_leader = isinstance(request, pb.RangeRequest) and not request.serializable
+        for left in range(others, -1, -1):
+            # The last member may wait for a leader, because an election may be the cause.
+            conditions = REQUIRE_LEADER if needs_leader and left else ()
             link = await self._first_reachable(endpoint, _now() + self.timeout_s)
-            metadata = await self._metadata(link, _now() + self.timeout_s)
+            has_begun = False
+            try:
+                async with aclosing(self._download(link, rpc, request, conditions)) as answers:
+                    async for answer in answers:
+                        has_begun = True
+                        yield answer
+                return
+            except EtcdError as error:
+                if has_begun or not left or not cannot_serve(error.status):
+                    raise
+                self._fail_over(link)
+
+    async def _download(
+        self, link: Link, rpc: Rpc[Request, Response], request: Request, conditions: Metadata
+    ) -> AsyncGenerator[Response, None]:
+        for last in (False, True):
+            metadata = (*await self._metadata(link, _now() + self.timeout_s), *conditions)
             call = link.channel.unary_stream(*rpc.stub_args)(request, metadata=metadata)
             link.calls += 1
             try:
@@ -408,9 +467,7 @@ class Connection:
 
     async def _metadata(self, link: Link, deadline: float) -> tuple[tuple[str, str], ...]:
         """Return the metadata that authenticates the client; concurrent calls share one request."""
-        if self._user is None:
-            return ()
-        if self._token is None:
+        if self._user is not None and self._token is None:
             async with link.authentication:
                 if self._token is None:
                     self._token = await self._authenticate(link, self._user, deadline)
@@ -426,9 +483,9 @@ class Connection:
                 return NO_TOKEN
             if status.code is Code.DEADLINE_EXCEEDED:
                 status = Status(Code.UNAVAILABLE, "it did not authenticate the client in time")
-            if status.code is Code.UNAVAILABLE:
+            if cannot_serve(status):
                 self._fail_over(link)
-            raise _NotSent(status) from None
+            raise EtcdError(status) from None
         return answer.token
 
 
@@ -447,7 +504,7 @@ def call_error(status: Status, endpoint: Endpoint, repeatable: bool, limit_s: fl
         else:
             message = f"{endpoint.text}: {plain_reason(status.message)}"
         status = Status(status.code, message)
-    if repeatable or status.code not in _UNKNOWN_OUTCOMES or status == NO_LEADER:
+    if repeatable or status.code not in _UNKNOWN_OUTCOMES or status in _REFUSALS:
         error = EtcdError(status)
     else:
         error = OutcomeUnknown(status)

@@ -45,6 +45,32 @@ REPLACE_TIMEOUT_S: Final = 0.25
 REDIAL_S: Final = 0.5
 """A retired connection is kept so long after a dial, or each refusal would cost a handshake."""
 DRAIN_CHECK_S: Final = 1.0
+_INT_MAX: Final = 2**31 - 1
+
+
+@attrs.frozen(slots=True)
+class ChannelLimits:
+    """The limits of a connection. None is the default, and a ``keepalive_time_s`` of 0 is never."""
+
+    keepalive_time_s: float | None = None
+    keepalive_timeout_s: float | None = None
+    request_bytes: int | None = None
+    response_bytes: int | None = None
+
+    def options(self) -> list[tuple[str, int]]:
+        """Return gRPC's options."""
+        time_s = KEEPALIVE_TIME_S if self.keepalive_time_s is None else self.keepalive_time_s
+        time_ms = max(time_s, KEEPALIVE_TIME_S) * 1000 if time_s else _INT_MAX
+        timeout_ms = (self.keepalive_timeout_s or KEEPALIVE_TIMEOUT_S) * 1000
+        options = {
+            "grpc.max_receive_message_length": self.response_bytes or -1,
+            "grpc.max_send_message_length": self.request_bytes or -1,
+            "grpc.keepalive_time_ms": time_ms,
+            "grpc.keepalive_timeout_ms": timeout_ms,
+        }
+        if self.keepalive_timeout_s:  # newer releases of gRPC have this name for it
+            options["grpc.http2.ping_timeout_ms"] = timeout_ms
+        return [(name, int(min(value, _INT_MAX))) for name, value in options.items()]
 
 
 async def _trust_server(endpoint: Endpoint, tls: Tls) -> Tls:
@@ -65,8 +91,11 @@ async def _trust_server(endpoint: Endpoint, tls: Tls) -> Tls:
 class Dialer:
     """Keeps one connection for each endpoint. Bound to the running event loop."""
 
-    def __init__(self, tls: Tls | None, dial_timeout_s: float) -> None:
+    def __init__(
+        self, tls: Tls | None, dial_timeout_s: float, limits: ChannelLimits | None = None
+    ) -> None:
         self._tls = tls
+        self._limits = limits or ChannelLimits()
         self._credentials = RenewedCredentials()
         self._dial_timeout_s = dial_timeout_s
         self._channels: dict[Endpoint, grpc.aio.Channel] = {}
@@ -185,8 +214,7 @@ class Dialer:
 
     async def _open(self, endpoint: Endpoint) -> grpc.aio.Channel:
         options: list[tuple[str, int | str]] = [
-            ("grpc.max_receive_message_length", -1),
-            ("grpc.max_send_message_length", -1),
+            *self._limits.options(),
             ("grpc.enable_retries", 0),
             ("grpc.primary_user_agent", "raftyard"),  # see kvstore.rpc.maintenance
             ("grpc.enable_http_proxy", 0),
@@ -195,8 +223,6 @@ class Dialer:
             # Despite its name, the limit of one attempt, including its handshakes.
             ("grpc.min_reconnect_backoff_ms", int(self._dial_timeout_s * 1000 / ATTEMPTS)),
             ("grpc.max_reconnect_backoff_ms", 1000),
-            ("grpc.keepalive_time_ms", int(KEEPALIVE_TIME_S * 1000)),
-            ("grpc.keepalive_timeout_ms", int(KEEPALIVE_TIMEOUT_S * 1000)),
             # An idle watch sends only pings.
             ("grpc.http2.max_pings_without_data", 0),
         ]

@@ -11,12 +11,19 @@ import attrs
 
 from kvstore.client.addresses import Endpoint
 from kvstore.client.errors import EndpointsUnavailable, TlsProblem
-from kvstore.errors import Code, EtcdError
+from kvstore.errors import RPC_NOT_SUPPORTED_FOR_LEARNER, Code, EtcdError, Status
 
 Answer = TypeVar("Answer")
 
-_FAILED: Final = frozenset({Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED})
-"""The codes of errors that another endpoint may not give."""
+LEARNER_REFUSALS: Final = frozenset(
+    {RPC_NOT_SUPPORTED_FOR_LEARNER, Status(Code.UNAVAILABLE, RPC_NOT_SUPPORTED_FOR_LEARNER.message)}
+)
+"""How a learner refuses a call before it has any effect. etcd 3.4 uses the second form."""
+
+
+def cannot_serve(status: Status) -> bool:
+    """Return whether an error is due to the member that was asked, so that another may answer."""
+    return status.code in (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED) or status in LEARNER_REFUSALS
 
 
 class Unreachable(Exception):
@@ -42,6 +49,11 @@ class Failures:
         """Whether no endpoint could be connected to."""
         return not self._errors
 
+    @property
+    def only_learners(self) -> bool:
+        """Whether no voter could be connected to."""
+        return all(error.status in LEARNER_REFUSALS for error in self._errors)
+
     def note(self, endpoint: Endpoint, error: Unreachable | EtcdError) -> None:
         """Record the failure of an endpoint."""
         if isinstance(error, Unreachable):
@@ -55,7 +67,8 @@ class Failures:
     def error(self) -> EtcdError:
         """Return the exception for the call: the server's error, or the reason of each endpoint."""
         for error in reversed(self._errors):
-            if is_etcd_message(error.status.message) or len(self._reasons) == 1:
+            explains = is_etcd_message(error.status.message)
+            if len(self._reasons) == 1 or (explains and error.status not in LEARNER_REFUSALS):
                 return error
         return EndpointsUnavailable(self._reasons, self._tls_problems)
 
@@ -185,7 +198,7 @@ class Hedge(Generic[Answer]):
 
 def _note(failures: Failures, endpoint: Endpoint, error: Unreachable | EtcdError) -> None:
     """Record why an endpoint failed; raise errors that every endpoint would return."""
-    if isinstance(error, EtcdError) and error.status.code not in _FAILED:
+    if isinstance(error, EtcdError) and not cannot_serve(error.status):
         raise error
     failures.note(endpoint, error)
 

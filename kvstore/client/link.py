@@ -208,6 +208,22 @@ def _is_cancelled() -> bool:
     return task is not None and task.cancelling() > 0
 
 
+async def send(call: Any, request: object) -> None:
+    """Write the first request of a stream.
+
+    A member that refuses a stream does not wait for that request. gRPC then replaces the member's
+    status with an internal error, or raises an error of its own.
+    """
+    try:
+        await call.write(request)
+    except grpc.aio.AioRpcError as error:
+        if error.code() is not grpc.StatusCode.INTERNAL:
+            raise
+        raise EtcdError(Status(Code.UNAVAILABLE, "it has refused the stream")) from None
+    except asyncio.InvalidStateError:
+        pass  # ``read`` raises the status
+
+
 async def _ask(
     channel: grpc.aio.Channel,
     rpc: Rpc[Request, Response],
@@ -223,7 +239,7 @@ async def _ask(
         return answer
     call = channel.stream_stream(*rpc.stub_args)(timeout=timeout_s, metadata=metadata)
     try:
-        await call.write(request)
+        await send(call, request)
         with suppress(grpc.aio.InternalError):  # the server has ended the call: ``read`` says why
             await call.done_writing()
         answer = await call.read()

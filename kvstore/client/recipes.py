@@ -16,20 +16,19 @@ import asyncio
 import contextlib
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from functools import partial
-from typing import Final, Self, TypeVar
+from typing import Self, TypeVar
 
 from kvstore.client.connection import BACKOFF_MAX_S
 from kvstore.client.errors import Compacted, LeaseLost
+from kvstore.client.failover import cannot_serve
 from kvstore.client.kv import KVCalls, SortOrder, SortTarget
 from kvstore.client.lease import Lease, LeaseCalls
 from kvstore.client.records import EventType, KeyValue, PutResult, RangeResult, Text, to_bytes
 from kvstore.client.txn import Comparison, Delete, Get, Put, create_revision
 from kvstore.client.watch import Watch, WatchCalls
-from kvstore.errors import LEASE_NOT_FOUND, Code, EtcdError
+from kvstore.errors import LEASE_NOT_FOUND, EtcdError
 
 Found = TypeVar("Found")
-
-_NO_ANSWER: Final = frozenset({Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED})
 
 
 class Calls(KVCalls, LeaseCalls, WatchCalls):
@@ -44,7 +43,7 @@ async def _until_answered(read: Callable[[], Awaitable[Found]], lease: Lease | N
         try:
             return await read()
         except EtcdError as error:
-            if error.status.code not in _NO_ANSWER:
+            if not cannot_serve(error.status):
                 raise
         await asyncio.sleep(BACKOFF_MAX_S)
 
@@ -57,7 +56,7 @@ async def _until_changed(watch: Watch, timeout_s: float | None) -> None:
     except (TimeoutError, Compacted):
         pass
     except EtcdError as error:
-        if error.status.code not in _NO_ANSWER:
+        if not cannot_serve(error.status):
             raise
         await asyncio.sleep(BACKOFF_MAX_S)
 

@@ -2,7 +2,7 @@
 
 A ``Watch`` knows the next revision to deliver. When its stream ends, it opens a new one from that
 revision at the next endpoint. If the revision has been compacted, it raises ``Compacted``: read the
-current state and watch from there. A member without a leader ends the stream.
+current state and watch from there. A learner, or a member without a leader, ends the stream.
 """
 
 from __future__ import annotations
@@ -18,15 +18,21 @@ import attrs
 import grpc
 
 from kvstore.client import rpcs
-from kvstore.client.connection import BACKOFF_MAX_S, BACKOFF_S, STALE_TOKEN, Connection
+from kvstore.client.connection import (
+    BACKOFF_MAX_S,
+    BACKOFF_S,
+    REQUIRE_LEADER,
+    STALE_TOKEN,
+    Connection,
+)
 from kvstore.client.errors import Compacted, EndpointsUnavailable, WatchCanceled
+from kvstore.client.failover import cannot_serve
+from kvstore.client.link import send
 from kvstore.client.records import Event, EventType, Header, Text, key_range
 from kvstore.errors import Code, EtcdError
 from kvstore.pb import etcdserverpb_pb2 as pb
 
-REQUIRE_LEADER: Final = (("hasleader", "true"),)
-
-_RECONNECT: Final = frozenset({Code.UNAVAILABLE, Code.INTERNAL, Code.CANCELED, Code.UNKNOWN})
+_BROKEN: Final = frozenset({Code.INTERNAL, Code.CANCELED, Code.UNKNOWN})
 
 
 @attrs.frozen(slots=True)
@@ -83,7 +89,9 @@ class _Feed:
             # Only once: a second refusal is final.
             self._with_new_token = not self._with_new_token
             return self._with_new_token
-        if isinstance(error, Compacted | WatchCanceled) or error.status.code not in _RECONNECT:
+        if isinstance(error, Compacted | WatchCanceled):
+            return False
+        if not cannot_serve(error.status) and error.status.code not in _BROKEN:
             return False
         limit_s = self._reconnect_timeout_s
         if not self.created:
@@ -102,7 +110,7 @@ class _Feed:
                 self.call = call
                 if self.closed:
                     return
-                await call.write(pb.WatchRequest(create_request=request))
+                await send(call, pb.WatchRequest(create_request=request))
                 while (message := await call.read()) is not grpc.aio.EOF:
                     first = self._advance_revision(message)
                     if not message.created or first:

@@ -198,3 +198,10 @@ async def test_a_cancelled_caller_stays_cancelled(
     if caller.cancel():
         with pytest.raises(asyncio.CancelledError):
             await caller
+
+
+def test_empty_items_of_the_endpoints_are_ignored() -> None:
+    endpoints = AsyncClient("a:1, ,b:2,").connection.endpoints
+    assert [each.text for each in endpoints] == ["a:1", "b:2"]
+    with pytest.raises(ValueError, match="no endpoints"):
+        AsyncClient(",")
