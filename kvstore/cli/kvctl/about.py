@@ -1,4 +1,4 @@
-"""``version``, ``completion`` and ``help``."""
+"""``version``, ``completion``, ``options`` and ``help``."""
 
 from __future__ import annotations
 
@@ -32,6 +32,21 @@ def completion(ctx: click.Context, shell: str) -> None:
     if found is None:
         raise Failure(f"no completion for {shell}")
     click.echo(found(ctx.find_root().command, {}, "kvctl", "_KVCTL_COMPLETE").source())
+
+
+@click.command()
+@click.pass_context
+def options(ctx: click.Context) -> None:
+    """Show the options that all commands take.
+
+    \b
+    Example:
+      kvctl options
+    """
+    root = ctx.find_root()
+    formatter = root.make_formatter()
+    click.Command.format_options(root.command, root, formatter)
+    click.echo(formatter.getvalue().rstrip())
 
 
 @click.command("help")

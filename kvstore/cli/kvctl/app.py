@@ -63,12 +63,15 @@ _FLAGS: Final = frozenset(
         "--no-password",
         "--detail",
         "--stream",
+        "--range",
+        "--insecure-discovery",
     }
 )
 
 
 _OFF: Final = {
     "--insecure-transport": "--no-insecure-transport",
+    "--insecure-discovery": "--no-insecure-discovery",
     "--interactive": "--no-interactive",
 }
 """Flags that can be on by default, with the option that turns them off."""
@@ -164,6 +167,7 @@ COMMANDS: Final = {
     "version": ("about:version", "Print the version"),
     "completion": ("about:completion", "Print a completion script for a shell"),
     "help": ("about:show_help", "Show the help of a command"),
+    "options": ("about:options", "Show the options of all commands"),
     "set": ("v2.commands:set_key", "Store a value (as etcdctl v2: prints it)"),
     "rm": ("v2.commands:rm", "Remove a key or a directory (as etcdctl v2)"),
     "mk": ("v2.commands:mk", "Store a value at a new key (as etcdctl v2)"),

@@ -108,10 +108,14 @@ def _one_user(args: tuple[str, ...], command: str) -> str:
     return args[0]
 
 
+def _read_line() -> str:
+    return sys.stdin.readline().removeprefix("\ufeff").rstrip("\r\n")
+
+
 def _password(name: str, interactive: bool) -> str:
     """Return a new password: typed twice, or a line of standard input if that is no terminal."""
     typed = interactive and sys.stdin.isatty()
-    password = _ask(f"Password of {name}") if typed else sys.stdin.readline().rstrip("\n")
+    password = _ask(f"Password of {name}") if typed else _read_line()
     if interactive and not password:
         raise BadArguments("empty password")
     if typed and _ask(f"Type password of {name} again for confirmation") != password:

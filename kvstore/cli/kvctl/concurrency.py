@@ -5,13 +5,14 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
+import signal
 from collections.abc import AsyncIterator
 from typing import TYPE_CHECKING
 
 import click
 
 from consensus.runtime.system.processes import on_stop
-from kvstore.cli.kvctl.failures import BadArguments, Failure
+from kvstore.cli.kvctl.failures import EXIT_SIGNAL, BadArguments, Failure
 from kvstore.cli.kvctl.settings import settings_of
 from kvstore.pb import etcdserverpb_pb2 as pb
 
@@ -24,7 +25,7 @@ _LOCK_HELP = """Hold the lock NAME: while PROGRAM runs, or until interrupted.
 
 The program's environment has the lock's key in ETCD_LOCK_KEY and its fencing token in
 ETCD_LOCK_REV. The token grows with every holder, so that the protected resource can refuse earlier
-holders.
+holders. kvctl exits with the program's exit code.
 
 \b
 Examples:
@@ -121,8 +122,11 @@ async def _run(program: list[str], held: Candidacy) -> None:
     if not ending.done():
         click.echo(f"the lock is lost, and {program[0]} still runs", err=True)
     status = await ending
+    if status < 0:
+        name = signal.strsignal(-status) or str(-status)
+        raise Failure(f"signal: {name.partition(':')[0].lower()}", EXIT_SIGNAL)
     if status != 0:
-        raise Failure(f"exit status {status}")
+        raise Failure(f"exit status {status}", status)
     if not held.is_held:
         raise Failure("session expired")
 

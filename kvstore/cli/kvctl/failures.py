@@ -10,6 +10,8 @@ EXIT_INVALID_INPUT: Final = 3
 EXIT_BAD_FEATURE: Final = 4
 EXIT_INTERRUPTED: Final = 5
 EXIT_BAD_ARGUMENTS: Final = 128
+EXIT_SIGNAL: Final = 255
+"""A signal has ended the program of ``lock``."""
 
 
 class Failure(Exception):

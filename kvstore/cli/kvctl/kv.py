@@ -68,6 +68,18 @@ def lease_id_of(text: str, what: str = "bad lease ID") -> int:
         ) from None
 
 
+consistency_option: Final = click.option(
+    "--consistency", default="l", help="l: linearizable; s: serializable, perhaps stale."
+)
+
+
+def is_serializable(consistency: str) -> bool:
+    """Parse the value of ``--consistency``."""
+    if consistency not in ("l", "s"):
+        raise Failure(f'unknown consistency flag "{consistency}"', EXIT_BAD_FEATURE)
+    return consistency == "s"
+
+
 def range_request(args: tuple[bytes, ...], **options: Any) -> pb.RangeRequest:
     """Return the request for ``get``."""
     if not 1 <= len(args) <= 2:
@@ -83,8 +95,6 @@ def range_request(args: tuple[bytes, ...], **options: Any) -> pb.RangeRequest:
     for name, known, what in (("sort_by", _TARGETS, "target"), ("order", _ORDERS, "order")):
         if options[name].upper() not in known:
             raise Failure(f"bad sort {what} {options[name]}", EXIT_BAD_FEATURE)
-    if options["consistency"] not in ("l", "s"):
-        raise Failure(f'unknown consistency flag "{options["consistency"]}"', EXIT_BAD_FEATURE)
     target, order = _TARGETS[options["sort_by"].upper()], _ORDERS[options["order"].upper()]
     if target == pb.RangeRequest.KEY and order == pb.RangeRequest.ASCEND:
         order = pb.RangeRequest.NONE  # keys come in this order anyway
@@ -95,7 +105,7 @@ def range_request(args: tuple[bytes, ...], **options: Any) -> pb.RangeRequest:
         revision=options["rev"],
         sort_order=order,
         sort_target=target,
-        serializable=options["consistency"] == "s",
+        serializable=is_serializable(options["consistency"]),
         keys_only=options["keys_only"],
         count_only=options["count_only"],
         min_mod_revision=options["min_mod_rev"],
@@ -113,7 +123,7 @@ def range_request(args: tuple[bytes, ...], **options: Any) -> pb.RangeRequest:
 @click.option("--rev", default=0, help="Read the store as it was at this revision [now].")
 @click.option("--sort-by", default="", help="CREATE, KEY, MODIFY, VALUE or VERSION.")
 @click.option("--order", default="", help="ASCEND or DESCEND [ASCEND].")
-@click.option("--consistency", default="l", help="l: linearizable; s: serializable, perhaps stale.")
+@consistency_option
 @click.option("--keys-only", is_flag=True, help="Omit the values.")
 @click.option("--count-only", is_flag=True, help="Only count the keys.")
 @click.option("--print-value-only", is_flag=True, help="Print only values (simple format).")
@@ -230,6 +240,7 @@ def delete_request(args: tuple[bytes, ...], **options: Any) -> pb.DeleteRangeReq
 @click.option("--prefix", is_flag=True, help="Delete all keys that start with KEY.")
 @click.option("--from-key", is_flag=True, help="Delete all keys from KEY on, in byte order.")
 @click.option("--prev-kv", is_flag=True, help="Print the deleted pairs.")
+@click.option("--range", is_flag=True, help="Confirms a range for etcdctl; not needed here.")
 @click.pass_context
 def delete(ctx: click.Context, /, args: tuple[bytes, ...], **options: Any) -> None:
     """Delete a key, a range, all keys with a prefix, or all from a key on.

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 import click
@@ -29,6 +31,19 @@ def lease() -> None:
       kvctl lease keep-alive ID                           until interrupted
       kvctl lease revoke ID                               deletes its keys
     """
+
+
+@contextlib.contextmanager
+def _as_bad_connection() -> Iterator[None]:
+    """Give errors of a member the exit code that these commands of etcdctl have."""
+    from kvstore.client.errors import EndpointsUnavailable
+
+    try:
+        yield
+    except EndpointsUnavailable:  # etcdctl waits forever, and kvctl has advice
+        raise
+    except EtcdError as error:
+        raise Failure(str(error), EXIT_BAD_CONNECTION) from None
 
 
 def _one_id(args: tuple[str, ...], command: str) -> int:
@@ -84,7 +99,8 @@ def timetolive(ctx: click.Context, args: tuple[str, ...], keys: bool) -> None:
     request = pb.LeaseTimeToLiveRequest(ID=_one_id(args, "timetolive"), keys=keys)
     settings = settings_of(ctx)
     printer = settings.printer()
-    answer = settings.call("LEASE_TIME_TO_LIVE", request)
+    with _as_bad_connection():
+        answer = settings.call("LEASE_TIME_TO_LIVE", request)
     printer.time_to_live(answer, keys)
 
 
@@ -96,7 +112,8 @@ def list_leases(ctx: click.Context, args: tuple[str, ...]) -> None:
     settings = settings_of(ctx)
     printer = settings.printer()
     request = pb.LeaseLeasesRequest()
-    printer.leases(settings.call("LEASE_LEASES", request))
+    with _as_bad_connection():
+        printer.leases(settings.call("LEASE_LEASES", request))
 
 
 @lease.command("keep-alive")
@@ -113,7 +130,8 @@ def keep_alive(ctx: click.Context, args: tuple[str, ...], once: bool) -> None:
     lease_id = _one_id(args, "keep-alive")
     settings = settings_of(ctx)
     printer = settings.printer()
-    settings.run(lambda client: _renew(client, printer, lease_id, once))
+    with _as_bad_connection():
+        settings.run(lambda client: _renew(client, printer, lease_id, once))
 
 
 async def _renew(client: AsyncClient, printer: Printer, lease_id: int, once: bool) -> None:

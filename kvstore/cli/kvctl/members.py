@@ -10,6 +10,7 @@ from urllib.parse import urlsplit
 import click
 
 from kvstore.cli.kvctl.failures import BadArguments, Failure
+from kvstore.cli.kvctl.kv import consistency_option, is_serializable
 from kvstore.cli.kvctl.settings import settings_of
 from kvstore.errors import EtcdError
 from kvstore.flags.urls import is_ip_address, parse_url
@@ -37,17 +38,19 @@ def member() -> None:
 
 @member.command("list")
 @click.argument("args", metavar="", nargs=-1)
+@consistency_option
 @click.pass_context
-def member_list(ctx: click.Context, args: tuple[str, ...]) -> None:
+def member_list(ctx: click.Context, args: tuple[str, ...], consistency: str) -> None:
     """List the members: ID, status, name, peer addresses, client addresses, is learner.
 
     \b
-    Example:
+    Examples:
       kvctl member list -w table
+      kvctl member list --consistency s           also works without a majority
     """
     settings = settings_of(ctx)
     printer = settings.printer()
-    request = pb.MemberListRequest(linearizable=True)
+    request = pb.MemberListRequest(linearizable=not is_serializable(consistency))
     printer.member_list(settings.call("MEMBER_LIST", request))
 
 

@@ -14,12 +14,12 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 import attrs
 import click
 
-from kvstore.cli.kvctl.failures import BadArguments, Failure
+from kvstore.cli.kvctl.failures import EXIT_BAD_CONNECTION, BadArguments, Failure
 from kvstore.flags.golang import parse_duration_s
 
 if TYPE_CHECKING:
     from kvstore.cli.kvctl.printers import Printer
-    from kvstore.client import AsyncClient
+    from kvstore.client import AsyncClient, Connection
 
 R = TypeVar("R")
 
@@ -42,11 +42,28 @@ class Settings:
     insecure_transport: bool = True
     user: str = ""
     password: str = ""
+    auth_jwt_token: str = ""
+    discovery_srv: str = ""
+    discovery_srv_name: str = ""
+    insecure_discovery: bool = True
+    keepalive_time: float | None = None
+    keepalive_timeout: float | None = None
+    max_request_bytes: int = 0
+    max_recv_bytes: int = 0
     debug: bool = False
+    _discovered: list[str] = attrs.field(factory=list, init=False)
 
     @property
     def endpoint_list(self) -> list[str]:
-        """The list of endpoints. Fails if it is empty."""
+        """The list of endpoints. Fails if it is empty. Its first use needs its own event loop."""
+        if self.discovery_srv and not self._discovered:
+            from kvstore.cli.kvctl.discovery import find_endpoints
+
+            self._discovered = find_endpoints(
+                self.discovery_srv, self.discovery_srv_name, insecure=self.insecure_discovery
+            )
+        if self._discovered:
+            return self._discovered
         listed = [each.strip() for each in self.endpoints.split(",") if each.strip()]
         if not listed:
             raise BadArguments(f"--endpoints is empty: name one, for example {DEFAULT_ENDPOINTS}")
@@ -56,11 +73,29 @@ class Settings:
         """Create a client. Fails if the options contradict each other."""
         from kvstore.client import AsyncClient
 
-        return self._create(AsyncClient)
+        client = self._create(AsyncClient)
+        self._configure(client.connection)
+        return client
+
+    def _configure(self, connection: Connection) -> None:
+        from kvstore.client.endpoints import ChannelLimits
+
+        sent, received = max(self.max_request_bytes, 0), max(self.max_recv_bytes, 0)
+        if 0 < received < sent:
+            raise Failure(
+                f"gRPC message recv limit ({received} bytes) must be greater than send limit "
+                f"({sent} bytes)",
+                EXIT_BAD_CONNECTION,
+            )
+        token = self.auth_jwt_token.removeprefix("\ufeff").strip()
+        if not (token.isascii() and token.isprintable()):
+            raise BadArguments("--auth-jwt-token is not a token: give one line of ASCII")
+        limits = ChannelLimits(self.keepalive_time, self.keepalive_timeout, sent, received)
+        connection._configure(limits, token)
 
     def _create(self, client_type: Callable[..., R]) -> R:
         user, _, password = self.user.partition(":")
-        if user and not password:
+        if user and not (password or self.auth_jwt_token):
             password = self.password or _asked_password(user)
         try:
             return client_type(
@@ -85,7 +120,9 @@ class Settings:
             if not os.access(path, os.R_OK):
                 raise Failure(f"cannot read {path}: check --cacert, --cert and --key")
         skip = self.insecure_skip_tls_verify
-        return Tls(self.cacert or None, self.cert or None, self.key or None, skip_verify=skip)
+        # Anyone who answers DNS queries can name a host, so its certificate must have the domain.
+        name = None if self.insecure_discovery else self.discovery_srv.rstrip(".") or None
+        return Tls(self.cacert or None, self.cert or None, self.key or None, name, skip_verify=skip)
 
     def printer(self) -> Printer:
         """Return the printer for the output format. Fails if the format is unknown."""
@@ -99,8 +136,10 @@ class Settings:
 
         from kvstore.client import Connection, rpcs  # not the whole client, which loads longer
 
+        connection = self._create(Connection)
+        self._configure(connection)
+
         async def session() -> Any:
-            connection = self._create(Connection)
             try:
                 return await connection.call(getattr(rpcs, rpc), request)
             finally:
@@ -112,8 +151,10 @@ class Settings:
         """Run a coroutine with a client; return its result."""
         import asyncio
 
+        client = self.client()
+
         async def session() -> R:
-            async with self.client() as client:
+            async with client:
                 return await work(client)
 
         return asyncio.run(session())
@@ -177,11 +218,22 @@ def shared_options(hidden: bool) -> list[click.Option]:
         _option("--hex", is_flag=True, help=r"Print keys and values as \x61\x62."),
         _option("--command-timeout", type=Duration(), help="Timeout of a short command [5s]."),
         _option("--dial-timeout", type=Duration(), help="Connection timeout [2s]."),
+        _option("--keepalive-time", type=Duration(), help="Time between pings [6s, the minimum]."),
+        _option("--keepalive-timeout", type=Duration(), help="Time to answer a ping."),
+        _option("--max-request-bytes", type=int, help="Largest request to send [no limit]."),
+        _option("--max-recv-bytes", type=int, help="Largest response to accept [no limit]."),
+        _option("-d", "--discovery-srv", metavar="DOMAIN", help="Find the servers in SRV records."),
+        _option("--discovery-srv-name", metavar="SUFFIX", help="Of the SRV records' service."),
+        _option(
+            "--insecure-discovery/--no-insecure-discovery",
+            help="Accept SRV records without TLS, and certificates without the domain [on].",
+        ),
         _option("--cacert", metavar="FILE", help="Certificates to trust (enables TLS)."),
         _option("--cert", metavar="FILE", help="The client's own certificate."),
         _option("--key", metavar="FILE", help="The client's own key."),
         _option("--user", metavar="NAME[:PASSWORD]", help="For a cluster with authentication."),
         _option("--password", help="The password, if it is not part of --user."),
+        _option("--auth-jwt-token", metavar="TOKEN", help="A token to use instead of --user."),
         _option(
             "--insecure-transport/--no-insecure-transport",
             help="No TLS where an endpoint has no scheme [on].",

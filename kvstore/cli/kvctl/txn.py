@@ -132,7 +132,7 @@ def _block(heading: str, interactive: bool) -> list[str]:
         raw = sys.stdin.buffer.readline()
         if not raw:
             raise Failure("EOF", EXIT_INVALID_INPUT)
-        line = raw.decode("utf-8", "surrogateescape").strip()
+        line = raw.decode("utf-8-sig", "surrogateescape").strip()
         if not line:
             return lines
         lines.append(line)

@@ -216,7 +216,7 @@ async def _take_lines(client: AsyncClient, printer: Printer, tasks: asyncio.Task
         raw = await asyncio.to_thread(sys.stdin.buffer.readline)
         if not raw:
             raise Failure("Error reading watch request line: EOF", EXIT_INVALID_INPUT)
-        line = raw.decode("utf-8", "surrogateescape").strip()
+        line = raw.decode("utf-8-sig", "surrogateescape").strip()
         if line == "progress":
             for each in watches:
                 await each.request_progress()

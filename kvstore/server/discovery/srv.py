@@ -31,7 +31,7 @@ async def find_members(discovery: SrvDiscovery, name: str, advertised: Sequence[
     }
     urls: dict[str, Url] = {}
     for scheme, query in queries.items():
-        for address in await _lookup(query):
+        for address in await lookup(query):
             url = parse_url(f"{scheme}://{address}", "discovery-srv")
             if url.address not in urls or url.secure == advertised[0].secure:
                 urls[url.address] = url
@@ -53,8 +53,8 @@ def _own_url(urls: Sequence[Url], advertised: Sequence[Url]) -> Url | None:
     return next((url for url, own in pairs if same_address(url, own)), None)
 
 
-async def _lookup(query: str) -> list[str]:
-    """Return "host:port" of each record."""
+async def lookup(query: str) -> list[str]:
+    """Return "host:port" of each record. Raises ``ConfigError`` if the query fails."""
     try:
         answer = await dns.asyncresolver.resolve(query, "SRV", search=True, lifetime=TIMEOUT_S)
     except (dns.resolver.NXDOMAIN, dns.resolver.NoAnswer):

@@ -310,8 +310,7 @@ def test_lock_is_exclusive_and_released(here: dict[str, str], running: object) -
     assert kvctl(("get", "m/", "--prefix", "--count-only"), here).stdout == b"0\n"
     assert kvctl(("lease", "list"), here).stdout == b"found 0 leases\n"
     failing = kvctl(("lock", "m", "--", "sh", "-c", "exit 7"), here)
-    theirs = etcdctl(("lock", "m", "--", "sh", "-c", "exit 7"), {**here, "ETCDCTL_API": "3"})
-    assert (failing.stderr, failing.status) == (theirs.stderr, theirs.status)
+    assert (failing.stderr, failing.status) == (b"Error: exit status 7\n", 7)
 
 
 @pytest.mark.interop
