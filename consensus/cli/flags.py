@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any, Final
 from urllib.parse import urlsplit
 
-from consensus.cli.secret_files import read_file
+from consensus.cli.secret_files import read_password
 from consensus.errors import ConfigError
 from consensus.runtime.net.addresses import split_members
 from consensus.runtime.security.certificates import Certificates
@@ -132,7 +132,7 @@ def _engine_options(flags: Flags, certificates: Certificates) -> dict[str, Any]:
     }
     password_file = flags["peer-password-file"]
     if flags["engine"] == "pysyncobj":
-        password = password_file and read_file(password_file, "--peer-password-file").decode()
+        password = password_file and read_password(password_file)
         return {**options, "password": password}
     if password_file is not None:
         raise ConfigError("--peer-password-file belongs to --engine pysyncobj; remove it")

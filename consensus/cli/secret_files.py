@@ -21,9 +21,24 @@ def read_accepted_secret(path: Path | str | None) -> bytes:
 
     An empty content means no such secret, so that the flag can stay in a service's definition.
     """
+    from consensus.runtime.security.secret import plain_form
+
     if path is not None:
-        return read_file(Path(path), "--accepted-secret-file", may_be_empty=True)
-    return os.fsencode(os.environ.get("RAFTYARD_ACCEPTED_SECRET", "")).strip()
+        content = read_file(Path(path), "--accepted-secret-file", may_be_empty=True)
+    else:
+        content = os.fsencode(os.environ.get("RAFTYARD_ACCEPTED_SECRET", "")).strip()
+    return content if plain_form(content) else b""  # an editor may leave a byte order mark
+
+
+def read_password(path: Path) -> str:
+    """Return the content of ``--peer-password-file``.
+
+    A byte order mark is part of the password, as it is for members of earlier releases.
+    """
+    try:
+        return read_file(path, "--peer-password-file").decode()
+    except UnicodeError:
+        raise ConfigError(f"--peer-password-file: {path} is not UTF-8: save it as UTF-8") from None
 
 
 def read_file(path: Path, flag: str, *, may_be_empty: bool = False) -> bytes:
