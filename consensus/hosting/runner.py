@@ -39,6 +39,7 @@ from consensus.runtime.concurrency.steps import wait_step
 from consensus.runtime.concurrency.supervisor import TaskSupervisor, Work
 from consensus.runtime.logs import get_logger
 from consensus.runtime.security.certificates import Certificates
+from consensus.runtime.space import SpaceMonitor
 from consensus.runtime.timeouts import TRIAL_TIMEOUT_S
 from consensus.statemachine import StateMachine
 from consensus.storage.directory import stored_identity
@@ -153,7 +154,8 @@ class Runner:
         )
         self.link = NodeLink(node or self._new_node(provider.engine))
         self.link.will_restart = self._may_restart
-        self.background: dict[str, Work] = {}
+        self._space = SpaceMonitor(lambda: self.node.engine.data_directory)
+        self.background: dict[str, Work] = {"disk space": self._space.run}
         self.ports: list[Port] = []
         self.tasks = TaskSupervisor(self._task_failed)
         self.backups = backups
@@ -267,6 +269,7 @@ class Runner:
             *status.problems,
             *self._repair_problems(),
             *membership.problems(self.node.engine),
+            *self._space.problems,
             *self._provider.problems.values(),
             *(Problem(Code.TASK_FAILING, f"background task failing: {it}", [it]) for it in failing),
             *(self.backups.problems() if self.backups else ()),

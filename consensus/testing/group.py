@@ -426,6 +426,8 @@ class ReplicaGroup:
         problem = Problem.of(problem)
         if problem.code is Code.SWITCH_OPEN:  # the test has begun that switch
             return
+        if problem.code is Code.DISK_LOW:  # it says nothing about the tested program
+            return
         # Each comparison of the states names another index.
         topic = problem.subjects[0] if problem.code is Code.STATE_DIFFERS else problem
         self._problems.setdefault(topic, problem)

@@ -94,6 +94,14 @@ groups:
           summary: "{{ $labels.instance }} uses more than 95% of its quota"
           description: Writes are refused at 100%. Free space, then run `kvctl alarm disarm`.
 
+      - alert: KvstoreDiskLow
+        expr: raftyard_disk_low{job=~"kvstore.*"} == 1
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is nearly full"
+          description: A full disk stops the member. Free space on that disk, or enlarge it.
+
       - alert: KvstoreFragmented
         expr: |
           etcd_mvcc_db_total_size_in_bytes{job=~"kvstore.*"} > 500e6

@@ -13,6 +13,7 @@ from google.protobuf.message import DecodeError, Message
 from consensus.errors import ConsensusError
 from consensus.group.node import Node
 from consensus.runtime.security.certificates import Certificates
+from consensus.runtime.space import SpaceMonitor
 from consensus.types import Consistency, EngineStatus
 from kvstore.apply.machine import KVStateMachine
 from kvstore.auth.authenticator import Authenticator
@@ -52,6 +53,7 @@ class ServerContext:
         leader: LeaderMonitor,
         *,
         certificates: Certificates,
+        space: SpaceMonitor,
         request_timeout_s: float,
         max_request_bytes: int,
         max_txn_ops: int,
@@ -62,6 +64,7 @@ class ServerContext:
         self.authenticator = authenticator
         self.leader = leader
         self.certificates = certificates
+        self.space = space
         self.request_timeout_s = request_timeout_s
         self.max_request_bytes = max_request_bytes
         self.max_txn_ops = max_txn_ops

@@ -15,6 +15,7 @@ from consensus.runtime.concurrency.supervisor import TaskSupervisor
 from consensus.runtime.logoutput import retry_outputs_forever
 from consensus.runtime.logs import get_logger
 from consensus.runtime.security.certificates import Certificates
+from consensus.runtime.space import SpaceMonitor
 from consensus.types import EngineStatus, Role
 from kvstore.apply.machine import KVStateMachine
 from kvstore.auth.authenticator import Authenticator
@@ -103,6 +104,7 @@ class Server:
             ),
             LeaderMonitor(config.election_timeout_ms / 1000),
             certificates=certificates,
+            space=SpaceMonitor(lambda: config.data_dir),
             request_timeout_s=config.request_timeout_s,
             max_request_bytes=config.max_request_bytes,
             max_txn_ops=config.max_txn_ops,
@@ -135,6 +137,7 @@ class Server:
         start("lease extension", self.leases.extend_while_blocked)
         start("lease expiry", self.leases.run, failures_max=ESSENTIAL_FAILURES_MAX)
         start("certificate renewal", self._certificates.run)
+        start("disk space", self.context.space.run)
         # A commit that failed cannot be repeated.
         start("store commits", self._run_machine, failures_max=1)
         start("log outputs", retry_outputs_forever)

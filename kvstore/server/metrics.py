@@ -113,6 +113,7 @@ HELP: Final = {
         "When a certificate or CA file in use expires."
     ),
     "raftyard_certificate_problems": "Certificate or CA files that need attention.",
+    "raftyard_disk_low": "Whether the disk of the data directory is nearly full.",
     "raftyard_log_lines_lost": (
         "Log lines that were dropped because an output could not be written."
     ),
@@ -179,6 +180,7 @@ class ServerCollector(Collector):
         yield label("etcd_cluster_version", "cluster_version", cluster)
 
     def _disk(self) -> Iterator[Metric]:
+        yield gauge("raftyard_disk_low", bool(self._context.space.problems))
         syncs = self._context.node.engine.stats().log_syncs
         if syncs is not None:
             yield histogram("etcd_disk_wal_fsync_duration_seconds", syncs)

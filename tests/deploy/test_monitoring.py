@@ -46,6 +46,7 @@ SERIES = {
     "SlowNetwork": histogram("etcd_network_peer_round_trip_time_seconds"),
     "QuotaLow": {IN_USE: ("79", "81"), "etcd_server_quota_backend_bytes": ("100", "100")},
     "QuotaExhausted": {IN_USE: ("96", "96"), "etcd_server_quota_backend_bytes": ("-1", "100")},
+    "DiskLow": {"raftyard_disk_low": ("0", "1")},
     "Fragmented": {IN_USE: ("6e8", "4e8"), "etcd_mvcc_db_total_size_in_bytes": ("1e9", "1e9")},
     "FileDescriptorsLow": {"os_fd_used": ("79", "81"), "os_fd_limit": ("100", "100")},
     "EventLoopBlocked": {"raftyard_event_loop_gap_seconds": ("0.1", "0.6")},
