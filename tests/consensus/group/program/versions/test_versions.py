@@ -418,7 +418,7 @@ def test_a_release_is_rolled_through_three_processes_under_load_and_kills(tmp_pa
 
 
 def test_the_example_of_the_manual(tmp_path):
-    page = (Path(__file__).parents[4] / "docs/library/CHANGING.md").read_text()
+    page = (Path(__file__).parents[5] / "docs/library/CHANGING.md").read_text()
     (example,) = re.findall(r"^```python\n(.*?)^```", page, re.MULTILINE | re.DOTALL)
     (tmp_path / "example.py").write_text(example)
     assert runpy.run_path(tmp_path / "example.py")["shop"].orders == ["ada", "ada"]
