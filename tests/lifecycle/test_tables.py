@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -54,6 +55,10 @@ class Shelves(MethodMachine):
         self.compare()
         if fails:
             raise Refused("the changes are undone")
+
+    @query
+    def smallest(self) -> tuple[Mapping[int, Shelf], str | None]:
+        return self.table.order_by("size").page(2)
 
     @query
     def compare(self) -> int:

@@ -7,6 +7,7 @@ rank gets its own type, so that the result can be compared with any entry.
 from __future__ import annotations
 
 import base64
+import binascii
 import contextlib
 import json
 from collections.abc import Callable
@@ -16,7 +17,7 @@ from typing import Any, Final
 
 from consensus.codec.plain import dumps_json
 from consensus.codec.table.keys import order_of
-from consensus.codec.table.parts import ADDRESS, NETWORK, TIME, Entry, last_order, part_of
+from consensus.codec.table.parts import ADDRESS, NETWORK, TIME, Entry, Fields, last_order, part_of
 from consensus.codec.table.rowtree import Order
 
 _WRITE, _READ = 0, 1
@@ -35,20 +36,21 @@ _BY_RANK: Final[dict[int, tuple[Callable[[Any], Any], Callable[[Any], Any]]]] = 
 }
 
 
-def cursor_of(parts: Entry) -> str:
-    """Return the text of some parts."""
+def cursor_of(parts: Entry, ordered: Fields) -> str:
+    """Return the text of some parts. It begins with a checksum of the names of their fields."""
     orders = [last_order(parts[at : at + 2]) for at in range(0, len(parts), 2)]
     text = dumps_json([_converted(order, _WRITE) for order in orders])
-    return base64.urlsafe_b64encode(text.encode()).decode().rstrip("=")
+    checksum = binascii.crc_hqx(dumps_json(ordered).encode(), 0)
+    return f"{checksum:04x}" + base64.urlsafe_b64encode(text.encode()).decode().rstrip("=")
 
 
-def parts_of(cursor: str, count: int) -> Entry:
-    """Return the ``count`` parts of a cursor, or raise ``ValueError``."""
+def parts_of(cursor: str, ordered: Fields) -> Entry:
+    """Return the parts of these fields and of the key, or raise ``ValueError``."""
     with contextlib.suppress(ValueError, TypeError, ArithmeticError, LookupError, RecursionError):
-        orders = json.loads(base64.urlsafe_b64decode(f"{cursor}=="))
+        orders = json.loads(base64.urlsafe_b64decode(f"{cursor[4:]}=="))
         parts = tuple([item for order in orders for item in part_of(_converted(order, _READ))])
-        is_canonical = cursor_of(parts) == cursor
-        if is_canonical and len(orders) == count and min(parts[::2]) >= 0:
+        is_canonical = cursor_of(parts, ordered) == cursor
+        if is_canonical and len(orders) == len(ordered) + 1 and min(parts[::2]) >= 0:
             return parts
     raise ValueError("this is not a cursor of these pages. Pass None for the first page")
 

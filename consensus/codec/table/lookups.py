@@ -17,7 +17,10 @@ from consensus.codec.table.parts import NONE, FieldPath, Fields, Kind, describe_
 from consensus.codec.table.probes import Access, access_of, declares, has_declarations, probe_of
 from consensus.codec.table.rows import SEPARATOR, RowCodec, Rows
 from consensus.codec.table.rowtree import Order
+from consensus.runtime.logs import get_logger
 from consensus.statemachine import Steps, run_steps
+
+log = get_logger("consensus.methods")
 
 UNDECLARED_MAX: Final = 8
 """For one table. A further index that is not declared replaces the oldest of these."""
@@ -87,6 +90,17 @@ def declare_steps(table: Source, declared: Collection[Fields]) -> Steps[None]:
     if missing:
         built = yield from index.build_steps(rows.tree, missing, reader_of(table))
         rows.indexes = rows.indexes | built
+        _warn_of_wrong_names(table, built)
+
+
+def _warn_of_wrong_names(table: Source, indexes: dict[Fields, Index]) -> None:
+    """Log the error that a lookup with a declared index would raise, as after a renamed field."""
+    try:
+        for fields, built in indexes.items():
+            for at, path in enumerate(fields):
+                check_field(table, path, {each[at] for each in built.kinds}, NONE[0])
+    except TypeError as error:
+        log.warning(f"a Table declares an index that no lookup can use: {error}")
 
 
 def _stored_index(table: Source, fields: Fields) -> Index:
@@ -155,7 +169,7 @@ def _check_names(table: Source, path: FieldPath) -> None:
             if _lacks(value, name) and not (reader and reader.is_declared(name)):
                 raise TypeError(
                     f"{type(value).__name__} has no field {name!r}, nor has any other class. "
-                    "A property is not a field"
+                    "A property is not a field, and a renamed field has only its new name"
                 )
             value = probe_of(value, name)()
         else:

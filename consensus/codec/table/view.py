@@ -26,7 +26,7 @@ K = TypeVar("K")
 V = TypeVar("V")
 
 NOT_STORABLE: Final = (
-    "a view of a Table cannot be stored. Call where or order_by at each use, or store dict(view)"
+    "a view of a Table cannot be stored. Call where or order_by at each use, or store Table(view)"
 )
 _AFTER: Final = ()
 """An entry with this further item comes directly after that entry."""
@@ -101,7 +101,7 @@ class TableView(Mapping[K, V]):
             reverse: begin with the highest value.
         """
         if self._ordered or self._limits_keys:
-            raise TypeError("order_by and count_by cannot follow order_by")
+            raise TypeError("order_by and count_by cannot follow order_by or page")
         view = self._with(_ordered=parts.paths_of(fields), _reverse=bool(reverse))
         if start is not None or stop is not None:
             view._limit = parts.wanted_part(stop if start is None else start)
@@ -122,14 +122,15 @@ class TableView(Mapping[K, V]):
         view = self.order_by(field)
         tree, first, end = view._range()
         view._note(with_rows=False)
-        counts = {}
+        counts: dict[Any, int] = {}
         while item := next(rowtree.items(tree, first, end), None):
             entry = item[0]
             if entry[-4:-2] == UNORDERED:
                 raise TypeError(f"some values of {field} have no order, so they cannot be counted")
             first = (*entry[:-2], *HIGHEST)
             value = view._value(parts.last_order(entry), view._ordered[0])
-            counts[value] = rowtree.count(tree, entry, first)
+            # The two local times of a repeated hour have different orders, but are equal keys.
+            counts[value] = counts.get(value, 0) + rowtree.count(tree, entry, first)
         return counts
 
     def page(self, limit: int, after: str | None = None) -> tuple[Mapping[K, V], str | None]:
@@ -142,7 +143,7 @@ class TableView(Mapping[K, V]):
             after: a cursor. It is text for a URL, and is valid on each member at any later time.
 
         Raises:
-            ValueError: ``after`` is not a cursor, or ``limit`` is not positive.
+            ValueError: ``after`` is no cursor of this order, or ``limit`` is not positive.
         """
         from consensus.codec.table import cursors
 
@@ -150,14 +151,14 @@ class TableView(Mapping[K, V]):
             raise ValueError("the limit of a page must be a whole number, and at least 1")
         view = self
         if after is not None:
-            view = self._cut(cursors.parts_of(after, len(self._ordered) + 1), keeps_front=False)
+            view = self._cut(cursors.parts_of(after, self._ordered), keeps_front=False)
         found = list(islice(view._items(), min(limit, sys.maxsize - 1) + 1))
         cursor = None
         if len(found) > limit:
             last, following = (self._position(self._order(entry)) for entry, _ in found[-2:])
             view._cut(following, keeps_front=True)._note(with_rows=False)
             view = view._cut(last, keeps_front=True)
-            cursor = cursors.cursor_of(last)
+            cursor = cursors.cursor_of(last, self._ordered)
         else:
             view._note(with_rows=False)
         # In a command, later changes must not move rows into the page or out of it.

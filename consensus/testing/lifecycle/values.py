@@ -14,6 +14,7 @@ from collections.abc import Hashable, Iterator, Mapping, MappingView
 from functools import cached_property
 from typing import Any, Final
 
+from consensus.codec import TableView
 from consensus.codec.kinds.models import is_model
 
 TEXT_MAX: Final = 200
@@ -24,7 +25,7 @@ _EQUAL_BY_REPR: Final = ("fractions", "ipaddress", "pathlib", "uuid")
 
 def canonical(value: Any) -> Hashable:
     """Return a value that is equal for copies of ``value``, also of NaN and of plain objects."""
-    kind = type(value).__name__
+    kind = "dict" if type(value) is TableView else type(value).__name__  # as a caller gets it
     if isinstance(value, enum.Enum | float | complex):
         return kind, repr(value)
     if value is None or isinstance(value, int | str | bytes):

@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import UTC, date, datetime
 from typing import Any
+from zoneinfo import ZoneInfo
 
 import pydantic
 import pytest
@@ -22,6 +23,7 @@ from consensus.errors import SnapshotFailed
 from consensus.machines.adapter import adapter_of
 from consensus.machines.outcomes.results import copy_result
 from consensus.machines.queries import table_watches
+from consensus.statemachine import run_steps
 from consensus.testing.group import ReplicaGroup
 from consensus.types import Position
 from tests.consensus.codec.tables import saved
@@ -158,12 +160,36 @@ def test_a_malformed_cursor_raises_value_error() -> None:
     contents: list[Any] = [[], [[]], [[1]], [[1, "NaN"]], [[-1, "a"]], [[7, 10**40]], [[2, 5]], 7]
     contents += [{"$": "tuple"}, [[9, [5, "x"]]], [[1, "1"], [1, "2"]]]
     texts = [json.dumps(content, separators=(",", ":")).encode() for content in contents]
+    checksum = shop.page("ann")[1][:4]
     cursors = [
-        base64.urlsafe_b64encode(text).decode().rstrip("=") for text in (*texts, b"[" * 9999)
+        checksum + base64.urlsafe_b64encode(text).decode().rstrip("=")
+        for text in (*texts, b"[" * 9999)
     ]
     for cursor in *cursors, "", "x", "é", 3, shop.page("ann")[1] + "!":
         with pytest.raises(ValueError, match="not a cursor"):
             shop.page("ann", cursor)
+
+
+def test_the_cursor_of_another_order_raises_value_error() -> None:
+    orders = filled(Shop()).orders
+    _, cursor = orders.order_by("customer").page(2)
+    with pytest.raises(ValueError, match="not a cursor"):
+        orders.order_by("paid").page(2, cursor)
+
+
+def test_a_count_has_both_times_of_a_repeated_hour() -> None:
+    first = datetime(2026, 10, 25, 2, tzinfo=ZoneInfo("Europe/Berlin"))
+    table = Table({1: {"hour": first}, 2: {"hour": first.replace(fold=1)}})
+    assert table.count_by("hour") == {first: 2}
+
+
+def test_a_load_names_a_declared_index_with_a_wrong_name(caplog: pytest.LogCaptureFixture) -> None:
+    shop = Shop()
+    shop.orders = Table(indexes=["customer", "custmer"])
+    adapter: Any = adapter_of(shop)
+    adapter.indexes.attach(is_checked=False)
+    run_steps(adapter.prepare_restore([saved(filled(Shop()))], Position()))
+    assert "no lookup can use: Order has no field 'custmer'" in caplog.text
 
 
 def test_the_copy_of_a_result_does_not_follow_the_table() -> None:
@@ -183,10 +209,10 @@ def test_a_row_is_removed_from_an_index_although_its_text_differs_from_its_objec
 
 def test_a_view_cannot_be_stored() -> None:
     shop = filled(Shop())
-    with pytest.raises(TypeError, match=r"cannot be stored.*dict\(view\)"):
+    with pytest.raises(TypeError, match=r"cannot be stored.*Table\(view\)"):
         shop.keep_view(in_row=True)
     shop.keep_view(in_row=False)
-    with pytest.raises(SnapshotFailed, match=r"cannot be stored.*dict\(view\)"):
+    with pytest.raises(SnapshotFailed, match=r"cannot be stored.*Table\(view\)"):
         saved(shop)
 
 
