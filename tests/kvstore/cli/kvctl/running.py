@@ -117,6 +117,6 @@ class Names:
             text = re.sub(rf"(?<![0-9a-f]){raw}(?![0-9a-f])", name, text)
         text = re.sub(r"[0-9.]+(ms|µs|s)\b(?=\"|\n|$| \|)", "TIME", text)
         text = re.sub(
-            r'(remaining\(|"ttl":|"TTL" : )[6-9][0-9]\b', r"\1REMAINING", text
+            r'(remaining\(|"ttl":|"TTL" : )[6-9][0-9](?![0-9])', r"\1REMAINING", text
         )  # of 100 s
         return text.encode("utf-8", "surrogateescape")
