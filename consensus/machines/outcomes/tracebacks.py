@@ -46,7 +46,7 @@ def traceback_text(error: BaseException) -> str:
     cause: BaseException | None = error
     while cause is not None and cause.__traceback__ is not None and len(parts) <= CAUSES_MAX:
         frames = dropwhile(
-            lambda each: each[0].f_globals.get("__package__") == __package__,
+            lambda each: each[0].f_globals.get("__name__", "").startswith("consensus.machines."),
             traceback.walk_tb(cause.__traceback__),
         )
         lines = traceback.StackSummary.extract(frames, limit=-FRAMES_MAX).format()
