@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from tests.benchmarks.test_scheduler import output_of
+from tests.benchmarks.running import output_of
 
 pytestmark = pytest.mark.slow
 

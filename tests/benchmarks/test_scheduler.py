@@ -1,20 +1,14 @@
 """The benchmarks of the job scheduler."""
 
 import re
-import subprocess
-import sys
 
 import pytest
 
 from benchmarks.common.pages import PAGE
-from tests.upgrade.releases import ROOT, previous_release
+from tests.benchmarks.running import output_of
+from tests.upgrade.releases import previous_release
 
 pytestmark = pytest.mark.slow
-
-
-def output_of(*arguments):
-    command = [sys.executable, "-m", *arguments]
-    return subprocess.check_output(command, cwd=ROOT, text=True, timeout=110)
 
 
 def test_each_load_of_records_has_a_ratio_to_another_release():

@@ -12,7 +12,7 @@ from kvstore.client import endpoints
 from tests.clusters import Cluster, Program
 from tests.interop import require_etcd
 from tests.kvstore.cli.kvctl.running import clean_environment, kvctl, last_error
-from tests.kvstore.server.test_discovery import names as names
+from tests.kvstore.server.names import names as names
 
 pytestmark = pytest.mark.slow
 
