@@ -164,7 +164,11 @@ class Code(enum.StrEnum):
 
     See [Change the secret](HOSTING.md#change-the-secret).
     """
-    CERTIFICATE_EXPIRING = "certificate-expiring", _WARNING, "Renew the file. No restart is needed."
+    CERTIFICATE_EXPIRING = (
+        "certificate-expiring",
+        _WARNING,
+        "Renew the file, or remove an authority that is unused. No restart is needed.",
+    )
     """A certificate in the file of the named flag is in the last tenth of its life, and has less
     than 30 days left. If connections only may depend on it, such as a second authority of a CA
     file, its expiry is no error. The warning then lasts as long again, or until you remove it.

@@ -1,7 +1,8 @@
 """Why a request to an endpoint has got no answer. All clients and commands use these reasons.
 
 A member with another secret or authority closes the connection without a word. So does a member
-that crashes, and a load balancer without members. Only ``refuses_requests`` tells them apart.
+that crashes, and a load balancer without members. Only ``refuses_requests`` tells them apart. It
+cannot recognize a balancer that waits for the first message of TLS, as those that route by name do.
 """
 
 from __future__ import annotations
@@ -61,7 +62,8 @@ def classify(error: BaseException | None) -> Failure:
         return CLOSED
     if isinstance(error, ssl.SSLError):
         is_plain = getattr(error, "reason", "") == "WRONG_VERSION_NUMBER"
-        detail = "it does not use TLS, so it needs no secret or certificate" if is_plain else error
+        plain = "it does not use TLS. Check the address, or connect without a secret or certificate"
+        detail = plain if is_plain else error
         return Failure(Reason.REFUSED, f"cannot be reached: {detail}")
     is_wrapper = type(error) is OSError and error.errno is None and error.__cause__ is not None
     if isinstance(error, OSError | UnicodeError) and not is_wrapper:

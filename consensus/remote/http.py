@@ -76,8 +76,9 @@ class HttpLink(CallerLink):
             raise (NotLeader(None, message) if write else ReadFailed(message)) from None
         except (httpx.HTTPError, ssl.SSLError) as error:
             raise lost(f"{self._endpoint} {classify(error).text}") from None
-        except ValueError as error:
-            raise lost(f"{self._endpoint} did not answer: {error}") from None
+        except ValueError:
+            status = http_response.status_code
+            raise lost(f"{self._endpoint} answered with status {status} and without JSON") from None
         if not isinstance(response, dict):
             response = {}
         if response.get("outcome") not in (wire.APPLIED, wire.ANSWERED):

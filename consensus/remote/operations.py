@@ -194,6 +194,8 @@ class RemoteOperations(Operations):
                 if isinstance(answer, errors.PermissionDenied):
                     raise answer
             is_refused = any(isinstance(each, BadRequest) for each in answers)
+            if not is_refused:
+                await self._statuses()  # its error tells a refusal from a member that is down
             kind = errors.InvalidCommand if is_refused else errors.ReadFailed
             raise kind("; ".join(dict.fromkeys(map(str, answers))))
 

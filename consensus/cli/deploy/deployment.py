@@ -96,7 +96,9 @@ class Deployment:
         self.command.start()
         self.command.wait()
         failure = self.command.failure
-        report = self._find_group(min(self.wait_s, START_GRACE_S) if failure else self.wait_s)
+        wait_s = min(self.wait_s, START_GRACE_S) if failure else self.wait_s
+        click.echo(f"waiting up to {wait_s:g} s for the group to answer")
+        report = self._find_group(wait_s)
         if report is None:
             cause = failure or "the deploy command has run"
             text = f"{cause}, and no group answers. Read the members' logs"

@@ -97,6 +97,8 @@ def test_a_member_with_another_secret_refuses(start_members, own, other):
         (status,) = client.status(WAIT_S).values()
         assert status["reason"] == "refused"
         assert "secret" in status["error"]
+        with pytest.raises(ConsensusError, match="secret"):
+            client.skip_entry(1)
         wait_until_sync(lambda: status["error"] in error_of_call(client), WAIT_S)
 
 

@@ -313,7 +313,8 @@ class ProgramGate(Service):
                 open_s=self.open_s(),
                 has_failed=last_trial is Trial.FAILED,
             )
-        return problem or Problem(Code.SWITCH_OPEN, "this member waits for the label of its group")
+        text = "this member waits for a majority of the voters, and for the label of its group"
+        return problem or Problem(Code.SWITCH_OPEN, text)
 
     @property
     def is_founding(self) -> bool:
