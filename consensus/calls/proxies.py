@@ -62,8 +62,8 @@ class _Proxy:
 
     def __getattr__(self, name: str) -> NoReturn:
         raise AttributeError(
-            f"{type(self).__name__} has no command or query {name!r}. The state of a replicated "
-            "machine is read by methods with @query"
+            f"{type(self).__name__} has no command or query {name!r}. A method that changes the "
+            "state needs @command, and attributes are read by methods with @query"
         )
 
     def __setattr__(self, name: str, value: Any) -> NoReturn:

@@ -167,6 +167,7 @@ def log_to_stdout(level: str = "info", form: str = "console") -> None:
     is_json = form == "json" or (form == "auto" and not sys.stdout.isatty())
     for_records = [
         structlog.stdlib.add_logger_name,
+        structlog.stdlib.ExtraAdder(),
         structlog.stdlib.ProcessorFormatter.remove_processors_meta,
         *_processors(sys.stderr, is_json=is_json),
     ]

@@ -81,14 +81,16 @@ def watch_calls(machine: type, events_max: float = math.inf) -> Iterator[list[st
         events_max: the watch ends after so many calls and returns, because it slows them.
     """
     mistakes: list[str] = []
+    places: set[str] = set()
     events = itertools.count()
 
     def note(caller: FrameType | None, name: str, advice: str) -> None:
         while caller and _package(caller) in _PASSING_PACKAGES and not _is_own(caller, machine):
             name = caller.f_code.co_name
             caller = caller.f_back
-        if caller and _is_own(caller, machine):
-            place = _place(caller, machine)
+        # One call can match twice, as ``uuid4`` does with the ``urandom`` inside it.
+        if caller and _is_own(caller, machine) and (place := _place(caller, machine)) not in places:
+            places.add(place)
             mistakes.append(f"is not deterministic: it called {name}() at {place}; {advice}")
 
     def watch(frame: FrameType, event: str, value: Any) -> None:

@@ -120,9 +120,10 @@ def test_serve_shows_the_records_of_the_program(tmp_path):
     (tmp_path / "shop.py").write_text(
         "import logging\n"
         "logging.getLogger('shop').debug('hidden')\n"
-        "logging.getLogger('shop').info('sold %s', 'tea')\n"
+        "logging.getLogger('shop').info('sold %s', 'tea', extra={'cups': 2})\n"
     )
-    assert re.fullmatch(r"\d{4}-.* \[info +\] sold tea +\[shop\] *", logged())
+    assert re.fullmatch(r"\d{4}-.* \[info +\] sold tea +\[shop\] cups=2", logged())
     record = json.loads(logged("--log-format=json"))
+    assert record.pop("cups") == 2
     assert record.pop("ts")
     assert record == {"level": "info", "logger": "shop", "msg": "sold tea"}

@@ -15,6 +15,7 @@ import pytest
 
 from consensus import MethodMachine, Node, Refused, command, context, proxy, query
 from consensus.engines.local import LocalEngine
+from consensus.group.checks.clocks import watch_calls
 from statemachines import Locks
 
 
@@ -171,3 +172,13 @@ class Sums(MethodMachine):
 async def test_an_argument_that_cannot_be_printed_is_applied():
     async with Node(Sums(), LocalEngine(), checking=True) as node:
         assert await proxy(node, Sums).total.aio([10**5000, 1, -(10**5000)]) == 1
+
+
+def test_a_call_that_matches_twice_is_one_mistake():
+    class Tickets(MethodMachine):
+        def new(self):
+            return uuid.uuid4()
+
+    with watch_calls(Tickets) as mistakes:
+        Tickets().new()
+    assert len(mistakes) == 1 and "uuid4()" in mistakes[0]
