@@ -75,7 +75,7 @@ def test_every_public_name_and_member_has_an_entry(reference):
             if member:
                 owners = [main_paths()[each] for each in item.__mro__ if each in main_paths()]
                 found = any(f"{owner}.{member}" in anchors for owner in owners)
-                found = found or member in INTERNAL.get(item, ())
+                found = found or any(member in INTERNAL.get(each, ()) for each in item.__mro__)
             elif inspect.ismodule(item):
                 found = item.__name__ in MODULES
             elif f"{module.__name__}.{name}" in sys.modules:
