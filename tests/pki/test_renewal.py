@@ -5,6 +5,7 @@ import time
 from datetime import UTC, datetime
 from types import SimpleNamespace
 
+import attrs
 import pytest
 from cryptography import x509
 
@@ -13,9 +14,10 @@ from consensus.launcher.ports import free_addresses
 from consensus.runtime.security.certificates import Certificates
 from consensus.runtime.security.renewal import RenewingContext
 from consensus.runtime.security.tls import TlsFiles, client_context, server_context
+from kvstore.server.tls.restrictions import Restrictions
 from statemachines import Counter
 from tests.certificates import DAY, handshake
-from tests.pki.issuing import authority, leaf, pem_of, write_files
+from tests.pki.issuing import authority, leaf, pem_of, revocation_list, write_files
 from tests.pki.sides import Visitor
 
 ROOT, OTHER = authority("root"), authority("other")
@@ -63,6 +65,28 @@ def test_only_the_client_port_drops_the_authority_of_its_own_certificate(tmp_pat
     assert handshake(member.peers_in, former).getpeercert()
     with pytest.raises(ssl.SSLCertVerificationError):
         handshake(member.clients, former)
+
+
+def test_the_client_port_drops_an_authority_together_with_a_renewal(tmp_path):
+    files = write_files(tmp_path, [leaf(ROOT)], [ROOT, OTHER])
+    member = Certificates(peers=TlsFiles(), clients=files)
+    former = client_context(write_files(tmp_path / "client", [leaf(ROOT)], [ROOT]))
+    write_files(tmp_path, [leaf(ROOT)], [OTHER])
+    with pytest.raises(ssl.SSLCertVerificationError):
+        handshake(member.clients, former)
+
+
+def test_a_revoked_authority_above_the_trusted_issuer_counts_although_it_is_not_sent(tmp_path):
+    issuing = authority("issuing", policy := authority("policy", ROOT))
+    files = write_files(tmp_path, [leaf(issuing)], [ROOT, policy, issuing])
+    client, crl = client_context(files), tmp_path / "revoked.crl"
+    crl.write_bytes(revocation_list(ROOT, [OTHER]))
+    check = Restrictions("client", (), (), crl, files.trusted_ca)
+    server = server_context(attrs.evolve(files, check=check))
+    assert handshake(server, client).getpeercert()
+    crl.write_bytes(revocation_list(ROOT, [policy]))
+    with pytest.raises(ssl.SSLCertVerificationError, match="CN=policy"):
+        handshake(server, client)
 
 
 def test_a_client_takes_a_certificate_of_any_authority_but_no_expired_one(tmp_path):

@@ -145,7 +145,8 @@ class Assessment:
         if self.use is Use.CLIENT:  # its CA file says nothing about what servers trust
             return ""
         # The removal of the clients' authority takes effect, also if it has signed the server.
-        if not self.use.is_mutual and self.own == former.own:
+        has_same_own = self.own == former.own
+        if not self.use.is_mutual and (has_same_own or self.authorities != former.authorities):
             return ""
         if self.use.serves and _is_for_other_hosts(self.names, former.names):
             hosts = ", ".join(sorted(former.names))

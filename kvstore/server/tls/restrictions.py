@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import warnings
 from collections.abc import Sequence
@@ -12,9 +13,11 @@ import attrs
 from cryptography import x509
 
 from consensus.errors import ConfigError
+from consensus.runtime.security.validity import certificates_in
 from kvstore.server.tls.names import alternative_names, is_valid_for
 
 CRL_BYTES_MAX: Final = 16 * 1024**2
+_MALFORMED: Final = ValueError, x509.InvalidVersion, x509.DuplicateExtension
 PEM_START: Final = b"-----BEGIN X509 CRL-----"
 
 
@@ -26,6 +29,7 @@ class Restrictions:
     common_names: tuple[str, ...]
     hosts: tuple[str, ...]
     crl: Path | None
+    trusted_ca: Path | None = None
 
     def __attrs_post_init__(self) -> None:
         self._revoked()
@@ -51,7 +55,7 @@ class Restrictions:
                 certificates = [x509.load_der_x509_certificate(der) for der in chain]
                 wrong_name = self._check_names(certificates[0]) if checks_names else ""
                 return wrong_name or self._check_revocation(certificates)
-        except (ConfigError, ValueError, x509.InvalidVersion, x509.DuplicateExtension) as error:
+        except (ConfigError, OSError, *_MALFORMED) as error:
             return f"it cannot be checked: {error}"
 
     def _check_names(self, certificate: x509.Certificate) -> str:
@@ -71,7 +75,8 @@ class Restrictions:
 
     def _check_revocation(self, certificates: Sequence[x509.Certificate]) -> str:
         revoked = self._revoked()
-        for certificate in certificates:
+        trusted = self.trusted_ca.read_bytes() if revoked and self.trusted_ca else b""
+        for certificate in _with_issuers(certificates, _authorities_in(trusted), revoked):
             if certificate.serial_number in revoked:
                 return (
                     f"{certificate.subject.rfc4514_string()} with serial number "
@@ -94,6 +99,32 @@ class Restrictions:
         except (ValueError, x509.InvalidVersion):
             raise ConfigError(f"{flag}: {self.crl} is no revocation list (PEM or DER)") from None
         raise ConfigError(f"{flag}: {self.crl} has more than {CRL_BYTES_MAX} bytes")
+
+
+def _with_issuers(
+    chain: Sequence[x509.Certificate],
+    authorities: Sequence[x509.Certificate],
+    revoked: frozenset[int],
+) -> list[x509.Certificate]:
+    """Continue a chain in the CA file, because OpenSSL ends it at the first trusted certificate."""
+    found = list(chain)
+    for certificate in found:  # grows with the issuers
+        issuers = [each for each in authorities if each.subject == certificate.issuer]
+        if issuers and all(each.subject != certificate.issuer for each in found):
+            found.append(min(issuers, key=lambda each: each.serial_number in revoked))
+    return found
+
+
+@functools.lru_cache(maxsize=2)
+def _authorities_in(pem: bytes) -> list[x509.Certificate]:
+    """Return the certificates of a CA file, apart from those that only OpenSSL can read."""
+    found = []
+    for der in certificates_in(pem):
+        with contextlib.suppress(*_MALFORMED):
+            certificate = x509.load_der_x509_certificate(der)
+            if certificate.subject:
+                found.append(certificate)
+    return found
 
 
 @functools.lru_cache(maxsize=2)

@@ -55,7 +55,9 @@ def read_port(
     if common_names or hosts or crl:
         from kvstore.server.tls.restrictions import Restrictions
 
-        check = Restrictions(port, common_names, hosts, Path(crl) if crl else None)
+        check = Restrictions(
+            port, common_names, hosts, Path(crl) if crl else None, files.trusted_ca
+        )
         files = attrs.evolve(files, check=check)
     if is_automatic(settings, port):
         directory = data_dir / "fixtures" / port  # as in etcd
