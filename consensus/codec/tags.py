@@ -56,10 +56,7 @@ def _split(codec: Codec, value: Any, kind: type) -> tuple[str, Any]:
     if kind is TableView:
         raise TypeError(NOT_STORABLE)
     if form is None:
-        raise TypeError(
-            f"an object of type {kind.__name__} cannot be replicated; use a built-in type or a "
-            "class of the machine's module, or call register_type"
-        )
+        raise _unsupported(kind)
     content = codec.attributes_of(value) if form.is_record else codec.content_of(form, value)
     if codec.level < Level.TAGGED_3 and form.is_record:
         for name in content.keys() - {records.UNSET, *models.KEYS}:
@@ -116,7 +113,16 @@ def check_known_to_all(codec: Codec, kind: type) -> None:
     if kind in codec.classes.indirect and kind not in registry.BY_TYPE and not is_in_query():
         releases = [machine._raftyard_adapter.time.release for machine in codec.owner.values()]
         if not codec.classes.is_known_in(min([release_of_values(), *releases]), kind):
+            if codec.classes.is_hidden_object(kind):
+                raise _unsupported(kind)
             raise codec.classes.unknown_class(kind.__name__)
+
+
+def _unsupported(kind: type) -> TypeError:
+    return TypeError(
+        f"an object of type {kind.__name__} cannot be replicated; use a built-in type or a "
+        "class of the machine's module, or call register_type"
+    )
 
 
 def _name_of(codec: Codec, kind: type) -> str:

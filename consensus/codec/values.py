@@ -257,7 +257,9 @@ class ValueCodec:
             return {name: content[name] for name in sorted(content.keys() - caches)}
         for name in caches.intersection(content) if caches else ():
             kind = self.stored_type(type(content[name]))
-            if kind not in SCALARS and kind is not list and self.form_of(kind) is None:
+            if kind in SCALARS or kind is list:
+                continue
+            if self.form_of(kind) is None or self.classes.is_hidden_object(kind):
                 del content[name]  # it is computed again
         if (
             self.keeps_order

@@ -3,6 +3,8 @@
 It runs with each release from 0.6 on.
 """
 
+import dataclasses
+import functools
 import sys
 import types
 
@@ -26,12 +28,16 @@ class Level(enum.IntEnum):
 class Customer:  # the machine has another class of this name
     pass
 
+class Matcher:
+    __module__ = "__main__"
+
+Matchers = list[Matcher]
 Payment = typing.NewType("Payment", Cash)
 Others = Level | Customer
 """
 models = sys.modules["shop_models"] = types.ModuleType("shop_models")
 exec(MODELS, vars(models))
-Payment, Others = models.Payment, models.Others
+Payment, Others, Matchers = models.Payment, models.Others, models.Matchers
 
 
 class Customer(pydantic.BaseModel):
@@ -43,10 +49,18 @@ class Tags(pydantic.RootModel[list[str]]):
     _uses: int = 0
 
 
+@dataclasses.dataclass
+class Rule:
+    @functools.cached_property
+    def matcher(self):
+        return models.Matcher()
+
+
 class Shop(MethodMachine):
     def __init__(self):
         self.rows = Table()
         self.customers = [Customer()]
+        self.rule = Rule()
 
     @command
     def pay(self) -> None:
@@ -64,6 +78,10 @@ class Shop(MethodMachine):
     def count(self, number: int, payment: "Absent" = None) -> object:  # noqa: F821
         return number
 
+    @command
+    def match(self) -> None:
+        self.rows["matcher"] = self.rule.matcher
+
 
 shop = Shop()
 shop._raftyard_adapter.time.release = (0, int(sys.argv[1]))
@@ -72,6 +90,7 @@ calls = [
     Shop.encode("tag"),
     Shop.encode("dump", customer=Customer()),
     Shop.encode("count", number="not checked"),
+    Shop.encode("match"),
 ]
 for index, call in enumerate(calls, 1):
     print(shop.apply(Entry(index, 1, 0, call)))

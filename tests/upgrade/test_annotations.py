@@ -18,4 +18,10 @@ def test_commands_have_the_results_of_the_active_release():
     before = lines_of(released(RELEASE_0_6_0), "6")
     assert "does not know the class Cash" in before[0]
     assert lines_of(PRESENT, "6") == before
-    assert lines_of(PRESENT, "7")[:4] == ["None", "None", '{"fax":"","email":""}', "not checked"]
+    assert lines_of(PRESENT, "7")[:5] == [
+        "None",
+        "None",
+        '{"fax":"","email":""}',
+        "not checked",
+        "None",
+    ]

@@ -21,7 +21,7 @@ from typing import Any, Final
 
 from consensus.codec.kinds import registry
 from consensus.codec.kinds.defaults import declared_defaults
-from consensus.codec.kinds.forms import Form, object_form
+from consensus.codec.kinds.forms import Form, object_form, standard_form
 from consensus.codec.kinds.models import generic_origin, is_model, is_struct
 from consensus.codec.kinds.modules import has_stable_commands, imported_modules
 from consensus.codec.kinds.records import is_value_class
@@ -202,6 +202,10 @@ class ClassTable:
         if self.indirect.get(kind, release) > release:
             self.by_name()  # an earlier round may find it by now, as it would in that release
         return self.indirect.get(kind, release) <= release
+
+    def is_hidden_object(self, kind: type) -> bool:
+        """Return whether a class has no form at all before release 0.7."""
+        return self.indirect.get(kind) == RELEASE_0_7 and standard_form(kind) is None
 
     def is_ordinary(self, kind: type) -> bool:
         """Return whether a member needs level 3 for a name that ``name_of`` has returned."""

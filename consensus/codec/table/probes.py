@@ -6,6 +6,7 @@ has itself. Whatever lacks the field has None.
 
 from __future__ import annotations
 
+import dataclasses
 import enum
 import functools
 import inspect
@@ -37,7 +38,9 @@ class Access(enum.Enum):
 
 def declares(kind: Any, name: str) -> bool:
     """Return whether a dataclass, attrs class, named tuple, struct or model has a field."""
-    names = [*(getattr(kind, each, ()) for each in _DECLARATIONS)]
+    names = [getattr(kind, "_fields", ()), getattr(kind, "__struct_fields__", ())]
+    if dataclasses.is_dataclass(kind):  # ``__dataclass_fields__`` also has class variables
+        names.append([field.name for field in dataclasses.fields(kind)])
     names.append([field.name for field in getattr(kind, "__attrs_attrs__", ())])
     if hasattr(kind, "model_construct"):
         names.append(getattr(kind, "model_fields", ()))

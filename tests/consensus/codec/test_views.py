@@ -9,7 +9,7 @@ import logging
 from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import UTC, date, datetime
-from typing import Any
+from typing import Any, ClassVar
 from zoneinfo import ZoneInfo
 
 import pydantic
@@ -175,6 +175,15 @@ def test_the_cursor_of_another_order_raises_value_error() -> None:
     _, cursor = orders.order_by("customer").page(2)
     with pytest.raises(ValueError, match="not a cursor"):
         orders.order_by("paid").page(2, cursor)
+
+
+def test_a_class_variable_is_no_field() -> None:
+    @dataclass
+    class Refund:
+        kind: ClassVar[str] = "refund"
+
+    with pytest.raises(TypeError, match="has no field 'kind'"):
+        len(Table({1: Refund()}).where(kind="refund"))
 
 
 def test_a_count_has_both_times_of_a_repeated_hour() -> None:
