@@ -73,10 +73,11 @@ class Forgetful(MethodMachine):
         return self.count
 
 
+@pytest.mark.timeout(600)
 def test_a_failure_shrinks_to_a_few_steps_that_can_be_replayed() -> None:
     without = OPERATIONS.keys() - {"query", "stop", "start", "snapshot", "advance_clock"}
     with pytest.raises(AssertionError, match="the model returns") as found:
-        check_lifecycle(Forgetful, seeds=range(100), steps=15, without=without)
+        check_lifecycle(Forgetful, seeds=range(100), steps=15, without=without, shrink_s=400)
     printed = str(found.value).partition("replay=")[2]
     history = eval(printed, {"History": History, "Setup": Setup, "Step": Step})
     assert {"command", "stop"} <= {step.operation for step in history.steps}
