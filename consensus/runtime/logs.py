@@ -165,7 +165,7 @@ def log_to_stdout(level: str = "info", form: str = "console") -> None:
         import structlog
 
     is_json = form == "json" or (form == "auto" and not sys.stdout.isatty())
-    for_records = [
+    for_records: list[Any] = [
         structlog.stdlib.add_logger_name,
         structlog.stdlib.ExtraAdder(),
         structlog.stdlib.ProcessorFormatter.remove_processors_meta,

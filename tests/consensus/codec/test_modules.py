@@ -89,6 +89,7 @@ def test_a_missing_class_is_searched_again_only_after_a_definition(audit):
             classes.find("Former")
 
     first = lines_of(miss)
+    miss()  # the first search may have imported a module, or let Python cache annotations
     assert lines_of(miss) < first / 3
     module = sys.modules[kind.__module__]
     module.Former = module.models.Change
