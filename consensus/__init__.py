@@ -92,7 +92,7 @@ if TYPE_CHECKING:
         UpdateMember,
     )
 
-__version__ = "0.7.0"
+__version__ = "0.8.0"
 
 __all__ = [
     "AddMember",

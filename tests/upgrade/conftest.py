@@ -3,10 +3,12 @@
 import pytest
 
 from tests.upgrade.make_samples import STORED
-from tests.upgrade.releases import COMMITS, FIFTH_COMMIT, PREVIOUS_COMMIT, SIXTH_COMMIT, released
+from tests.upgrade.releases import ALL_COMMITS, PREVIOUS_COMMIT, RELEASE_0_2, RELEASE_0_3, released
+
+SAMPLED = [commit for commit in ALL_COMMITS if commit not in (RELEASE_0_2, RELEASE_0_3)]
 
 
-@pytest.fixture(params=[*COMMITS, FIFTH_COMMIT, SIXTH_COMMIT, PREVIOUS_COMMIT])
+@pytest.fixture(params=SAMPLED)
 def old(request):
     """The programs of the release."""
     return released(request.param)
@@ -18,7 +20,7 @@ def previous():
     return released(PREVIOUS_COMMIT)
 
 
-@pytest.fixture(params=[*COMMITS, FIFTH_COMMIT, SIXTH_COMMIT, PREVIOUS_COMMIT])
+@pytest.fixture(params=SAMPLED)
 def samples(request):
     """The directory with the data of the release."""
     return STORED / request.param

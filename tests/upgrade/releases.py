@@ -22,28 +22,24 @@ KEPT: Final = ROOT / ".setup" / "releases"
 """Where extracted releases stay for the next run."""
 
 PACKAGES: Final = ("consensus", "statemachines", "kvstore", "chaos")
-FIRST_COMMIT: Final = "c247021"
-"""The first released version."""
-SECOND_COMMIT: Final = "5603f06"
-COMMITS: Final = (FIRST_COMMIT, SECOND_COMMIT)
+RELEASES_0_1: Final = ("c247021", "5603f06")
 """The releases that report the version 0.1.0. Their data and clients work; their members do not."""
-THIRD_COMMIT: Final = "864be27"
-"""Release 0.2.0. Its data and clients work; its members do not."""
-FOURTH_COMMIT: Final = "40be719"
-"""Release 0.3.0."""
-FIFTH_COMMIT: Final = "33497a1"
-"""Release 0.4.0."""
-SIXTH_COMMIT: Final = "763847f"
-"""Release 0.5.0, the oldest whose members can form a group with those of the present one."""
-PREVIOUS_COMMIT: Final = "0577536"
-"""Release 0.6.0."""
+RELEASE_0_2: Final = "864be27"
+RELEASE_0_3: Final = "40be719"
+RELEASE_0_4: Final = "33497a1"
+RELEASE_0_5: Final = "763847f"
+"""The oldest release whose members can form a group with those of the present one."""
+RELEASE_0_6: Final = "0577536"
+RELEASE_0_7: Final = "ed689ca"
+PREVIOUS_COMMIT: Final = RELEASE_0_7
 ALL_COMMITS: Final = (
-    *COMMITS,
-    THIRD_COMMIT,
-    FOURTH_COMMIT,
-    FIFTH_COMMIT,
-    SIXTH_COMMIT,
-    PREVIOUS_COMMIT,
+    *RELEASES_0_1,
+    RELEASE_0_2,
+    RELEASE_0_3,
+    RELEASE_0_4,
+    RELEASE_0_5,
+    RELEASE_0_6,
+    RELEASE_0_7,
 )
 """Every release, in order."""
 
@@ -110,7 +106,7 @@ def released(commit: str) -> Release:
 
 def first_release() -> Release:
     """See ``released``."""
-    return released(FIRST_COMMIT)
+    return released(RELEASES_0_1[0])
 
 
 def previous_release() -> Release:

@@ -3,9 +3,7 @@
 import pytest
 
 from tests.upgrade.outputs import output_of
-from tests.upgrade.releases import PRESENT, released
-
-RELEASE_0_6_0 = "0577536"
+from tests.upgrade.releases import PRESENT, RELEASE_0_6, released
 
 
 def lines_of(release, active):
@@ -15,7 +13,7 @@ def lines_of(release, active):
 @pytest.mark.slow
 @pytest.mark.timeout(300)
 def test_commands_have_the_results_of_the_active_release():
-    before = lines_of(released(RELEASE_0_6_0), "6")
+    before = lines_of(released(RELEASE_0_6), "6")
     assert "does not know the class Cash" in before[0]
     assert lines_of(PRESENT, "6") == before
     assert lines_of(PRESENT, "7")[:5] == [

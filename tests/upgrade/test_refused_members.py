@@ -13,15 +13,15 @@ from consensus.engines.pysyncobj import PySyncObjEngine
 from consensus.transport.handshake import too_old
 from statemachines import Counter
 from tests.interop import free_ports
-from tests.upgrade.releases import COMMITS, FIFTH_COMMIT, released
+from tests.upgrade.releases import RELEASE_0_4, RELEASES_0_1, released
 from tests.waiting import wait_until
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("commit", [*COMMITS, FIFTH_COMMIT])
+@pytest.mark.parametrize("commit", [*RELEASES_0_1, RELEASE_0_4])
 async def test_it_joins_no_group_and_both_ways_forward_are_named(commit, tmp_path):
     old = released(commit)
-    directions = 1 if commit == FIFTH_COMMIT else 2  # a welcome names no release
+    directions = 1 if commit == RELEASE_0_4 else 2  # a welcome names no release
     a, b, client = (f"127.0.0.1:{port}" for port in free_ports(3))
 
     def node(name):
@@ -99,7 +99,7 @@ def refusals(logs):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("commit", [COMMITS[0], FIFTH_COMMIT])
+@pytest.mark.parametrize("commit", [RELEASES_0_1[0], RELEASE_0_4])
 async def test_the_pysyncobj_engine_refuses_it_too(commit, pair):
     old = released(commit)
     with capture_logs() as logs:

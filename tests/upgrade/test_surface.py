@@ -49,6 +49,7 @@ NEW_MODULES = {
     "33497a1": ["consensus.problems", "consensus.report"],
     "763847f": ["kvstore.embed"],
     "0577536": [],
+    "ed689ca": [],
 }
 """The modules that have become public with each release."""
 

@@ -7,11 +7,12 @@ from consensus import MethodMachine, Replay, StorageError, Table, command, conte
 from consensus.errors import Halted
 from consensus.group.program.versions import activation
 from consensus.problems import Code
+from consensus.runtime.releases import NEWEST_RELEASE, release_name
 from consensus.testing.machines import RecordingMachine
 from tests.waiting import wait_until_sync
 
 OLD = (0, 5)
-NEW = (0, 7)
+NEW = NEWEST_RELEASE
 
 
 class Journal(MethodMachine):
@@ -39,7 +40,7 @@ def states(group):
 
 def test_a_new_group_activates_with_its_first_command_and_no_further_entry(replica_group):
     group = replica_group(Journal)
-    wait_until_sync(lambda: group.replicas["a"].report().active_release == "0.7", 30)
+    wait_until_sync(lambda: group.replicas["a"].report().active_release == release_name(NEW), 30)
     assert group.proxy(Journal, member="c").write() == NEW
     group.restart(crash=True)
     assert states(group) == [[NEW]] * 3
@@ -100,7 +101,7 @@ def test_a_member_of_the_release_before_is_refused_afterwards(replica_group, mon
     announce(monkeypatch, "0.5.0")
     with capture_logs() as logs:
         group.start("c", wait=False)
-        refusal = "c runs Raftyard 0.5.0, and the group has activated 0.7"
+        refusal = f"c runs Raftyard 0.5.0, and the group has activated {release_name(NEW)}"
         wait_until_sync(lambda: any(refusal in each.get("reason", "") for each in logs), 30)
     group.stop("c")
 
