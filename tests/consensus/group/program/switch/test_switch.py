@@ -30,7 +30,7 @@ from consensus.problems import Code
 from statemachines import Counter
 from tests.consensus.group.program.switch.groups import redeploy, shop_of
 from tests.consensus.group.program.switch.programs import in_memory, on_disk
-from tests.consensus.hosting.reports import wait_for
+from tests.consensus.hosting.reports.waiting import wait_for
 from tests.waiting import wait_until_sync
 
 

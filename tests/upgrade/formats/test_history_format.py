@@ -1,0 +1,55 @@
+"""Histories of ``chaos`` can be checked by later releases.
+
+The samples are runs of the oracle's machine ``Room``, and of its service ``BreakerStaysOpen``.
+The sample "unanswered" is of a workload with four methods. Release 0.4.0 wrote version 1.
+"""
+
+import lzma
+from pathlib import Path
+
+import pytest
+
+from chaos.api import Kind, LoadFloor, Verdict, check_history
+from chaos.checkers.assumptions import check_assumptions
+from chaos.cluster.targets.base import TargetUnavailable
+from chaos.history.reader import parse_history
+from chaos.runner.origin import recorded_target
+
+
+def stored_history(version):
+    with lzma.open(Path(__file__).parents[1] / f"stored/history-{version}.jsonl.xz", "rt") as lines:
+        return parse_history(lines)
+
+
+@pytest.mark.parametrize("version", [1, 2])
+@pytest.mark.parametrize("workload", ["Entering", "EnteringWithTexts"])
+def test_a_stored_history_is_checked(version, workload):
+    history = stored_history(version)
+    assert history.header["version"] == version
+    history.header["workload"] = f"tests.chaos.oracle.workloads:{workload}"
+    assert check_history(history).verdict is Verdict.OK
+    del history.operations[:11]
+    assert check_history(history).verdict is Verdict.VIOLATED
+
+
+def test_the_header_says_which_program_was_tested_and_where():
+    header = stored_history(2).header
+    with pytest.raises(TargetUnavailable, match=r"tested the program in \.;"):
+        recorded_target(header)
+    header["origin"]["directory"] = ""
+    target = recorded_target(header)
+    assert target.machine == "tests.chaos.oracle.machines:Room"
+    assert target.api.value == header["target_api"]
+
+
+def test_a_header_without_an_origin_names_its_target():
+    assert recorded_target(stored_history(1).header).machine.endswith(":Room")
+
+
+def test_a_method_that_has_not_recovered_is_stored():
+    assert check_history(stored_history("2-unrecovered")).violations == {Kind.NOT_RECOVERED: 1}
+
+
+def test_the_methods_without_an_answer_in_an_isolation_are_stored():
+    result = check_assumptions(stored_history("2-unanswered"), LoadFloor(0, 0, 0))
+    assert [finding.kind for finding in result.findings] == [Kind.UNANSWERED] * 4
