@@ -9,7 +9,7 @@ from consensus.runtime.releases import NEWEST_RELEASE, Release
 
 
 class TableUser:
-    """A command, or a query unless ``may_change``."""
+    """A command, or a query unless ``may_change``. ``RunningCall`` implements the methods."""
 
     machine: Any
     may_change: bool
@@ -18,6 +18,22 @@ class TableUser:
     reads: dict[int, set[Any]] | None = None
     """What a query has read, by the ``id`` of each table."""
     reads_clock = False
+
+    def row_codec(self) -> Any:
+        """Return the ``ValueCodec`` for the rows of the machine's tables."""
+        raise NotImplementedError
+
+    def is_replicated(self) -> bool:
+        """Return whether the machine belongs to a node."""
+        raise NotImplementedError
+
+    def note_index_build(self, table: Any, fields: Any, cpu_s: float) -> None:
+        """Tell the machine that this call had to build an index."""
+        raise NotImplementedError
+
+    def check_closed_rows(self, rows: list[Any]) -> None:
+        """Let the machine check that its attributes keep none of the rows that this call closed."""
+        raise NotImplementedError
 
 
 CURRENT: Final[ContextVar[Any]] = ContextVar("running call", default=None)

@@ -51,6 +51,7 @@ from consensus.codec.writing.walk import CyclicRow, quote
 
 if TYPE_CHECKING:
     from consensus.codec.table.index import TextReader
+    from consensus.statemachine import GroupTime
 
 SETS: Final = (set, frozenset)
 
@@ -92,6 +93,8 @@ class ValueCodec:
         self._writers = Writers(self)
         self.owner: dict[int, Any] = {}
         """The machine of ``for_state_of``, by its ``id``."""
+        self.owner_time: GroupTime | None = None
+        """Has the release that is active in the group of that machine."""
         self._decoder = json.JSONDecoder(object_pairs_hook=self.object_of)
 
     def at_level(self, level: Level) -> ValueCodec:
@@ -101,13 +104,16 @@ class ValueCodec:
         codec = ValueCodec(
             self.classes, exact=self.exact, keeps_supported=self.keeps_supported, level=level
         )
-        codec.owner = self.owner
+        codec.owner, codec.owner_time = self.owner, self.owner_time
         return codec
 
-    def for_state_of(self, machine: Any) -> ValueCodec:
-        """Return the codec for the state of one machine, whose objects may refer to the machine."""
+    def for_state_of(self, machine: Any, time: GroupTime | None = None) -> ValueCodec:
+        """Return the codec for the state of one machine, whose objects may refer to the machine.
+
+        With the group's ``time``, the codec writes only what the active release can read.
+        """
         codec = copy.copy(self)
-        codec.owner = {id(machine): machine}
+        codec.owner, codec.owner_time = {id(machine): machine}, time
         return codec
 
     def for_rows(self) -> ValueCodec:
