@@ -50,14 +50,17 @@ def main() -> int:
     if not titles:
         parser.error(f"no defect has a name with {' or '.join(options.names)} in it")
     logging.disable(logging.CRITICAL)
-    survivors = 0
+    survivors = []
     with ProcessPoolExecutor(options.jobs, multiprocessing.get_context("fork")) as pool:
         results = pool.map(functools.partial(judge, options=options), titles)
-        for title, found in zip(titles.values(), results, strict=True):
-            print(title, *(found or ["SURVIVED"]), sep="\n    ", flush=True)
-            survivors += not found
-    print(f"\n{len(titles) - survivors} of {len(titles)} defects were found")
-    return 1 if survivors else 0
+        for place, found in zip(titles, results, strict=True):
+            defect = DEFECTS[place]
+            if not found:
+                survivors.append(defect)
+                found.append(f"known gap: {defect.gap}" if defect.gap else "SURVIVED")
+            print(titles[place], *found, sep="\n    ", flush=True)
+    print(f"\n{len(titles) - len(survivors)} of {len(titles)} defects were found")
+    return 0 if all(defect.gap for defect in survivors) else 1
 
 
 if __name__ == "__main__":

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from consensus.calls.dispatcher import Dispatcher
-from consensus.codec.table.mapping import Table
+from consensus.codec.table.mapping import Table, UsedTables
 from consensus.codec.table.rows import Rows
 from consensus.group.calls.records import CallRecords
 from consensus.group.events.history import EventHistory
@@ -25,12 +25,15 @@ class Defect(NamedTuple):
         test: a key of ``TESTS``.
         seed: a seed of that test which has the steps that expose the defect. If the generator
             changes, the search goes on with the next seeds, and only takes longer.
+        gap: for a known gap, why the seeds do not find the defect reliably. Such a defect stays
+            in the table, so that a better generator can be tried on it.
     """
 
     area: str
     mutant: Mutant
     test: str = "shop"
     seed: int = 0
+    gap: str = ""
 
 
 DOUBLED_CALL = Mutant(
@@ -169,5 +172,36 @@ DEFECTS = [
         ),
         "switches",
         seed=19,
+    ),
+    Defect(
+        "switch",
+        Mutant(
+            "Migrate does not wait for the trial",
+            rules.may_migrate,
+            "not own.awaits_trial",
+            "True",
+        ),
+        "switches",
+        gap="the trial of a small state usually ends before the leader could propose Migrate",
+    ),
+    Defect(
+        "reads",
+        Mutant(
+            "a query shares an earlier ReadIndex",
+            LinearizableReads._run,
+            "self._finish()",
+            "self._finish(); self._current, self._next = self._next, {}; self._finish()",
+        ),
+        gap="another member must acknowledge a command between the ReadIndex and the query",
+    ),
+    Defect(
+        "tables",
+        Mutant(
+            "an atomic command that fails keeps its rows",
+            UsedTables.undo,
+            "for table in self.tables:",
+            "for table in ():",
+        ),
+        gap="few histories have an atomic command that fails after it has changed a row",
     ),
 ]

@@ -1,4 +1,4 @@
-"""The generated histories find each planted defect of the framework."""
+"""The generated histories find each planted defect of the framework that is no known gap."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.mutation import Mutant, applied
 
 OF_USERS = [DOUBLED_CALL, LOST_TIMERS]
 """The defects that the defaults of ``check_lifecycle`` must find."""
-OTHERS = [defect for defect in DEFECTS if defect.mutant not in OF_USERS]
+OTHERS = [defect for defect in DEFECTS if defect.mutant not in OF_USERS and not defect.gap]
 
 
 def test_each_defect_fits_the_code() -> None:
