@@ -5,6 +5,8 @@ VENV := .venv
 BIN := $(VENV)/bin
 PACKAGES := consensus statemachines kvstore chaos
 PYTEST_ARGS ?=
+COSTS ?= .setup/costs.tsv
+PYTEST := $(BIN)/python -m pytest --dist loadgroup -p tests.gate.costs "--costs=$(COSTS)"
 JOBS ?= $(shell nproc 2>/dev/null || getconf _NPROCESSORS_ONLN)
 ESLINT := .ci/eslint/node_modules/eslint/bin/eslint.js
 INSTALL := $(BIN)/python -m pip install --quiet --disable-pip-version-check
@@ -42,10 +44,10 @@ run: $(VENV)/.product ## Start a three-node kvstore cluster on loopback; Ctrl-C 
 
 # The tests wait for a third of their time, so one process for each core would leave cores idle.
 test: $(VENV)/.dev ## Run the essential tests (3 minutes on 2 cores)
-	$(BIN)/python -m pytest -n $$(($(JOBS) * 3 / 2)) --dist loadgroup -m "not slow" $(PYTEST_ARGS)
+	$(PYTEST) -n $$(($(JOBS) * 3 / 2)) -m "not slow" $(PYTEST_ARGS)
 
 test-all: setup ## Install etcd, Chromium and others, and run all tests (about an hour)
-	$(BIN)/python -m pytest -n $(JOBS) --dist loadgroup $(PYTEST_ARGS)
+	$(PYTEST) -n $(JOBS) $(PYTEST_ARGS)
 
 coverage: ## Run the essential tests and measure their branch coverage
 	@$(MAKE) test PYTEST_ARGS="--cov --cov-report=term:skip-covered $(PYTEST_ARGS)"

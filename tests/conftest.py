@@ -12,7 +12,7 @@ import gc
 import inspect
 import re
 import signal
-from collections.abc import AsyncIterator, Generator, Iterator
+from collections.abc import AsyncIterator, Generator, Iterable, Iterator
 from functools import partialmethod
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -24,6 +24,7 @@ from click.testing import CliRunner, Result
 from chaos import guardian
 from consensus.machines.source.fingerprints import repeating
 from consensus.runtime.system import IS_LINUX
+from tests.gate.groups import shares_fixture
 from tests.leftovers import nothing_left
 
 if TYPE_CHECKING:
@@ -94,8 +95,8 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Item], config: pytest.Config) -> None:
     mark_slow_tests(items)
-    if selects_essential_tests(config):
-        group_by_module(items)
+    are_short = selects_essential_tests(config)
+    group_by_module(item for item in items if are_short or shares_fixture(item))
 
 
 def mark_slow_tests(items: list[pytest.Item]) -> None:
@@ -111,7 +112,7 @@ def mark_slow_tests(items: list[pytest.Item]) -> None:
             represented.add(function)
 
 
-def group_by_module(items: list[pytest.Item]) -> None:
+def group_by_module(items: Iterable[pytest.Item]) -> None:
     """Run each module in one process, so that the servers of its fixtures start once."""
     for item in items:
         if not item.get_closest_marker("xdist_group"):

@@ -3,13 +3,16 @@
 import pytest
 
 from tests.refactorings.matrix import CELLS, run
+from tests.upgrade.releases import present_commit
 
 SAMPLE_STEP = 13
 """It has no common divisor with the number of deployments, so the sample has each of them."""
+SAMPLE = CELLS[int(present_commit(), 16) % SAMPLE_STEP :: SAMPLE_STEP]
+"""Each commit has another sample, of which the gate runs a quarter."""
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("cell", CELLS[::SAMPLE_STEP], ids=str)
+@pytest.mark.parametrize("cell", SAMPLE, ids=str)
 def test_stored_values_keep_their_meaning_or_the_start_is_refused(cell):
     run(cell)
 

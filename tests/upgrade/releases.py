@@ -6,6 +6,7 @@ Python's path, so ``python -m`` there runs that release with the installed depen
 
 from __future__ import annotations
 
+import contextlib
 import io
 import subprocess
 import tempfile
@@ -112,3 +113,11 @@ def first_release() -> Release:
 def previous_release() -> Release:
     """See ``released``."""
     return released(PREVIOUS_COMMIT)
+
+
+def present_commit() -> str:
+    """Return the commit of this checkout, or "0" without a repository."""
+    with contextlib.suppress(OSError, subprocess.CalledProcessError):
+        command = ["git", "rev-parse", "HEAD"]
+        return subprocess.check_output(command, cwd=ROOT, text=True, stderr=subprocess.PIPE).strip()
+    return "0"

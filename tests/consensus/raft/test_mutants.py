@@ -30,7 +30,6 @@ SEEDS_MAX = 30
 SECONDS = 20.0
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)
 def test_each_bug_is_found_by_its_test(mutant: Mutant, tmp_path: Path) -> None:
     assert found_by_test(mutant, tmp_path), f"{mutant.killer} passes although: {mutant.name}"

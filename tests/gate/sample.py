@@ -1,4 +1,4 @@
-"""A plugin for a run with another Python or other dependencies: ``-p tests.sample``.
+"""A plugin for a run with another Python or other dependencies: ``-p tests.gate.sample``.
 
 The folders of ``--depends`` run completely. Of each other module only the first test runs, which
 finds a name that is missing or deprecated.

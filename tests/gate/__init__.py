@@ -1,0 +1,1 @@
+"""What ``.ci/run`` needs to select tests and to record their costs."""

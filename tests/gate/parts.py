@@ -1,0 +1,76 @@
+"""A plugin that selects parts of the slow tests: ``-p tests.gate.parts --part fixed --part 3``.
+
+Each test is in exactly one part. The fixed part runs for each commit, and one of the four quarters.
+A test is in the fixed part unless ``rotates`` says otherwise.
+"""
+
+import zlib
+
+import pytest
+
+from tests.gate.groups import group_of
+from tests.upgrade.releases import ALL_COMMITS, PREVIOUS_COMMIT
+
+FIXED = "fixed"
+QUARTERS = ("1", "2", "3", "4")
+PARTS = (FIXED, *QUARTERS)
+
+ROTATING = (
+    # The tests of the test tools
+    "tests/benchmarks/",
+    "tests/chaos/",
+    "tests/differential/test_comparer_sees.py",
+    "tests/forking/",
+    "tests/gate/",
+    "tests/lifecycle/defects/",
+    "tests/lifecycle/test_planted_defects.py",
+    "tests/lifecycle/test_unattended.py",
+    # Further deployment stories
+    "tests/deploy/",
+    "tests/examples/",
+    "tests/kubernetes/",
+    "tests/systems/",
+    "tests/test_distributions.py",
+    # Further cells of a matrix
+    "tests/refactorings/",
+    # Other engines and frameworks
+    "tests/consensus/engines/pysyncobj/",
+    "tests/statemachines/orm/",
+)
+NOT_ROTATING = ("tests/examples/test_readme.py", "tests/examples/test_tutorial.py")
+"""The guides in a folder of ``ROTATING``."""
+OLDER_RELEASES = set(ALL_COMMITS) - {PREVIOUS_COMMIT}
+
+
+def rotates(item):
+    if not item.get_closest_marker("slow") or item.get_closest_marker("drill"):
+        return False
+    if item.nodeid.startswith(NOT_ROTATING):
+        return False
+    return item.nodeid.startswith(ROTATING) or _uses_older_release(item)
+
+
+def _uses_older_release(item):
+    parameters = item.callspec.params.values() if hasattr(item, "callspec") else ()
+    return any(isinstance(value, str) and value in OLDER_RELEASES for value in parameters)
+
+
+def part_of(item):
+    """Return the part of a test. A new test moves no other test to another quarter."""
+    if not rotates(item):
+        return FIXED
+    return QUARTERS[zlib.crc32(group_of(item).encode()) % len(QUARTERS)]
+
+
+def pytest_addoption(parser):
+    parser.addoption("--part", action="append", default=[], choices=PARTS)
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_collection_modifyitems(items, config):
+    parts = config.getoption("part") or PARTS
+    selected, others = [], []
+    for item in items:
+        (selected if part_of(item) in parts else others).append(item)
+    config.hook.pytest_deselected(items=others)
+    items[:] = selected

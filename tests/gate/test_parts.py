@@ -1,0 +1,74 @@
+"""The parts of the gate together have each test and each stage. The last line names the parts."""
+
+import collections
+import re
+import subprocess
+import sys
+
+import pytest
+
+from chaos.matrix.cells import smoke
+from tests.gate.matrix import cells_of
+from tests.gate.parts import FIXED, NOT_ROTATING, PARTS, QUARTERS, ROTATING
+from tests.upgrade.releases import PREVIOUS_COMMIT, RELEASE_0_4, ROOT
+
+
+def collect(*options):
+    command = [sys.executable, "-m", "pytest", "--collect-only", "-q", *options]
+    output = subprocess.check_output(command, cwd=ROOT, text=True, timeout=600)
+    return [line for line in output.splitlines() if re.match(r"tests/\S+\.py::", line)]
+
+
+def gate(script):
+    command = ["bash", "-c", f"source .ci/run; {script}", "-"]
+    return subprocess.check_output(command, cwd=ROOT, text=True).strip()
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(900)
+def test_the_fixed_part_and_the_quarters_have_each_collected_test_once():
+    tests = {
+        part: collect("-m", "slow", "-p", "tests.gate.parts", f"--part={part}") for part in PARTS
+    }
+    tests[FIXED] += collect("-m", "not slow")
+    counts = collections.Counter(test for part in PARTS for test in tests[part])
+    assert counts == collections.Counter(collect())
+
+    rotating = [test for quarter in QUARTERS for test in tests[quarter]]
+    assert min(len(tests[quarter]) for quarter in QUARTERS) > len(rotating) / 8
+    assert any(RELEASE_0_4 in test for test in rotating)
+    guards = "tests/drills/", "tests/docs/test_guides.py", "tests/upgrade/test_rolling_replicas.py"
+    assert [test for test in rotating if test.startswith(guards) or PREVIOUS_COMMIT in test] == []
+
+
+def test_each_listed_path_exists():
+    assert [path for path in (*ROTATING, *NOT_ROTATING) if not (ROOT / path).exists()] == []
+
+
+def test_the_parts_have_each_cell_of_the_smoke_matrix_once():
+    assert sorted(cell for part in PARTS for cell in cells_of(part, "abc")) == sorted(smoke("abc"))
+
+
+def test_a_release_runs_each_stage_once():
+    stages = gate("IS_RELEASE=1; choose_parts 0; stages_of_parts").replace("+", " ").split()
+    defined = re.findall(r"^stage_(\S+)\(\)", (ROOT / ".ci/run").read_text(), re.MULTILINE)
+    assert sorted([*stages, "docs"]) == sorted(defined)  # a slow test builds the site
+
+
+@pytest.mark.parametrize(
+    ("script", "line"),
+    [
+        ("choose_parts 000000; verdict 0", "all green: the fixed part, quarter 1"),
+        ("choose_parts 00000f; verdict 1", "FAILED: the fixed part, quarter 4"),
+        (
+            "PARTS=(2 3); choose_parts 0; verdict 0 slow",
+            "all green: only slow of quarter 2, quarter 3",
+        ),
+        (
+            "IS_RELEASE=1; choose_parts 0; verdict 0",
+            "all green: the fixed part, quarter 1, quarter 2, quarter 3, quarter 4",
+        ),
+    ],
+)
+def test_the_last_line_names_the_parts(script, line):
+    assert gate(script) == line
