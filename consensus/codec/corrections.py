@@ -26,7 +26,7 @@ def release_of_values() -> Release:
 
 
 def are_corrected() -> bool:
-    """Return whether the corrections apply now."""
+    """Return whether the corrections of release 0.4 apply now."""
     return (_RELEASE.get() or active_release()) >= RELEASE_0_4
 
 

@@ -22,7 +22,7 @@ from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 from consensus.codec import cycles
-from consensus.codec.corrections import are_corrected
+from consensus.codec.corrections import release_of_values
 from consensus.codec.current import is_in_query
 from consensus.codec.errors import (
     ENDLESS,
@@ -48,6 +48,7 @@ from consensus.codec.table.rows import Rows
 from consensus.codec.writing.deep import DeepWalk, write_deep
 from consensus.codec.writing.selection import Writers
 from consensus.codec.writing.walk import CyclicRow, quote
+from consensus.runtime.releases import RELEASE_0_4
 
 if TYPE_CHECKING:
     from consensus.codec.table.index import TextReader
@@ -281,8 +282,8 @@ class ValueCodec:
         content = form.content_of(value)
         if form.family not in ("copy", "error"):
             return content
-        if self.canonical or not (are_corrected() or is_in_query()):
-            with_corrections = are_corrected() and self is self.classes.row_codec
+        if self.canonical or not (release_of_values() >= RELEASE_0_4 or is_in_query()):
+            with_corrections = release_of_values() >= RELEASE_0_4 and self is self.classes.row_codec
             return protocol.sorted_content(value, content, with_corrections)
         return content
 

@@ -54,6 +54,18 @@ class RunningCall(TableUser):
     def date_ms(self) -> int:
         return self.clock_ms() + self.time.offset_ms
 
+    def row_codec(self) -> Any:
+        return type(self.machine)._raftyard_methods.codec.for_rows()
+
+    def is_replicated(self) -> bool:
+        return self.machine._raftyard_adapter.context is not None
+
+    def note_index_build(self, table: Any, fields: Any, cpu_s: float) -> None:
+        self.machine._raftyard_adapter.indexes.note_build(table, fields, cpu_s)
+
+    def check_closed_rows(self, rows: list[Any]) -> None:
+        self.machine._raftyard_adapter.kept_rows.check(self.machine, rows)
+
     def run(self, function: Callable[..., T], /, *args: Any) -> T:
         """Call ``function`` as this call. Pass this method to ``Context.run``."""
         RUNNING.set(self)

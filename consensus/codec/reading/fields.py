@@ -12,13 +12,14 @@ from collections.abc import Collection
 from contextvars import Context
 from datetime import UTC, date, datetime
 from types import NoneType
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 from uuid import UUID
 
 from consensus.codec.kinds import records
 from consensus.codec.reading import decoding
 from consensus.codec.table.parts import FURTHER_TYPES, Entry, FieldPath, Fields, part_of, value_part
 from consensus.codec.table.probes import Access, access_of, value_in
+from consensus.codec.table.ranks import Rank
 from consensus.codec.table.rows import SEPARATOR
 from consensus.codec.table.rowtree import Order
 
@@ -33,6 +34,26 @@ _UNKNOWN: Final = object()
 _scan: Final = json.JSONDecoder(object_pairs_hook=tuple).scan_once  # type: ignore[attr-defined]
 """Returns a *node*, in which a JSON object is a tuple of pairs. A ``dict`` would lose the tag."""
 _UTC_NODE: Final = _scan('{"$":"timezone","$":{"$":"timedelta","$":[0,0,0]}}', 0)[0]
+_CLOCK, _ZONE = 0, 1
+"""The places in the content of a ``datetime``."""
+
+
+class _StoredField(NamedTuple):
+    """A field in the content of a record."""
+
+    name: str
+    if_absent: Any
+    """The node for a content that lacks the name."""
+
+
+def _row_node(text: str) -> Any:
+    node, _ = _scan(text, text.index(SEPARATOR) + 1)
+    return node
+
+
+def _is_tagged(pairs: tuple[tuple[str, Any], ...]) -> bool:
+    """Return whether the node of a JSON object has a tag and a content."""
+    return len(pairs) == 2 and pairs[0][0] == pairs[1][0] == "$"
 
 
 class FieldReader:
@@ -47,7 +68,7 @@ class FieldReader:
         self._shared: dict[Any, Entry] = {}
         """The parts of recent texts and members of enumerations, so that rows share them."""
         self._opened: dict[str, tuple[list[Fields], list[Entry]]] = {}
-        self._stored_name = functools.lru_cache(maxsize=4096)(self._find_stored_name)
+        self._stored_field = functools.lru_cache(maxsize=4096)(self._find_stored_field)
         self._is_copied = functools.lru_cache(maxsize=4096)(self._is_plain_field)
         self._is_exact = functools.lru_cache(maxsize=1024)(self._has_exact_text)
         self._may_have_order = functools.cache(self._has_ordered_class)
@@ -57,7 +78,7 @@ class FieldReader:
         known_indexes, known = self._opened.get(text, (None, None))
         if known and known_indexes == [*indexes]:
             return known
-        row = _scan(text, text.index(SEPARATOR) + 1)[0]
+        row = _row_node(text)
         key = part_of(order)
         found = []
         for fields in indexes:
@@ -104,7 +125,7 @@ class FieldReader:
 
     def value(self, text: str, path: FieldPath) -> Any:
         """Return the value of a field; if it has no order, perhaps another such value."""
-        node = self._node(_scan(text, text.index(SEPARATOR) + 1)[0], path)
+        node = self._node(_row_node(text), path)
         return self._decode(text, path) if node is _UNKNOWN else self._value(node)
 
     def is_declared(self, name: str) -> bool:
@@ -125,20 +146,22 @@ class FieldReader:
         for name in path:
             if type(node) is not tuple:
                 return None
-            if len(node) != 2 or not node[0][0] == node[1][0] == "$":
+            if not _is_tagged(node):
                 node = dict(node).get(name)
-            elif place := self._stored_name(node[0][1], name):
-                if (node := dict(node[1][1]).get(*place)) is _UNKNOWN:
-                    break
-            else:
+                continue
+            (_, tag), (_, content) = node
+            if (field := self._stored_field(tag, name)) is None:
                 return _UNKNOWN
+            node = dict(content).get(field.name, field.if_absent)
+            if node is _UNKNOWN:
+                break
         return node
 
     def _part(self, node: Any) -> Entry:
-        if type(node) is tuple and len(node) == 2 and node[0][0] == node[1][0] == "$":
-            tag, content = node[0][1], node[1][1]
-            if tag == "datetime" and content[1] == _UTC_NODE:
-                return 7, datetime.fromisoformat(content[0]) - datetime.min
+        if type(node) is tuple and _is_tagged(node):
+            (_, tag), (_, content) = node
+            if tag == "datetime" and content[_ZONE] == _UTC_NODE:
+                return Rank.AWARE_DATETIME, datetime.fromisoformat(content[_CLOCK]) - datetime.min
             if type(content) not in (str, int) or not tag.startswith("class "):
                 return value_part(self._value(node))
         elif type(node) is not str:
@@ -152,18 +175,18 @@ class FieldReader:
     def _value(self, node: Any) -> Any:
         if type(node) is not tuple:
             return node
-        is_tagged = len(node) == 2 and node[0][0] == node[1][0] == "$"
-        if is_tagged and self._may_have_order(node[0][1]):
-            return Context().run(self._decoded, node)
-        return _UNORDERED
+        if not _is_tagged(node):
+            return _UNORDERED
+        (_, tag), _ = node
+        return Context().run(self._decoded, node) if self._may_have_order(tag) else _UNORDERED
 
     def _decoded(self, node: Any) -> Any:
         if type(node) is tuple:
             return self._codec.object_of([(name, self._decoded(item)) for name, item in node])
         return [*map(self._decoded, node)] if type(node) is list else node
 
-    def _find_stored_name(self, tag: str, name: str) -> tuple[str, Any] | None:
-        """Return the name of a field in a record's content, and the node if it is absent there."""
+    def _find_stored_field(self, tag: str, name: str) -> _StoredField | None:
+        """Return where the content of a tag has a field; None if only its value can tell."""
         if tag.partition(" ")[0] not in ("class", "record", "object"):
             return None
         kind = decoding.class_of_tag(self._codec, tag)
@@ -172,7 +195,8 @@ class FieldReader:
         layout = records.layout_of(kind)
         if name in layout.present_names:
             return None
-        return layout.stored_names.get(name, name), _UNKNOWN if name in layout.fields else None
+        if_absent = _UNKNOWN if name in layout.fields else None
+        return _StoredField(layout.stored_names.get(name, name), if_absent)
 
     def _is_plain_field(self, kind: type, name: str) -> bool:
         is_plain = self._codec.is_record(kind) and records.is_plain(kind)

@@ -13,7 +13,15 @@ from itertools import islice, repeat
 from typing import Any, Final, NamedTuple, Protocol
 
 from consensus.codec.table import rowtree
-from consensus.codec.table.parts import Entry, FieldPath, Fields, Kind, kinds_in, paths_of
+from consensus.codec.table.parts import (
+    Entry,
+    FieldPath,
+    Fields,
+    Kind,
+    kinds_in,
+    paths_of,
+    without_key,
+)
 from consensus.codec.table.rowtree import Order, Tree
 from consensus.statemachine import Steps
 
@@ -52,9 +60,9 @@ class Index(NamedTuple):
         tree, kinds = self.tree, self.kinds
         lost = gained = None
         if old:
-            tree, lost = rowtree.with_text(tree, old, None), kinds_in(old[:-2])
+            tree, lost = rowtree.with_text(tree, old, None), kinds_in(without_key(old))
         if new:
-            tree, gained = rowtree.with_text(tree, new, ""), kinds_in(new[:-2])
+            tree, gained = rowtree.with_text(tree, new, ""), kinds_in(without_key(new))
         if lost != gained:
             kinds = dict(kinds)
             if lost and (count := kinds.pop(lost) - 1):
@@ -113,7 +121,7 @@ def build_steps(rows: Tree, empty: Indexes, reader: TextReader) -> Steps[Indexes
         merged = heapq.merge(*runs.pop(fields))
         while part := list(islice(merged, STEP_ROWS)):
             leaves += rowtree.nodes_of(0, part, [""] * len(part))
-            kinds.update([kinds_in(entry[:-2]) for entry in part])
+            kinds.update([kinds_in(without_key(entry)) for entry in part])
             yield None
         built[fields] = Index(rowtree.of_nodes(leaves), dict(kinds), index.is_declared)
     return built

@@ -1,9 +1,8 @@
 """The order of the keys of a ``Table``.
 
-The *order* of a key is a tuple: the rank of the key's kind, then what compares keys of that kind.
-Members of enumerations are ordered by their values. A key with such members has one further item,
-the names of their classes. It only breaks ties, so keys have the same sequence with and without
-it. Until a group has activated release 0.4, keys that differ only in that item are one key.
+Members of enumerations are ordered by their values. The order of a key with such members has one
+further item, the names of their classes. It only breaks ties, so keys have the same sequence with
+and without it. Until a group has activated release 0.4, keys that differ only in it are one key.
 """
 
 from __future__ import annotations
@@ -16,24 +15,26 @@ from itertools import chain, islice
 from typing import Any, Final
 from uuid import UUID
 
-from consensus.codec.corrections import are_corrected
+from consensus.codec.corrections import release_of_values
 from consensus.codec.current import active_release
 from consensus.codec.table import rowtree
+from consensus.codec.table.ranks import DESCRIPTIONS, Rank
 from consensus.codec.table.rowtree import Order, Tree
-from consensus.runtime.releases import RELEASE_0_5
+from consensus.runtime.releases import RELEASE_0_4, RELEASE_0_5
 
 LOWEST: Final[Order] = ()
-HIGHEST: Final[Order] = (100,)
+HIGHEST: Final[Order] = (Rank.AFTER_ALL,)
 
-_CLASSES: Final = -1
-"""The rank of the item with the names of enumerations. It is below the rank of any key."""
-_NONE, _TUPLE, ENUM = 0, 9, 10
-_RANKS: Final[dict[type, int]] = {int: 1, bool: 1, str: 2, bytes: 3, date: 5, timedelta: 8}
-KINDS: Final = (
-    *("None", "a number", "text", "bytes", "a UUID", "a date", "a naive datetime"),
-    *("a datetime with a time zone", "a timedelta", "a tuple"),
-)
-"""By rank."""
+_RANKS: Final[dict[type, int]] = {
+    int: Rank.NUMBER,
+    bool: Rank.NUMBER,
+    str: Rank.TEXT,
+    bytes: Rank.BYTES,
+    date: Rank.DATE,
+    timedelta: Rank.TIMEDELTA,
+}
+"""The types whose values are compared as they are."""
+_FIRST_TIME: Final = datetime.min.replace(tzinfo=UTC)
 
 
 def order_of(key: Any) -> Order:
@@ -42,7 +43,7 @@ def order_of(key: Any) -> Order:
         return _RANKS[kind], key
     classes: list[str] = []
     order = _value_order(key, classes)
-    return (*order, (_CLASSES, *classes)) if classes else order
+    return (*order, (Rank.ENUM_NAMES, *classes)) if classes else order
 
 
 def _value_order(key: Any, classes: list[str]) -> Order:
@@ -51,21 +52,22 @@ def _value_order(key: Any, classes: list[str]) -> Order:
     if kind in _RANKS:
         return _RANKS[kind], key
     if kind is UUID:
-        return 4, key.int
+        return Rank.UUID, key.int
     if isinstance(key, tuple):
-        return _TUPLE, *[_value_order(part, classes) for part in key]
+        return Rank.TUPLE, *[_value_order(part, classes) for part in key]
     if isinstance(key, enum.Enum):
         if isinstance(key, int | str):  # it is equal to its value
             return _value_order(key.value, [])
         classes.append(kind.__qualname__.rpartition("<locals>.")[2])
-        return ENUM, _value_order(key.value, [])
+        return Rank.ENUM, _value_order(key.value, [])
     if kind is datetime:
-        is_naive = key.utcoffset() is None
-        return (6, key) if is_naive else (7, key - datetime.min.replace(tzinfo=UTC))
+        if key.utcoffset() is None:
+            return Rank.NAIVE_DATETIME, key
+        return Rank.AWARE_DATETIME, key - _FIRST_TIME
     if key is None:
-        return (_NONE,)
+        return (Rank.NONE,)
     if (kind is float and key == key) or (kind is Decimal and not key.is_nan()):
-        return 1, Decimal.from_float(key) if kind is float else key
+        return Rank.NUMBER, Decimal.from_float(key) if kind is float else key
     raise TypeError(
         "a key of a Table must be text, a number, bytes, a UUID, a date, a datetime, a timedelta, "
         f"a member of an enumeration, None, or a tuple of these; this {kind.__name__} is not"
@@ -74,7 +76,7 @@ def _value_order(key: Any, classes: list[str]) -> Order:
 
 def classes_in(order: Order) -> tuple[str, ...]:
     """Return the names of the enumerations in a key, from left to right."""
-    has_classes = len(order) > 2 and order[-1][0] == _CLASSES
+    has_classes = len(order) > 2 and order[-1][0] == Rank.ENUM_NAMES
     return order[-1][1:] if has_classes else ()
 
 
@@ -86,8 +88,8 @@ def without_classes(order: Order) -> Order:
 def order_in(tree: Tree, key: Any) -> Order:
     """Return the order under which the running call finds or adds a key."""
     order = order_of(key)
-    if len(order) > 2 and classes_in(order) and not are_corrected():
-        for stored, _ in rowtree.items(tree, order[:-1], (*order[:-1], (_NONE,))):
+    if len(order) > 2 and classes_in(order) and release_of_values() < RELEASE_0_4:
+        for stored, _ in rowtree.items(tree, order[:-1], (*order[:-1], (Rank.NONE,))):
             return stored
     return order
 
@@ -127,9 +129,9 @@ def _mismatch(tree: Tree, limit: Order, *, none_fits: bool) -> str:
         for count, (kind, found) in enumerate(pairs):
             if kind == found:
                 continue
-            if not (none_fits and KINDS[_NONE] in (kind, found)):
+            if not (none_fits and DESCRIPTIONS[Rank.NONE] in (kind, found)):
                 return count, found
-            if KINDS[_TUPLE] in (kind, found):  # None stands for all parts of that tuple
+            if DESCRIPTIONS[Rank.TUPLE] in (kind, found):  # None stands for all parts of that tuple
                 return len(wanted), ""
         return len(pairs), ""
 
@@ -140,7 +142,7 @@ def _mismatch(tree: Tree, limit: Order, *, none_fits: bool) -> str:
     count, found = max(map(agreement, neighbours), default=(0, ""))
     if not found:
         return ""
-    first = (_TUPLE, limit[1][:1]) if count > 1 else limit[:1]
+    first = (Rank.TUPLE, limit[1][:1]) if count > 1 else limit[:1]
     candidates = rowtree.items(tree, first, _after(first))
     if none_fits:
         candidates = chain(candidates, _items_that_none_may_fit(tree, limit))
@@ -159,15 +161,15 @@ def _mismatch(tree: Tree, limit: Order, *, none_fits: bool) -> str:
 
 def _items_that_none_may_fit(tree: Tree, limit: Order) -> Iterator[tuple[Order, str]]:
     """Yield the items whose keys begin with another kind than a limit, where one has None."""
-    yield from rowtree.items(tree, (_NONE,), _after((_NONE,)))
-    if limit[0] == _TUPLE:
-        first = (_TUPLE,) if limit[1:2] == ((_NONE,),) else (_TUPLE, (_NONE,))
+    yield from rowtree.items(tree, (Rank.NONE,), _after((Rank.NONE,)))
+    if limit[0] == Rank.TUPLE:
+        first = (Rank.TUPLE,) if limit[1:2] == ((Rank.NONE,),) else (Rank.TUPLE, (Rank.NONE,))
         yield from rowtree.items(tree, first, _after(first))
 
 
 def _after(start: Order) -> Order:
     """Return the end of the keys that have the rank of ``start``, or of its only part."""
-    return (start[0] + 1,) if len(start) == 1 else (_TUPLE, _after(start[1]))
+    return (start[0] + 1,) if len(start) == 1 else (Rank.TUPLE, _after(start[1]))
 
 
 def _kinds(order: Order) -> list[str]:
@@ -175,10 +177,10 @@ def _kinds(order: Order) -> list[str]:
     classes = iter(classes_in(order))
 
     def walk(order: Order) -> Iterator[str]:
-        yield f"a member of {next(classes)}" if order[0] == ENUM else KINDS[order[0]]
-        for part in order[1:] if order[0] == _TUPLE else ():
+        yield f"a member of {next(classes)}" if order[0] == Rank.ENUM else DESCRIPTIONS[order[0]]
+        for part in order[1:] if order[0] == Rank.TUPLE else ():
             yield from walk(part)
-            if part[0] == _TUPLE:
+            if part[0] == Rank.TUPLE:
                 return
 
     return list(walk(without_classes(order)))

@@ -13,8 +13,9 @@ from consensus.codec.plain import SCALARS
 from consensus.codec.table import index, rowtree
 from consensus.codec.table.index import Index, TextReader
 from consensus.codec.table.overlay import Overlay
-from consensus.codec.table.parts import NONE, FieldPath, Fields, Kind, describe_kind
+from consensus.codec.table.parts import FieldPath, Fields, Kind, describe_kind
 from consensus.codec.table.probes import Access, access_of, declares, has_declarations, probe_of
+from consensus.codec.table.ranks import Rank
 from consensus.codec.table.rows import SEPARATOR, RowCodec, Rows
 from consensus.codec.table.rowtree import Order
 from consensus.runtime.logs import get_logger
@@ -46,10 +47,10 @@ def reader_of(table: Source) -> Any:
     if table._codec is not None:
         return table._codec.fields
     running = CURRENT.get()
-    return running and type(running.machine)._raftyard_methods.codec.for_rows().fields
+    return running and running.row_codec().fields
 
 
-def fitting(
+def find_index(
     candidates: Collection[Fields], equal: Collection[FieldPath], ordered: Fields, *, counts: bool
 ) -> Fields | None:
     """Return the fields of an index for a lookup. Further fields do no harm if it only counts."""
@@ -99,7 +100,7 @@ def _wrong_name(table: Source, indexes: dict[Fields, Index]) -> str:
     try:
         for fields, built in indexes.items():
             for at, path in enumerate(fields):
-                check_field(table, path, {each[at] for each in built.kinds}, NONE[0])
+                check_field(table, path, {each[at] for each in built.kinds}, Rank.NONE)
     except TypeError as error:
         return str(error)
     return ""
@@ -119,8 +120,7 @@ def _stored_index(table: Source, fields: Fields) -> Index:
         _keep(before, fields, built[fields])
         running = CURRENT.get()
         if running is not None and not _wrong_name(table, built):
-            adapter = running.machine._raftyard_adapter
-            adapter.indexes.note_build(table, fields, time.thread_time() - began_s)
+            running.note_index_build(table, fields, time.thread_time() - began_s)
     indexes = {fields: before.indexes[fields]}
     for order in rowtree.differing_keys(before.tree, rows.tree, sys.maxsize) or ():
         old, new = rowtree.find(before.tree, order), rowtree.find(rows.tree, order)
@@ -144,10 +144,10 @@ def check_field(table: Source, path: FieldPath, present: set[Kind], wanted: Kind
         present: the kinds of the field's values in all rows.
         wanted: the kind of the argument. That of None fits all.
     """
-    others = present - {NONE[0]}
+    others = present - {Rank.NONE}
     if not others:
         check_names(table, path)
-    elif wanted != NONE[0] and wanted not in others:
+    elif wanted != Rank.NONE and wanted not in others:
         raise TypeError(
             f"the lookup has {describe_kind(wanted)} for {'.'.join(path)}, but no row of the Table "
             f"has one there; some have {min(map(describe_kind, others))}. Convert the value to "

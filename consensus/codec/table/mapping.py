@@ -22,7 +22,7 @@ from contextvars import Context
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 
-from consensus.codec.corrections import are_corrected
+from consensus.codec.corrections import release_of_values
 from consensus.codec.current import CURRENT, TableUser
 from consensus.codec.table import keys, rowtree
 from consensus.codec.table.keys import HIGHEST, LOWEST, order_in, order_of
@@ -32,6 +32,7 @@ from consensus.codec.table.rows import SEPARATOR, UNWRITTEN, RowCodec, RowGroup,
 from consensus.codec.table.rowtree import Order
 from consensus.codec.table.view import TableView
 from consensus.runtime.logs import get_logger
+from consensus.runtime.releases import RELEASE_0_4
 
 if TYPE_CHECKING:
     from consensus.codec.table.overlay import Overlay
@@ -131,7 +132,7 @@ class Table(MutableMapping[K, V]):
         first_orders: dict[Order, Order] = {}
         for key, row in rows.items() if isinstance(rows, Mapping) else rows:
             order = order_of(key)
-            if keys.classes_in(order) and not are_corrected():
+            if keys.classes_in(order) and release_of_values() < RELEASE_0_4:
                 order = first_orders.setdefault(keys.without_classes(order), order)
             self._open[order] = self._open.get(order, (key,))[0], row
         self._rows = Rows.of_texts(sorted(self._open), [UNWRITTEN] * len(self._open), 0)
@@ -300,7 +301,7 @@ class Table(MutableMapping[K, V]):
     def _limit(self, key: Any) -> Order:
         """Return the order of a limit or prefix."""
         order = order_of(key)
-        if not are_corrected():
+        if release_of_values() < RELEASE_0_4:
             return keys.without_classes(order)
         try:
             keys.check_limit(self._rows.tree, order)
@@ -358,11 +359,11 @@ class Table(MutableMapping[K, V]):
         running.tables._is_encoded = False
 
     def _close(self, running: TableUser) -> None:
-        codec = self._codec or type(running.machine)._raftyard_methods.codec.for_rows()
+        codec = self._codec or running.row_codec()
         Context().run(encoded_rows, self, codec)  # as a snapshot or hash would have encoded them
 
     def _with_open_rows(self, codec: RowCodec) -> Rows:
-        shares = self._shares if self._writer is None else are_corrected()
+        shares = self._shares if self._writer is None else release_of_values() >= RELEASE_0_4
         return self._rows.with_rows(self._open, codec, shares)
 
 
@@ -449,7 +450,7 @@ class UsedTables:
         Raises:
             TypeError: a row cannot be encoded.
         """
-        codec = type(self._running.machine)._raftyard_methods.codec.for_rows()
+        codec = self._running.row_codec()
         for table in self.tables:  # grows with the tables inside rows
             table._codec = table._codec or codec
             table._rows = table._with_open_rows(table._codec)
@@ -477,7 +478,7 @@ class UsedTables:
             TypeError: a row cannot be encoded. All tables are then as before the command.
         """
         running, opened = self._running, self._closed
-        adapter = running.machine._raftyard_adapter
+        is_replicated = running.is_replicated()
         try:
             if not self._is_encoded:
                 self.encode()
@@ -490,7 +491,7 @@ class UsedTables:
                 opened += [row for _, row in table._open.values()]
                 table._before, table._open, table._writer = table._rows, {}, None
                 table._is_replicated, table._shares, table._overlay = False, True, None
-                if adapter.context is not None:
+                if is_replicated:
                     mark_replicated(table)
         if opened:
-            adapter.kept_rows.check(running.machine, opened)
+            running.check_closed_rows(opened)

@@ -1,9 +1,4 @@
-"""The names of fields, and the order of their values.
-
-A *part* stands for one value: a rank, and what compares the values of that rank. An *entry* has the
-parts of some fields of a row, and a last part for the row's key. Entries are flat, because nested
-tuples take longer to compare.
-"""
+"""The names of fields, and the parts and entries for their values."""
 
 from __future__ import annotations
 
@@ -12,7 +7,8 @@ from datetime import time
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
 from typing import Any, Final
 
-from consensus.codec.table.keys import ENUM, KINDS, order_of
+from consensus.codec.table.keys import classes_in, order_of
+from consensus.codec.table.ranks import DESCRIPTIONS, Rank
 from consensus.codec.table.rowtree import Order
 
 FieldPath = tuple[str, ...]
@@ -21,34 +17,27 @@ Entry = tuple[Any, ...]
 Kind = int | str
 """A rank, or the name of an enumeration."""
 
-NONE: Final[Entry] = (0, order_of(None))
-UNORDERED: Final[Entry] = (99, (99,))
+NONE: Final[Entry] = (Rank.NONE, order_of(None))
+UNORDERED: Final[Entry] = (Rank.UNORDERED, (Rank.UNORDERED,))
 """The part of each value that has no order. It follows all others."""
-
-ADDRESS: Final = 11
-NETWORK: Final = 12
-TIME: Final = 13
-_FURTHER_KINDS: Final = {
-    ADDRESS: "an IP address",
-    NETWORK: "an IP network",
-    TIME: "a time of day",
-    UNORDERED[0]: "a value without an order",
-}
+PART_SIZE: Final = 2
 
 
-def _address_bytes(address: Any) -> bytes:
+def _address_part(address: Any) -> Entry:
     scope = getattr(address, "scope_id", None) or ""
-    return bytes([address.version, *address.packed, *scope.encode(errors="replace")])
+    packed = bytes([address.version, *address.packed, *scope.encode(errors="replace")])
+    return Rank.ADDRESS, packed
 
 
 def _network_part(network: Any) -> Entry:
-    return NETWORK, bytes([network.version, *network.network_address.packed, network.prefixlen])
+    packed = bytes([network.version, *network.network_address.packed, network.prefixlen])
+    return Rank.NETWORK, packed
 
 
 FURTHER_TYPES: Final[dict[type, Callable[[Any], Entry]]] = {
-    **dict.fromkeys([IPv4Address, IPv6Address], lambda value: (ADDRESS, _address_bytes(value))),
+    **dict.fromkeys([IPv4Address, IPv6Address], _address_part),
     **dict.fromkeys([IPv4Network, IPv6Network], _network_part),
-    time: lambda value: UNORDERED if value.tzinfo else (TIME, value),
+    time: lambda value: UNORDERED if value.tzinfo else (Rank.TIME, value),
 }
 """The types that have an order as values of a field, and cannot be keys."""
 
@@ -71,7 +60,28 @@ def part_of(order: Order) -> Entry:
 
 def last_order(entry: Entry) -> Order:
     """Return the order of the last part."""
-    return entry[-1] if type(entry[-1]) is tuple else entry[-2:]
+    return entry[-1] if type(entry[-1]) is tuple else entry[-PART_SIZE:]
+
+
+def split(entry: Entry) -> list[Entry]:
+    """Return the parts of an entry or position."""
+    return [entry[at : at + PART_SIZE] for at in range(0, len(entry), PART_SIZE)]
+
+
+def without_key(entry: Entry) -> Entry:
+    """Return the parts of the fields."""
+    return entry[:-PART_SIZE]
+
+
+def last_field(entry: Entry) -> Entry:
+    """Return the part before that of the key."""
+    return entry[-2 * PART_SIZE : -PART_SIZE]
+
+
+def rank_of(part: Entry) -> int:
+    """Return the rank of a part."""
+    rank: int = part[0]
+    return rank
 
 
 def value_part(value: Any) -> Entry:
@@ -96,15 +106,21 @@ def wanted_part(value: Any) -> Entry:
 
 def kinds_in(parts: Entry) -> tuple[Kind, ...]:
     """Return the kind of each part."""
-    ranks = parts[::2]
-    if ENUM not in ranks:
+    ranks = parts[::PART_SIZE]
+    if Rank.ENUM not in ranks:
         return ranks
-    pairs = zip(ranks, parts[1::2], strict=True)
-    return tuple([order[-1][1] if rank == ENUM else rank for rank, order in pairs])
+    pairs = zip(ranks, parts[1::PART_SIZE], strict=True)
+    return tuple([classes_in(order)[0] if rank == Rank.ENUM else rank for rank, order in pairs])
+
+
+def kind_of(part: Entry) -> Kind:
+    """Return the kind of one part."""
+    (kind,) = kinds_in(part)
+    return kind
 
 
 def describe_kind(kind: Kind) -> str:
     """Return the words for a kind in a message."""
     if isinstance(kind, str):
         return f"a member of {kind}"
-    return _FURTHER_KINDS.get(kind) or KINDS[kind]
+    return DESCRIPTIONS[kind]

@@ -15,6 +15,7 @@ from consensus.codec.current import is_in_query
 from consensus.codec.table import keys, parts, rowtree
 from consensus.codec.table.keys import HIGHEST, LOWEST
 from consensus.codec.table.parts import NONE, UNORDERED, Entry, FieldPath, Fields, Kind
+from consensus.codec.table.ranks import Rank
 from consensus.codec.table.reads import EVERYTHING, ViewRead, note_read
 from consensus.codec.table.rows import SEPARATOR
 from consensus.codec.table.rowtree import Order, Tree
@@ -106,7 +107,7 @@ class TableView(Mapping[K, V]):
         if start is not None or stop is not None:
             view._limit = parts.wanted_part(stop if start is None else start)
             view._limits_keys = not fields
-            rank = view._limit[0]
+            rank = parts.rank_of(view._limit)
             view._first = (rank,) if start is None else view._limit
             view._end = (rank + 1,) if stop is None else parts.wanted_part(stop)
             if stop is not None and parts.kinds_in(view._end) != parts.kinds_in(view._limit):
@@ -124,10 +125,10 @@ class TableView(Mapping[K, V]):
         view._note(with_rows=False)
         counts: dict[Any, int] = {}
         while item := next(rowtree.items(tree, first, end), None):
-            entry = item[0]
-            if entry[-4:-2] == UNORDERED:
+            entry, _ = item
+            if parts.last_field(entry) == UNORDERED:
                 raise TypeError(f"some values of {field} have no order, so they cannot be counted")
-            first = (*entry[:-2], *HIGHEST)
+            first = (*parts.without_key(entry), *HIGHEST)
             value = view._value(parts.last_order(entry), view._ordered[0])
             # The two local times of a repeated hour have different orders, but are equal keys.
             counts[value] = counts.get(value, 0) + rowtree.count(tree, entry, first)
@@ -247,7 +248,7 @@ class TableView(Mapping[K, V]):
             if not equal and not ordered:
                 return table._rows.tree, _as_order(self._first), _as_order(self._end)
             counts = counts and not self._limits_keys
-            fields = lookups.fitting(table._rows.indexes, equal, ordered, counts=counts)
+            fields = lookups.find_index(table._rows.indexes, equal, ordered, counts=counts)
             fields = fields or (*equal, *ordered)
             index = lookups.present_index(table, fields)
             for path, wanted in self._wanted_kinds():
@@ -260,13 +261,14 @@ class TableView(Mapping[K, V]):
 
     def _wanted_kinds(self) -> Iterator[tuple[FieldPath, Kind]]:
         for path, part in self._equal.items():
-            yield path, parts.kinds_in(part)[0]
+            yield path, parts.kind_of(part)
         for at, path in enumerate(self._ordered):
-            yield path, parts.kinds_in(NONE if at else self._limit)[0]
+            yield path, parts.kind_of(NONE if at else self._limit)
 
     def _check_key_limit(self) -> None:
-        if self._limit[0] > keys.ENUM:
-            raise TypeError(f"a key of a Table cannot be {parts.describe_kind(self._limit[0])}")
+        rank = parts.rank_of(self._limit)
+        if rank > Rank.ENUM:
+            raise TypeError(f"a key of a Table cannot be {parts.describe_kind(rank)}")
         keys.check_limit(self._table._rows.tree, parts.last_order(self._limit))
 
     def _items(self) -> Iterator[tuple[Entry, str]]:
