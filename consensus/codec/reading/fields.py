@@ -7,16 +7,18 @@ from __future__ import annotations
 
 import enum
 import functools
-import json
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from contextvars import Context
 from datetime import UTC, date, datetime
+from itertools import repeat
+from operator import sub
 from types import NoneType
 from typing import Any, Final, NamedTuple
 from uuid import UUID
 
 from consensus.codec.kinds import records
 from consensus.codec.reading import decoding
+from consensus.codec.reading.nodes import UTC_TEXT, RecordBatch, is_tagged, node_at, row_node
 from consensus.codec.table.parts import FURTHER_TYPES, Entry, FieldPath, Fields, part_of, value_part
 from consensus.codec.table.probes import Access, access_of, value_in
 from consensus.codec.table.ranks import Rank
@@ -31,9 +33,7 @@ _ORDERED_TAGS: Final = frozenset(
 )
 _UNORDERED: Final = object()
 _UNKNOWN: Final = object()
-_scan: Final = json.JSONDecoder(object_pairs_hook=tuple).scan_once  # type: ignore[attr-defined]
-"""Returns a *node*, in which a JSON object is a tuple of pairs. A ``dict`` would lose the tag."""
-_UTC_NODE: Final = _scan('{"$":"timezone","$":{"$":"timedelta","$":[0,0,0]}}', 0)[0]
+_UTC_NODE: Final = node_at(UTC_TEXT, 0)
 _CLOCK, _ZONE = 0, 1
 """The places in the content of a ``datetime``."""
 
@@ -44,16 +44,15 @@ class _StoredField(NamedTuple):
     name: str
     if_absent: Any
     """The node for a content that lacks the name."""
+    is_in_each: bool
+    """Whether each content has the name, unless it has unset fields."""
 
 
-def _row_node(text: str) -> Any:
-    node, _ = _scan(text, text.index(SEPARATOR) + 1)
-    return node
+class _Column(NamedTuple):
+    """The parts of one field in many rows."""
 
-
-def _is_tagged(pairs: tuple[tuple[str, Any], ...]) -> bool:
-    """Return whether the node of a JSON object has a tag and a content."""
-    return len(pairs) == 2 and pairs[0][0] == pairs[1][0] == "$"
+    ranks: Sequence[int]
+    values: Sequence[Any]
 
 
 class FieldReader:
@@ -78,7 +77,7 @@ class FieldReader:
         known_indexes, known = self._opened.get(text, (None, None))
         if known and known_indexes == [*indexes]:
             return known
-        row = _row_node(text)
+        row = row_node(text)
         key = part_of(order)
         found = []
         for fields in indexes:
@@ -89,6 +88,23 @@ class FieldReader:
                     value_part(self._decode(text, path)) if node is _UNKNOWN else self._part(node)
                 )
             found.append(entry + key)
+        return found
+
+    def entries_of_batch(
+        self, indexes: Collection[Fields], orders: Sequence[Order], texts: Sequence[str]
+    ) -> list[Sequence[Entry]]:
+        """Return the entries of many rows for each of some indexes."""
+        batch = RecordBatch(texts)
+        paths = {path for fields in indexes for path in fields}
+        columns = {path: column for path in paths if (column := self._column(batch, path))}
+        if len(columns) < len(paths):
+            by_row = map(self.entries, repeat(indexes), orders, texts)
+            return list(zip(*by_row, strict=True))
+        keys = _Column(*zip(*map(part_of, orders), strict=True))
+        found: list[Sequence[Entry]] = []
+        for fields in indexes:
+            items = [each for path in fields for each in columns[path]]
+            found.append(list(zip(*items, *keys, strict=True)))
         return found
 
     def entries_of(self, indexes: Collection[Fields], order: Order, row: Any) -> list[Entry]:
@@ -125,7 +141,7 @@ class FieldReader:
 
     def value(self, text: str, path: FieldPath) -> Any:
         """Return the value of a field; if it has no order, perhaps another such value."""
-        node = self._node(_row_node(text), path)
+        node = self._node(row_node(text), path)
         return self._decode(text, path) if node is _UNKNOWN else self._value(node)
 
     def is_declared(self, name: str) -> bool:
@@ -137,6 +153,22 @@ class FieldReader:
         kinds = self._codec.classes.by_name().values()
         return frozenset(name for kind in kinds for name in records.fields_of(kind))
 
+    def _column(self, batch: RecordBatch, path: FieldPath) -> _Column | None:
+        """Return the parts of a field in all rows; None if the rows must be parsed for that."""
+        name, inner = path[0], path[1:]
+        field = self._stored_field(batch.tag, name)
+        if not (field and field.is_in_each and (label := batch.label_of(field.name))):
+            return None
+        if not inner and (clocks := batch.utc_clocks(label)):
+            ages = map(sub, map(datetime.fromisoformat, clocks), repeat(datetime.min))
+            return _Column([Rank.AWARE_DATETIME] * len(clocks), list(ages))
+        nodes = batch.nodes(label)
+        if inner:
+            nodes = [self._node(node, inner) for node in nodes]
+            if _UNKNOWN in nodes:
+                return None
+        return _Column(*zip(*map(self._part, nodes), strict=True))
+
     def _decode(self, text: str, path: FieldPath) -> Any:
         # The tables inside this row must not become a part of the running call.
         return value_in(Context().run(self._codec.loads, text.partition(SEPARATOR)[2]), path)
@@ -146,7 +178,7 @@ class FieldReader:
         for name in path:
             if type(node) is not tuple:
                 return None
-            if not _is_tagged(node):
+            if not is_tagged(node):
                 node = dict(node).get(name)
                 continue
             (_, tag), (_, content) = node
@@ -158,7 +190,7 @@ class FieldReader:
         return node
 
     def _part(self, node: Any) -> Entry:
-        if type(node) is tuple and _is_tagged(node):
+        if type(node) is tuple and is_tagged(node):
             (_, tag), (_, content) = node
             if tag == "datetime" and content[_ZONE] == _UTC_NODE:
                 return Rank.AWARE_DATETIME, datetime.fromisoformat(content[_CLOCK]) - datetime.min
@@ -175,7 +207,7 @@ class FieldReader:
     def _value(self, node: Any) -> Any:
         if type(node) is not tuple:
             return node
-        if not _is_tagged(node):
+        if not is_tagged(node):
             return _UNORDERED
         (_, tag), _ = node
         return Context().run(self._decoded, node) if self._may_have_order(tag) else _UNORDERED
@@ -196,7 +228,8 @@ class FieldReader:
         if name in layout.present_names:
             return None
         if_absent = _UNKNOWN if name in layout.fields else None
-        return _StoredField(layout.stored_names.get(name, name), if_absent)
+        is_in_each = name in layout.fields and name not in layout.caches
+        return _StoredField(layout.stored_names.get(name, name), if_absent, is_in_each)
 
     def _is_plain_field(self, kind: type, name: str) -> bool:
         is_plain = self._codec.is_record(kind) and records.is_plain(kind)

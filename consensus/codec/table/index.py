@@ -6,18 +6,20 @@ error may depend on which indexes exist, because that differs between members.
 
 from __future__ import annotations
 
-import heapq
 from collections import Counter
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from itertools import islice, repeat
+from operator import itemgetter
 from typing import Any, Final, NamedTuple, Protocol
 
 from consensus.codec.table import rowtree
+from consensus.codec.table.merging import Run, tree_steps
 from consensus.codec.table.parts import (
     Entry,
     FieldPath,
     Fields,
     Kind,
+    count_kinds,
     kinds_in,
     paths_of,
     without_key,
@@ -34,6 +36,9 @@ class TextReader(Protocol):
 
     def entries(self, indexes: Collection[Fields], order: Order, text: str) -> list[Entry]: ...
     def entries_of(self, indexes: Collection[Fields], order: Order, row: Any) -> list[Entry]: ...
+    def entries_of_batch(
+        self, indexes: Collection[Fields], orders: Sequence[Order], texts: Sequence[str]
+    ) -> list[Sequence[Entry]]: ...
     def note_opened(
         self, indexes: Collection[Fields], order: Order, text: str, row: Any
     ) -> None: ...
@@ -107,21 +112,18 @@ def changed(
 
 def build_steps(rows: Tree, empty: Indexes, reader: TextReader) -> Steps[Indexes]:
     """Return some indexes for the rows. No step sorts much, as that keeps the interpreter lock."""
-    runs: dict[Fields, list[tuple[Entry, ...]]] = {fields: [] for fields in empty}
-    items = rowtree.items(rows)
-    while batch := list(islice(items, STEP_ROWS)):
-        found = [reader.entries(empty, order, text) for order, text in batch if text]
-        for each, entries in zip(runs.values(), zip(*found, strict=True), strict=False):
-            each.append(tuple(sorted(entries)))  # the garbage collector stops scanning a tuple
+    runs: dict[Fields, list[Run]] = {fields: [] for fields in empty}
+    kinds: dict[Fields, Counter[tuple[Kind, ...]]] = {fields: Counter() for fields in empty}
+    written = filter(itemgetter(1), rowtree.items(rows))
+    while batch := list(islice(written, STEP_ROWS)):
+        orders, texts = zip(*batch, strict=True)
+        found = reader.entries_of_batch(empty, orders, texts)
+        for fields, entries in zip(empty, found, strict=True):
+            runs[fields].append(tuple(sorted(entries)))
+            kinds[fields].update(count_kinds(entries))
         yield None
     built = {}
     for fields, index in empty.items():
-        leaves: list[Tree] = []
-        kinds: Counter[tuple[Kind, ...]] = Counter()
-        merged = heapq.merge(*runs.pop(fields))
-        while part := list(islice(merged, STEP_ROWS)):
-            leaves += rowtree.nodes_of(0, part, [""] * len(part))
-            kinds.update([kinds_in(without_key(entry)) for entry in part])
-            yield None
-        built[fields] = Index(rowtree.of_nodes(leaves), dict(kinds), index.is_declared)
+        tree = yield from tree_steps(runs.pop(fields))
+        built[fields] = Index(tree, dict(kinds[fields]), index.is_declared)
     return built

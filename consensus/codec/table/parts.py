@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections import Counter
+from collections.abc import Callable, Iterable, Sequence
 from datetime import time
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
+from operator import itemgetter
 from typing import Any, Final
 
 from consensus.codec.table.keys import classes_in, order_of
@@ -21,6 +23,7 @@ NONE: Final[Entry] = (Rank.NONE, order_of(None))
 UNORDERED: Final[Entry] = (Rank.UNORDERED, (Rank.UNORDERED,))
 """The part of each value that has no order. It follows all others."""
 PART_SIZE: Final = 2
+_ranks_of_fields: Final = itemgetter(slice(0, -PART_SIZE, PART_SIZE))
 
 
 def _address_part(address: Any) -> Entry:
@@ -111,6 +114,14 @@ def kinds_in(parts: Entry) -> tuple[Kind, ...]:
         return ranks
     pairs = zip(ranks, parts[1::PART_SIZE], strict=True)
     return tuple([classes_in(order)[0] if rank == Rank.ENUM else rank for rank, order in pairs])
+
+
+def count_kinds(entries: Sequence[Entry]) -> Counter[tuple[Kind, ...]]:
+    """Return the number of entries for each combination of kinds that their fields have."""
+    counts = Counter(map(_ranks_of_fields, entries))
+    if any(Rank.ENUM in ranks for ranks in counts):
+        return Counter(map(kinds_in, map(without_key, entries)))
+    return counts
 
 
 def kind_of(part: Entry) -> Kind:

@@ -291,13 +291,13 @@ def test_a_load_builds_the_declared_indexes_in_short_steps(monkeypatch: pytest.M
     source.place_unique(95)
     adapter: Any = adapter_of(shop)
     adapter.indexes.attach(is_checked=False)
-    rows_by_step, entries = [0], FieldReader.entries
+    rows_by_step, entries = [0], FieldReader.entries_of_batch
 
     def counted(*arguments: Any) -> Any:
-        rows_by_step[-1] += 1
+        rows_by_step[-1] += len(arguments[-1])
         return entries(*arguments)
 
-    monkeypatch.setattr(FieldReader, "entries", counted)
+    monkeypatch.setattr(FieldReader, "entries_of_batch", counted)
     for _ in adapter.prepare_restore([saved(source)], Position()):
         rows_by_step += [0]
     assert (sum(rows_by_step), max(rows_by_step)) == (95, 10)
