@@ -1,25 +1,29 @@
 """Copies of a table's indexes that follow its open rows, until these are closed.
 
 A command can change an open row in place at any time, so a lookup probes the indexed fields of the
-open rows. A row to which only the table refers is *settled*: it cannot change until the table
-returns it again, and is not probed. So a loop of lookups and inserts takes linear time. Counts of
-references may differ between members, and decide only how much work is done.
+open rows. A *holder* is a row, or an object on the path from a row to an indexed field. Two rules
+let a loop of lookups and inserts take linear time:
+
+- A holder that can be reached only through the table is not probed. It cannot change until the
+  table returns its row again.
+- A holder that several rows share is probed once.
+
+Counts of references may differ between members, and decide only how much work is done.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from itertools import compress
-from operator import call, is_not
-from sys import getrefcount
+from itertools import compress, count
+from operator import call, is_not, not_
 from typing import Any, Final
-from weakref import getweakrefcount
 
 from consensus.codec.plain import SCALARS
 from consensus.codec.table import rowtree
 from consensus.codec.table.index import Indexes, TextReader
-from consensus.codec.table.parts import Entry, part_of, value_part
-from consensus.codec.table.probes import Access, Probe, access_of, probe_of
+from consensus.codec.table.ownership import are_private
+from consensus.codec.table.parts import Entry, FieldPath, part_of, value_part
+from consensus.codec.table.probes import Access, Probe, access_of, probe_of, value_in
 from consensus.codec.table.rowtree import Order, Tree
 from consensus.runtime.logs import get_logger
 
@@ -31,12 +35,43 @@ _SPARE_PROBES: Final = 8
 _LOOKUPS_PER_SWEEP: Final = 500
 
 
-def _most_references(objects: list[Any]) -> int:
-    return max(map(getrefcount, objects), default=0)
+class _Watches:
+    """The probed fields of holders. The lists have one item for each field."""
 
+    def __init__(self) -> None:
+        self._places: dict[tuple[int, str], int] = {}
+        """By the ``id`` of the holder, to which its probe refers, and the name of the field."""
+        self._probes: list[Probe] = []
+        self._seen: list[Any] = []
+        self._orders: list[set[Order]] = []
+        """The keys of the rows that have had the holder."""
 
-_ONE_PLACE: Final = _most_references([[]]) + 1
-"""The count of an object that only one container refers to."""
+    def __len__(self) -> int:
+        return len(self._probes)
+
+    def add(self, holder: Any, name: str, order: Order) -> None:
+        place = self._places.setdefault((id(holder), name), len(self._probes))
+        if place == len(self._probes):
+            probe = probe_of(holder, name)
+            self._probes.append(probe)
+            self._seen.append(probe())
+            self._orders.append(set())
+        self._orders[place].add(order)
+
+    def changed_rows(self) -> set[Order]:
+        """Return the keys of the rows with a field that has changed since the last call."""
+        before, self._seen = self._seen, list(map(call, self._probes))
+        return set[Order]().union(*compress(self._orders, map(is_not, before, self._seen)))
+
+    def remove_unshared(self) -> set[Order]:
+        """Stop referring to the holders of single rows, and return the keys of those rows."""
+        is_shared = [len(orders) > 1 for orders in self._orders]
+        removed = set[Order]().union(*compress(self._orders, map(not_, is_shared)))
+        self._places = dict(zip(compress(self._places, is_shared), count()))
+        self._probes = list(compress(self._probes, is_shared))
+        self._seen = list(compress(self._seen, is_shared))
+        self._orders = list(compress(self._orders, is_shared))
+        return removed
 
 
 class Overlay:
@@ -61,10 +96,7 @@ class Overlay:
         self.touched = set(opened)
         """The keys whose rows were returned, assigned or removed since ``update``."""
         self._entries: dict[Order, list[Entry] | None] = {}
-        self._probes: list[Probe] = []
-        self._seen: list[Any] = []
-        self._orders: list[Order] = []
-        """For each probe, its last value and the key of its row."""
+        self._watches = _Watches()
         self._probes_max = _SPARE_PROBES
         self._lookups = 0
         self._probed = 0
@@ -72,28 +104,27 @@ class Overlay:
     def update(self, rows: Tree) -> None:
         """Give ``indexes`` the present values. Of the table's ``rows``, only open ones differ."""
         self._lookups += 1
-        is_sweep = len(self._probes) > self._probes_max or not self._lookups % _LOOKUPS_PER_SWEEP
-        if is_sweep:  # probes refer to their rows, which cannot be settled meanwhile
-            self.touched.update(self._orders)
-            self._probes, self._seen, self._orders = [], [], []
-        elif self._probes:
-            self._probe()
+        probes = len(self._watches)
+        if probes:
+            self.touched |= self._watches.changed_rows()
+            self._count_probes(probes)
+        is_sweep = probes > self._probes_max or not self._lookups % _LOOKUPS_PER_SWEEP
+        if is_sweep:  # the command may have stopped referring to some holders
+            self.touched |= self._watches.remove_unshared()
         for order in self.touched:
             if order in self._open or rowtree.find(rows, order) is None:
                 self._move(order)
         self.touched.clear()
         if is_sweep:
-            self._probes_max = 2 * len(self._probes) + _SPARE_PROBES
+            self._probes_max = 2 * len(self._watches) + _SPARE_PROBES
 
-    def _probe(self) -> None:
-        before, self._seen = self._seen, list(map(call, self._probes))
-        self.touched.update(compress(self._orders, map(is_not, before, self._seen)))
-        self._probed += len(before)
-        if self._probed - len(before) < SLOW_PROBES <= self._probed:
+    def _count_probes(self, probes: int) -> None:
+        self._probed += probes
+        if self._probed - probes < SLOW_PROBES <= self._probed:
             log.warning(
                 "a command is slow because each of its lookups examines all rows that its "
                 "variables still refer to. Keep keys instead of rows, or store copies of the rows",
-                rows=len(set(self._orders)),
+                fields=probes,
             )
 
     def _move(self, order: Order) -> None:
@@ -111,43 +142,27 @@ class Overlay:
                 )
 
     def _read(self, order: Order) -> list[Entry]:
-        """Return the entries of an open row, and add its probes unless it is settled."""
-        holders = self._holders(order)
-        is_settled = (
-            holders is not None
-            and _most_references(holders) <= _ONE_PLACE
-            and not any(map(getweakrefcount, holders))
-        )
+        """Return the entries of an open row, and watch the holders that the command can reach."""
         entries = []
         for fields in self.indexes:
             entry: Entry = ()
             for path in fields:
-                value = self._open[order][1]
-                for name in path:
-                    probe = probe_of(value, name)
-                    value = probe()
-                    if not is_settled:
-                        self._probes.append(probe)
-                        self._seen.append(value)
-                        self._orders.append(order)
-                entry += value_part(value)
+                self._watch(order, path)
+                entry += value_part(value_in(self._open[order][1], path))
             entries.append(entry + part_of(order))
         return entries
 
-    def _holders(self, order: Order) -> list[Any] | None:
-        """Return the objects through which a row's indexed fields can change; None if unknown."""
-        holders = {}
-        for fields in self.indexes:
-            for path in fields:
-                value = self._open[order][1]
-                for name in path:
-                    kind: type = type(value)
-                    if kind in SCALARS:
-                        break
-                    if access_of(kind, name) is Access.COMPUTED:
-                        return None
-                    holders[id(value)] = value
-                    if kind.__dictoffset__:
-                        holders[id(vars(value))] = vars(value)
-                    value = probe_of(value, name)()
-        return list(holders.values())
+    def _watch(self, order: Order, path: FieldPath) -> None:
+        """Watch the first holder on a path that the command can reach, and all later holders."""
+        holder = [self._open[order][1]]  # a variable for the object would count as a place
+        is_reachable = False
+        for name in path:
+            kind: type = type(holder[0])
+            if kind in SCALARS or (access := access_of(kind, name)) is Access.NEVER:
+                return
+            if kind.__dictoffset__:
+                holder.append(vars(holder[0]))
+            is_reachable = is_reachable or access is Access.COMPUTED or not are_private(holder)
+            if is_reachable and (kind.__dictoffset__ or not issubclass(kind, tuple)):
+                self._watches.add(holder[0], name, order)
+            holder = [probe_of(holder[0], name)()]
