@@ -340,7 +340,8 @@ def _used_rows(router: Router) -> int:
     """Return the number of rows that the running migration has used. Another thread calls this."""
     machines = [adapter.machine for adapter in router.in_memory.values()]
     values = [value for machine in machines for value in attributes_of(machine).values()]
-    return sum(open_row_count(value) for value in values if type(value) is Table)
+    open_rows = sum(open_row_count(value) for value in values if type(value) is Table)
+    return open_rows + sum(versions.closed_rows for versions in router.versions.values())
 
 
 def _problems(router: Router) -> list[str]:

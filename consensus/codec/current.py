@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextvars import ContextVar
 from typing import Any, Final
 
@@ -18,6 +19,8 @@ class TableUser:
     reads: dict[int, set[Any]] | None = None
     """What a query has read, by the ``id`` of each table."""
     reads_clock = False
+    row_opened: Callable[[], None] | None = None
+    """Called after a command has opened or assigned a row. It may close other rows."""
 
     def row_codec(self) -> Any:
         """Return the ``ValueCodec`` for the rows of the machine's tables."""

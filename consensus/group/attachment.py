@@ -141,7 +141,7 @@ class Attachment:
             )
             adapter.attach(context)
             adapter.storage.remember_initial_state()
-        group.version_service.attach()
+        group.version_service.attach(is_replay=group.is_replay)
 
     def open_storage(self, resources: contextlib.ExitStack) -> None:
         """Open the states on disk. The member closes ``resources`` after its machines."""

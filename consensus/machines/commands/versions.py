@@ -12,16 +12,21 @@ import inspect
 import re
 import time
 from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Any, Final, TypeVar, cast
 
-from consensus.errors import Refused, SnapshotFailed, StorageError, UncertainError
+from consensus.codec.state.idle_rows import IdleRows
+from consensus.errors import InvalidCommand, Refused, SnapshotFailed, StorageError, UncertainError
 from consensus.machines.adapter import adapter_of
-from consensus.machines.calls.encoding import Call
+from consensus.machines.calls.encoding import Call, decode_call
+from consensus.machines.commands.prepared import PreparedCommand, needs_thread, prepare_steps
 from consensus.machines.outcomes.exceptions import Origin, origin_of
 from consensus.machines.outcomes.tracebacks import announce_failure, last_own_line
+from consensus.machines.running import RUNNING
 from consensus.machines.source.fingerprints import fingerprint, has_changed
 from consensus.problems import Code, Problem, advised
 from consensus.runtime.logs import get_logger, without_message
+from consensus.statemachine import Steps
 from consensus.types import Entry, MachineVersion
 
 log = get_logger("consensus.methods")
@@ -130,19 +135,22 @@ def _run_atomically(machine: Any, name: str) -> None:
     migration too. Otherwise the members would propose the command again and again.
     """
     adapter: Any = adapter_of(machine)
-
-    def run(_: Any) -> None:
-        getattr(machine, name)()
-        adapter.state.close_rows()
-        try:
-            adapter.storage.check_completely()
-        except (SnapshotFailed, TypeError) as error:  # the latter at the beginning of a state
-            raise _Unstorable(f"a state that cannot be stored ({error})") from None
-
     if adapter.always_atomic:
-        run(machine)
+        _run(machine, name)
     else:
-        adapter.state.change_atomically(machine, run, {})
+        adapter.state.change_atomically(machine, _run, {"name": name})
+
+
+def _run(machine: Any, name: str) -> None:
+    """Run a migration; raise ``_Unstorable`` if it leaves a state without a snapshot."""
+    adapter: Any = adapter_of(machine)
+    with adapter.versions.closing_idle_rows():
+        getattr(machine, name)()
+    adapter.state.close_rows()
+    try:
+        adapter.storage.check_completely()
+    except (SnapshotFailed, TypeError) as error:  # the latter at the beginning of a state
+        raise _Unstorable(f"a state that cannot be stored ({error})") from None
 
 
 def _describe(error: BaseException, machine: type) -> str:
@@ -169,6 +177,27 @@ class Versions:
         """The version whose migration has failed since this start, and where."""
         self.attempted: Callable[[], None] = lambda: None
         """Called after each attempt to activate a version, in the thread of the commands."""
+        self.may_leave_loop = False
+        """Whether the event loop has to send heartbeats during a migration."""
+        self._prepared: PreparedCommand | None = None
+        self._idle_rows: IdleRows | None = None
+
+    @property
+    def closed_rows(self) -> int:
+        """The number of rows that the running migration has closed. Any thread can read it."""
+        idle_rows = self._idle_rows
+        return idle_rows.closed if idle_rows else 0
+
+    @contextlib.contextmanager
+    def closing_idle_rows(self) -> Iterator[None]:
+        """Let the migration in the block keep only those rows open that it refers to."""
+        running = RUNNING.get()
+        self._idle_rows = IdleRows(running) if running else None
+        try:
+            with self._idle_rows.closing() if self._idle_rows else contextlib.nullcontext():
+                yield
+        finally:
+            self._idle_rows = None
 
     def status(self) -> MachineVersion:
         return MachineVersion(self.active, self.declared)
@@ -210,6 +239,38 @@ class Versions:
                 "cleanly"
             )
 
+    def preparation(self, machine: Any) -> Callable[[Entry], Steps[None]] | None:
+        """Return what must run before each entry of a batch, if a migration may be among them."""
+        if self.may_leave_loop and self.active < self.declared:
+            return partial(self._prepare_steps, machine)
+        return None
+
+    def _prepare_steps(self, machine: Any, entry: Entry) -> Steps[None]:
+        """Run the migration of a large state outside the event loop; ``activate`` completes it."""
+        version = self.active + 1
+        if version not in self._migrations or not self._activates(entry.command, version):
+            return
+        if needs_thread(machine):
+            migrate = partial(self._migrate_copy, version)
+            self._prepared = yield from prepare_steps(machine, entry, migrate)
+
+    def _activates(self, command: bytes, version: int) -> bool:
+        """Return whether a command runs this program's migration to ``version``."""
+        if not is_migration(command):
+            return False
+        try:
+            call = decode_call(command)
+        except InvalidCommand:
+            return False
+        code = call.arguments.get("code")
+        is_next = call.method == f"{PREFIX}{version}"
+        return is_next and type(code) is str and not has_changed(code, self.code(version))
+
+    def _migrate_copy(self, version: int, copy: Any) -> None:
+        copy._raftyard_adapter.versions.active = version
+        with logged_migration(self._kind.__name__, version):
+            _run(copy, self._migrations[version])
+
     def activate(
         self, machine: Any, version: int, code: str, index: int, reset: Callable[[], None]
     ) -> int:
@@ -217,6 +278,9 @@ class Versions:
 
         Several members may have proposed it. ``reset`` gives the machine its initial state.
         """
+        prepared, self._prepared = self._prepared, None
+        if prepared and prepared.index != index:
+            prepared = None
         if index == self._first_index and code == _NEW:
             self.check(version)
             reset()  # a snapshot may have held the initial state of an earlier release
@@ -226,13 +290,16 @@ class Versions:
             if has_changed(code, self.code(version)):
                 # Whether it has succeeded is known only to the members that have run that code.
                 raise MigrationChanged(f"the migration to version {version} has changed")
-            self._migrate(machine, version)
+            self._migrate(machine, version, prepared)
         return self.active
 
-    def _migrate(self, machine: Any, version: int) -> None:
+    def _migrate(self, machine: Any, version: int, prepared: PreparedCommand | None) -> None:
         self.active = version
         try:
-            if name := self._migrations.get(version):
+            if prepared:
+                prepared.complete(machine)
+                self.has_migrated = True
+            elif name := self._migrations.get(version):
                 with logged_migration(self._kind.__name__, version):
                     _run_atomically(machine, name)
                 self.has_migrated = True

@@ -122,9 +122,11 @@ class LargeWork:
         apply: Callable[[Entry], Any],
         decode: Callable[[bytes, None], Any] | None,
         entries: Sequence[Entry],
+        prepare: Callable[[Entry], Steps[None]] | None = None,
     ) -> Steps[list[Any]]:
         """Apply entries in slices of time. A large command is passed to ``decode`` first, in
-        another thread; ``apply`` gets the result from ``decoded``.
+        another thread; ``apply`` gets the result from ``decoded``. The steps of ``prepare`` precede
+        each entry. Without ``decode``, the program or a check needs each command in one step.
         """
         results: list[Any] = []
         deadline_s = time.monotonic() + SLICE_S
@@ -135,6 +137,8 @@ class LargeWork:
             if len(entry.command) > LARGE_BYTES and decode:
                 yield (done := submit(decode, entry.command, None))
                 self._decoded = entry.command, done
+            if prepare and decode:
+                yield from prepare(entry)
             try:
                 self._may_defer = decode is not None
                 result = apply(entry)

@@ -75,7 +75,7 @@ class VersionService(Service):
     def open(self) -> None:
         self._admission.open()
 
-    def attach(self) -> None:
+    def attach(self, *, is_replay: bool) -> None:
         """Let the method machines begin at version 1, once they belong to this member."""
         router = self._router
         for name, adapter in router.with_methods.items():
@@ -83,6 +83,7 @@ class VersionService(Service):
             adapter.versions.active = 1
         for name in router.versions.keys() & router.in_memory:  # the others have checkpoints
             router.versions[name].attempted = self._migrated.set
+            router.versions[name].may_leave_loop = not is_replay
 
     def start(self) -> None:
         self._has_started = True
