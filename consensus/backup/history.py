@@ -28,8 +28,9 @@ from consensus.group.failures.votes import PREFIX, Ballot, Verdict, Vote
 from consensus.group.program.switch.entries import without_program_headers
 from consensus.raft.configuration import Configuration
 from consensus.runtime.concurrency.threads import in_thread
-from consensus.runtime.system.files import open_descriptor, pread, try_lock
+from consensus.runtime.system.files import open_descriptor, pread
 from consensus.storage.directory import IDENTITY
+from consensus.storage.durable import is_locked
 from consensus.storage.files import File, FileSystem
 from consensus.storage.recovery import LogDamaged, RecoveredLog, read_log
 from consensus.storage.segments import segment_name, segment_numbers
@@ -132,12 +133,7 @@ class StoredHistory:
 
     def is_in_use(self) -> bool:
         """Return whether a member runs in the directory."""
-        try:
-            with (self.directory / "lock").open("rb") as lock:
-                try_lock(lock.fileno(), shared=True)
-        except OSError as error:
-            return isinstance(error, BlockingIOError)
-        return False
+        return is_locked(self.directory / "lock")
 
     def verdicts(self) -> dict[int, Verdict]:
         """Return the group's decisions about failed and skipped commands, by their indexes."""

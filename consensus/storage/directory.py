@@ -1,8 +1,9 @@
 """The data directory of a member: its lock and its identity.
 
-``lock`` is locked while a process uses the directory. ``identity.json`` has the engine, cluster and
-member that the data belong to, and is compared with those of the process. It also has the
-incarnation, a number that each start increases, and the members' directory ids and releases.
+The directory and its file ``lock`` are locked while a process uses them. ``identity.json`` has the
+engine, cluster and member that the data belong to, and is compared with those of the process. It
+also has the incarnation, a number that each start increases, and the members' directory ids and
+releases.
 """
 
 from __future__ import annotations

@@ -1,21 +1,40 @@
-"""Durable directories, durable replacement of small files, and locks on files."""
+"""Durable directories, durable replacement of small files, and locks on directories."""
 
 from __future__ import annotations
 
 import contextlib
 import os
 from pathlib import Path
-from typing import BinaryIO, Final
+from typing import BinaryIO, Final, NamedTuple
 
 from consensus.errors import StorageError
 from consensus.runtime.system import forksafety
-from consensus.runtime.system.files import open_descriptor, pread, pwrite, replace_file, try_lock
+from consensus.runtime.system.files import (
+    lock_directory,
+    open_descriptor,
+    pwrite,
+    replace_file,
+    try_lock,
+)
 from consensus.runtime.system.files import sync_data as sync_data
 from consensus.runtime.system.files import sync_directory as sync_directory
 from consensus.runtime.system.files import sync_file as sync_file
+from consensus.runtime.system.host import process_scope
 
-_locked: Final[dict[int, os.stat_result]] = {}
-"""The files that this process has locked, by descriptor. Process ids repeat across containers."""
+_OWNER_BYTES: Final = 32
+"""The length of a lock file's first line, which has the process id. Release 0.7 reads no more."""
+
+
+class _Lock(NamedTuple):
+    """A directory that this process, or the parent from which it was forked, has locked."""
+
+    process: int
+    directory: os.stat_result
+    directory_descriptor: int | None
+
+
+_locks: Final[dict[int, _Lock]] = {}
+"""By the descriptor of the lock file."""
 
 
 def make_directory(path: Path) -> None:
@@ -56,9 +75,11 @@ def replace_text(path: Path, text: str) -> None:
 
 
 def lock_file(path: Path, *, subject: str, advice: str) -> int:
-    """Lock a file and write this process's id into it; return the descriptor for ``unlock_file``.
+    """Lock a file and its directory; return the descriptor for ``unlock_file``.
 
-    The kernel also releases the lock when the process ends. Forked children do not keep it.
+    The lock of the directory holds even if somebody deletes the file. The lock of the file excludes
+    earlier releases, and is the only one on some systems. The file names the process that has both.
+    The kernel also releases the locks when the process ends. Forked children do not keep them.
 
     Args:
         subject: what the lock protects, and ``advice``: what to do if it is taken, for the error.
@@ -67,32 +88,69 @@ def lock_file(path: Path, *, subject: str, advice: str) -> int:
         StorageError: the lock is taken.
         OSError: the file cannot be used.
     """
-    descriptor = open_descriptor(path, os.O_RDWR | os.O_CREAT)
+    directory = path.parent.stat()
     try:
-        try_lock(descriptor)
-        os.ftruncate(descriptor, 0)
-        pwrite(descriptor, f"{os.getpid()}\n".encode(), 0)
+        with contextlib.ExitStack() as opened:
+            if (directory_descriptor := lock_directory(path.parent)) is not None:
+                opened.callback(_close, forksafety.close_in_children(directory_descriptor))
+            descriptor = open_descriptor(path, os.O_RDWR | os.O_CREAT)
+            opened.callback(_close, forksafety.close_in_children(descriptor))
+            try_lock(descriptor)
+            os.ftruncate(descriptor, 0)
+            pwrite(
+                descriptor, f"{os.getpid():<{_OWNER_BYTES - 1}}\n{process_scope()}\n".encode(), 0
+            )
+            opened.pop_all()
     except BlockingIOError:
-        owner = pread(descriptor, 32, 0).decode("ascii", "replace").strip() or "unknown"
-        file = os.fstat(descriptor)
-        os.close(descriptor)
-        if owner == str(os.getpid()) and any(
-            os.path.samestat(file, held) for held in list(_locked.values())
-        ):
+        if _is_locked_here(directory):
             raise StorageError(
-                f"{subject} is in use by process {owner}, which is this one. An earlier member "
-                "still runs in it, for example from a notebook cell that was run twice: call "
-                "stop() on that member, restart the process, or use another directory"
+                f"{subject} is in use by process {os.getpid()}, which is this one. An earlier "
+                "member still runs in it, for example from a notebook cell that was run twice: "
+                "call stop() on that member, restart the process, or use another directory"
             ) from None
-        raise StorageError(f"{subject} is in use by process {owner}; {advice}") from None
-    except BaseException:
-        os.close(descriptor)
-        raise
-    _locked[descriptor] = os.fstat(descriptor)
-    return forksafety.close_in_children(descriptor)
+        raise StorageError(f"{subject} is in use by {_owner_of(path)}; {advice}") from None
+    _locks[descriptor] = _Lock(os.getpid(), directory, directory_descriptor)
+    return descriptor
 
 
 def unlock_file(descriptor: int) -> None:
-    _locked.pop(descriptor, None)
+    """Release the locks of ``lock_file``."""
+    directory_descriptor = _locks.pop(descriptor).directory_descriptor
+    _close(descriptor)
+    if directory_descriptor is not None:
+        _close(directory_descriptor)
+
+
+def is_locked(path: Path) -> bool:
+    """Return whether a process holds one of the locks of ``lock_file``. It writes nothing."""
+    try:
+        if (descriptor := lock_directory(path.parent, shared=True)) is not None:
+            os.close(descriptor)
+        with path.open("rb") as file:
+            try_lock(file.fileno(), shared=True)
+    except OSError as error:
+        return isinstance(error, BlockingIOError)
+    return False
+
+
+def _close(descriptor: int) -> None:
     forksafety.forget(descriptor)
     os.close(descriptor)
+
+
+def _is_locked_here(directory: os.stat_result) -> bool:
+    own = [lock for lock in list(_locks.values()) if lock.process == os.getpid()]
+    return any(os.path.samestat(lock.directory, directory) for lock in own)
+
+
+def _owner_of(path: Path) -> str:
+    """Describe the process that a lock file names. Its id means nothing in another container."""
+    text = ""
+    with contextlib.suppress(OSError), open(open_descriptor(path, os.O_RDONLY), "rb") as file:
+        text = file.read(1024).decode(errors="replace")
+    process, _, scope = map(str.strip, text.partition("\n"))
+    if not process:
+        return "another process"
+    if scope in ("", process_scope()):
+        return f"process {process}"
+    return f"process {process} of another container or host, named {scope.split()[0]}"

@@ -15,6 +15,7 @@ import attrs
 
 from consensus.errors import ConfigError, StorageError
 from consensus.group.failures.votes import NO_EFFECT, Verdict
+from consensus.storage.directory import IDENTITY
 from consensus.storage.durable import lock_file, unlock_file
 from consensus.storage.json_file import JsonFile
 
@@ -142,7 +143,7 @@ def skip_entry(directory: Path | str, index: int, *, force: bool = False) -> Non
         StorageError: the member runs, or the directory cannot be used.
     """
     directory = Path(directory)
-    if not (directory / "lock").exists():
+    if not any((directory / name).exists() for name in ("lock", IDENTITY)):
         raise StorageError(f"{directory} is not the data directory of a member")
     try:
         advice = "stop that member, or send the request to its client port"

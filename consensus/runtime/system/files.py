@@ -13,7 +13,7 @@ import os
 import sys
 import time
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from consensus.runtime.system import IS_LINUX, IS_WINDOWS
 
@@ -125,6 +125,26 @@ def try_lock(descriptor: int, *, shared: bool = False) -> None:
         fcntl.flock(descriptor, (fcntl.LOCK_SH if shared else fcntl.LOCK_EX) | fcntl.LOCK_NB)
 
 
+def lock_directory(path: Path, *, shared: bool = False) -> int | None:
+    """Lock a directory until the returned descriptor is closed, or raise ``BlockingIOError``.
+
+    Returns None on Windows, and on a file system that cannot lock a directory.
+    """
+    if IS_WINDOWS:
+        return None
+    with contextlib.ExitStack() as opened:
+        try:
+            descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
+            opened.callback(os.close, descriptor)
+            try_lock(descriptor, shared=shared)
+        except BlockingIOError:
+            raise
+        except OSError:
+            return None
+        opened.pop_all()
+    return descriptor
+
+
 def replace_file(source: Path, target: Path) -> None:
     """Rename a file in one step. On Windows, wait for a reader such as a virus scanner."""
     for _ in range(BUSY_ATTEMPTS):
@@ -157,6 +177,21 @@ def remove_leftover(path: Path) -> None:
 def file_names(directory: Path) -> list[str]:
     """Return the sorted names in a directory."""
     return sorted(name for name in os.listdir(directory) if not name.endswith(REMOVED_SUFFIX))
+
+
+class InodeUsage(NamedTuple):
+    """How many files a file system can have, and how many more this user can create."""
+
+    total: int
+    free: int
+
+
+def inode_usage(path: Path) -> InodeUsage:
+    """Return the inodes of a path's file system. Windows has no such limit, and gives 0."""
+    if sys.platform == "win32":
+        return InodeUsage(0, 0)
+    status = os.statvfs(path)
+    return InodeUsage(status.f_files, status.f_favail)
 
 
 def memory_file(data: bytes, opened: contextlib.ExitStack) -> str:

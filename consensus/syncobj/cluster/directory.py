@@ -10,10 +10,9 @@ from pathlib import Path
 from typing import Final
 
 from consensus.engines.native.startup.bootstrap import LOG_FILES, directory_identity
-from consensus.runtime.system import forksafety
-from consensus.runtime.system.files import try_lock
+from consensus.errors import StorageError
 from consensus.storage.directory import DataDirectory
-from consensus.storage.durable import replace_text, sync_directory, unlock_file
+from consensus.storage.durable import lock_file, replace_text, sync_directory, unlock_file
 from consensus.syncobj.config import SyncObjConf
 from consensus.syncobj.errors import SyncObjException
 
@@ -85,21 +84,17 @@ def _durable_directory(files: list[Path]) -> Path:
 
 
 def _temporary_directory(resources: contextlib.ExitStack) -> Path:
-    """Create a directory, and remove those that killed processes have left."""
+    """Create a directory, and remove those that killed processes have left.
+
+    ``DataDirectory`` locks it before it creates a file. That also keeps systemd-tmpfiles from
+    cleaning it.
+    """
     prefix = f"{_TEMPORARY_PREFIX}{os.getuid()}-"
     for other in Path(tempfile.gettempdir()).glob(f"{prefix}*"):
-        with contextlib.suppress(OSError), contextlib.ExitStack() as held:
+        with contextlib.suppress(OSError, StorageError), contextlib.ExitStack() as held:
             if any(other.iterdir()):  # an empty one may not be locked yet
-                _lock(other, held)
+                held.callback(unlock_file, lock_file(other / "lock", subject="", advice=""))
                 shutil.rmtree(other)
     path = Path(tempfile.mkdtemp(prefix=prefix))
-    _lock(path, resources)
     resources.callback(shutil.rmtree, path, ignore_errors=True)
     return path
-
-
-def _lock(directory: Path, resources: contextlib.ExitStack) -> None:
-    """Lock the directory itself, which also keeps systemd-tmpfiles from cleaning it."""
-    descriptor = forksafety.close_in_children(os.open(directory, os.O_RDONLY | os.O_DIRECTORY))
-    resources.callback(unlock_file, descriptor)
-    try_lock(descriptor)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import subprocess
@@ -11,7 +12,10 @@ from pathlib import Path
 import pytest
 
 from consensus.errors import StorageError
+from consensus.group.failures.notes import skip_entry
+from consensus.runtime.system.files import try_lock
 from consensus.storage.directory import DataDirectory
+from consensus.storage.durable import is_locked
 
 MINE = {"engine": "native", "version": 1, "cluster": "west", "member": "ann"}
 
@@ -42,6 +46,43 @@ def test_a_second_process_is_refused_with_the_id_of_the_first(tmp_path: Path) ->
     finally:
         holder.kill()
         holder.communicate()
+    held(tmp_path).close()
+
+
+@pytest.mark.skipif(sys.platform == "win32", reason="Windows cannot lock a directory")
+def test_a_deleted_lock_file_admits_nobody(tmp_path: Path) -> None:
+    with contextlib.closing(held(tmp_path)):
+        (tmp_path / "lock").unlink()
+        assert is_locked(tmp_path / "lock")
+        with pytest.raises(StorageError, match="which is this one"):
+            held(tmp_path)
+        with pytest.raises(StorageError, match="is in use"):
+            skip_entry(tmp_path, 1, force=True)
+    assert not is_locked(tmp_path / "lock")
+    held(tmp_path).close()
+
+
+def test_the_file_is_locked_where_the_directory_cannot_be(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr("consensus.storage.durable.lock_directory", lambda *_, **__: None)
+    with contextlib.closing(held(tmp_path)), pytest.raises(StorageError, match="is in use"):
+        held(tmp_path)
+    held(tmp_path).close()
+
+
+@pytest.mark.parametrize(
+    ("content", "owner"),
+    [
+        ("", "another process;"),
+        ("1\n", "process 1;"),
+        (f"{1:<31}\nshop-2 pid:[7]\n", "process 1 of another container or host, named shop-2;"),
+    ],
+)
+def test_the_refusal_names_the_place_of_the_process(tmp_path: Path, content, owner) -> None:
+    (tmp_path / "lock").write_text(content)
+    with (tmp_path / "lock").open() as lock:
+        try_lock(lock.fileno())
+        with pytest.raises(StorageError, match=f"in use by {owner}"):
+            held(tmp_path)
     held(tmp_path).close()
 
 
