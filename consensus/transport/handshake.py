@@ -137,8 +137,11 @@ def answer_hello(
         hello.sender, hello.mark, hello.receiver_mark, hello.joining
     )
     # A founder that has lost its directory may have founded a second group with the same origin.
+    # It stops when a peer knows its former directory, so that peer must report no second group.
     names = {member.id for member in registry.members}
-    is_stranger = bool(refusal and names) and not hello.joining and hello.sender not in names
+    has_lost_data = hello.receiver_mark not in ("", registry.directory_id(config.node_id))
+    is_unknown = bool(names) and not hello.joining and hello.sender not in names
+    is_stranger = bool(refusal) and is_unknown and not has_lost_data
     return wire.Welcome(refusal=refusal, receipts=True, other_group=is_stranger)
 
 

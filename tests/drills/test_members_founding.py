@@ -1,5 +1,7 @@
 """A group is founded and grows, and two groups never look like one."""
 
+import contextlib
+
 import pytest
 
 from consensus import ChangeRefused, ConfigError, StorageError, SyncClient, proxy
@@ -99,6 +101,23 @@ def test_a_member_that_has_joined_takes_no_part_in_a_second_group(group):
     group.lose("c", "d")
     group.join("c", "a")
     group.assert_whole("abc")
+
+
+@pytest.mark.drill("member-refused")
+def test_a_founder_that_has_lost_its_directory_is_no_other_group(group):
+    group.create("founded", "a")
+    for name in "bc":
+        group.join(name, "a")
+    group.assert_whole("abc")
+    group.lose("a")
+    with contextlib.suppress(StorageError):  # a peer may connect during the start
+        group.run("a")
+    group.problem("b", "member-refused", "a restarted with a different data directory")
+    assert "other-group" not in group.command("status", "abc")[1]
+    group.lose("a")
+    group["b"].remove_member("a")
+    group.join("d", "b")
+    group.assert_whole("bcd")
 
 
 @pytest.mark.drill("other-group")
