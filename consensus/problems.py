@@ -151,10 +151,11 @@ class Code(enum.StrEnum):
     """The named background task, such as the renewal of certificates, has raised an exception. The
     member restarts the task, and the problem ends when the task has recovered.
     """
-    DISK_LOW = "disk-low", _WARNING, "Free space on that disk, or enlarge it."
+    DISK_LOW = "disk-low", _WARNING, "Free space or inodes on that disk, or enlarge it."
     """The disk of the data directory is nearly full, and a full disk halts the member. The member
     needs 128 MiB for its log, and room for a second copy of its largest file, such as a snapshot.
-    It also warns if the free space is below both 5% of the disk and 1 GiB.
+    It also warns if the free space is below both 5% of the disk and 1 GiB, or the free inodes
+    (`df -i`) are below 100, or below both 5% and 10,000.
 
     Do not delete files of the log. The warning ends within 10 seconds, without a restart.
     """

@@ -12,10 +12,11 @@ from tests.interop import unavailable
 
 
 @contextmanager
-def small_disk(path: Path, size_bytes: int = 65536) -> Iterator[Path]:
+def small_disk(path: Path, size_bytes: int = 65536, inodes: int = 0) -> Iterator[Path]:
     """Mount a tmpfs of this size; skip the test where that is not allowed."""
     path.mkdir()
-    mount = ["mount", "-t", "tmpfs", "-o", f"size={size_bytes}", "tmpfs", str(path)]
+    options = f"size={size_bytes},nr_inodes={inodes}"  # 0 is no limit
+    mount = ["mount", "-t", "tmpfs", "-o", options, "tmpfs", str(path)]
     done = subprocess.run(mount, capture_output=True, text=True, timeout=10, check=False)
     if done.returncode:
         unavailable(f"cannot mount a tmpfs: {done.stderr.strip()}")

@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-from collections.abc import Callable
+import socket
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from shutil import disk_usage
 from typing import Final
@@ -13,6 +14,7 @@ from typing import Final
 from consensus.problems import Code, Problem
 from consensus.runtime.concurrency.threads import in_thread
 from consensus.runtime.logs import get_logger
+from consensus.runtime.system.files import inode_usage
 
 log = get_logger(__name__)
 
@@ -23,6 +25,9 @@ LOG_BYTES: Final = 128 * MIB
 MARGIN_SHARE: Final = 0.05
 MARGIN_BYTES_MAX: Final = 1024 * MIB
 """A share of a large disk can be far more than a member ever writes."""
+INODES_MIN: Final = 100
+MARGIN_INODES_MAX: Final = 10_000
+"""A member needs few inodes, so the margin only gives time to stop the program that takes them."""
 
 
 def wanted_bytes(disk_bytes: int, largest_file_bytes: int) -> int:
@@ -34,8 +39,13 @@ def wanted_bytes(disk_bytes: int, largest_file_bytes: int) -> int:
     return max(margin, LOG_BYTES + largest_file_bytes)
 
 
+def wanted_inodes(disk_inodes: int) -> int:
+    """Return the number of free inodes below which a member warns."""
+    return max(min(int(disk_inodes * MARGIN_SHARE), MARGIN_INODES_MAX), INODES_MIN)
+
+
 class SpaceMonitor:
-    """Measures the free space in the background, so that a stalled disk delays no status.
+    """Measures free space and inodes in the background, so that a stalled disk delays no status.
 
     Args:
         directory: returns the data directory, or None for a member without one.
@@ -64,15 +74,22 @@ class SpaceMonitor:
 
 
 def _measure(directory: Path) -> list[Problem]:
+    if not (shortages := "; ".join(_shortages(directory))):
+        return []
+    text = f"the disk of {directory} on {socket.gethostname()} is nearly full: {shortages}"
+    return [Problem(Code.DISK_LOW, text)]
+
+
+def _shortages(directory: Path) -> Iterator[str]:
+    """Yield what is lacking. A file system that has no such limit reports a total of 0."""
     usage = disk_usage(directory)
     wanted = wanted_bytes(usage.total, _largest_file_bytes(directory))
-    if usage.free >= wanted or not usage.total:  # some file systems report no sizes
-        return []
-    text = (
-        f"the disk of {directory} is nearly full: {usage.free // MIB} MiB are free, and the member "
-        f"should have {wanted // MIB} MiB"
-    )
-    return [Problem(Code.DISK_LOW, text)]
+    if usage.total and usage.free < wanted:
+        yield f"{usage.free // MIB} MiB are free, and the member should have {wanted // MIB} MiB"
+    inodes = inode_usage(directory)
+    wanted = wanted_inodes(inodes.total)
+    if inodes.total and inodes.free < wanted:
+        yield f"{inodes.free} inodes are free for new files, and the member should have {wanted}"
 
 
 def _largest_file_bytes(directory: Path) -> int:

@@ -100,7 +100,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The disk of {{ $labels.instance }} is nearly full"
-          description: A full disk stops the member. Free space on that disk, or enlarge it.
+          description: A full disk stops the member. Free space or inodes on that disk, or enlarge it.
 
       - alert: KvstoreFragmented
         expr: |

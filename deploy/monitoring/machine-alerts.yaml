@@ -58,10 +58,18 @@ groups:
           summary: "Commands of {{ $labels.job }} wait for a switch"
           description: Repeat the deployment, or deploy the former release. `raftyard status` has the cause.
 
+      - alert: RaftyardDiskLow
+        expr: raftyard_problem{job=~"raftyard.*", code="disk-low"} > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is nearly full"
+          description: A full disk halts the member. Free space or inodes on that disk, or enlarge it.
+
       - alert: RaftyardWarning
         expr: |
           max by (job, code) (raftyard_problem{job=~"raftyard.*", severity="warning",
-            code!~"member-unreachable|redundancy-lost|timer-failing|consumer-stuck|backup-overdue|switch-open"}) > 0
+            code!~"member-unreachable|redundancy-lost|timer-failing|consumer-stuck|backup-overdue|switch-open|disk-low"}) > 0
         for: 30m
         labels: { severity: warning }
         annotations:

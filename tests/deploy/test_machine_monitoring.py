@@ -45,7 +45,12 @@ SERIES = {
         problem("switch-open", "warning"): (None, "1"),
         problem("clock-differs", "warning"): ("1", None),
     },
+    "DiskLow": {
+        problem("disk-low", "warning"): (None, "1"),
+        problem("clock-differs", "warning"): ("1", None),
+    },
     "Warning": {
+        problem("disk-low", "warning"): ("1", None),
         problem("clock-differs", "warning"): (None, "1"),
         problem("timer-failing", "warning"): ("1", None),
     },
@@ -85,6 +90,21 @@ def rule_test(alert):
     return {"interval": "1m", "input_series": series, "promql_expr_test": [check]}
 
 
+DISK_TEST = {
+    "input_series": [
+        {"series": 'raftyard_problem{job="raftyard",instance="b",code="disk-low"}', "values": "1x5"}
+    ],
+    "promql_expr_test": [
+        {
+            "expr": 'count by (instance) (ALERTS{alertstate="firing"})',
+            "eval_time": "2m",
+            "exp_samples": [{"labels": '{instance="b"}', "value": 1}],
+        }
+    ],
+    "interval": "1m",
+}
+
+
 def switch_test(values, up, firing):
     """Return a test with a sample every 15 s. ``firing`` says for some times whether it fires."""
     labels = 'job="raftyard"'
@@ -107,6 +127,7 @@ def switch_test(values, up, firing):
 def test_each_alert_fires_only_for_the_failing_group_and_each_panel_is_valid(tmp_path):
     promtool, tests, panels = require_program("promtool"), tmp_path / "tests", tmp_path / "panels"
     cases = [rule_test(rule["alert"]) for rule in RULES]
+    cases.append(DISK_TEST)
     before_first_scrape = rule_test("RaftyardCommandErrors")
     before_first_scrape["input_series"][1]["values"] = "_x30 1x10"
     cases.append(before_first_scrape)

@@ -1,5 +1,9 @@
 """The drill for a disk that fills up, in the library and in kvstore."""
 
+import os
+import shutil
+import socket
+
 import httpx
 import pytest
 
@@ -17,7 +21,7 @@ GIB = 1024 * MIB
 @pytest.fixture
 def disk(tmp_path, monkeypatch):
     monkeypatch.setattr(space, "CHECK_INTERVAL_S", 0.05)
-    with small_disk(tmp_path / "disk", 400 * MIB) as path:
+    with small_disk(tmp_path / "disk", 400 * MIB, inodes=1000) as path:
         yield path
 
 
@@ -49,9 +53,17 @@ def test_the_disk_is_nearly_full(disk, drill):
     drill.found(drill.release())
     drill.ends_well()
     filler = occupy(disk)
-    drill.advice("disk-low", "is nearly full", "Free space")
+    drill.advice("disk-low", f"on {socket.gethostname()} is nearly full", "Free space")
     drill.add()
     filler.unlink()
+    drill.ends_well()
+
+    filler.mkdir()
+    for number in range(os.statvfs(disk).f_favail - 60):
+        (filler / str(number)).touch()
+    drill.advice("disk-low", "inodes are free", "Free space or inodes")
+    drill.add()
+    shutil.rmtree(filler)
     drill.ends_well()
 
 
