@@ -178,8 +178,8 @@ class Code(enum.StrEnum):
         "Renew the file, or remove an authority that is unused. No restart is needed.",
     )
     """A certificate in the file of the named flag is in the last tenth of its life, and has less
-    than 30 days left. If connections only may depend on it, such as a second authority of a CA
-    file, its expiry is no error. The warning then lasts as long again, or until you remove it.
+    than 30 days left. If the certificate may be unused, such as a second authority in a CA file,
+    its expiry causes no error. The warning then lasts as long again, or until you remove it.
 
     See [Renew certificates](SECRETS.md#renew-certificates).
     """
@@ -568,6 +568,18 @@ COMMANDS_WAIT_CODES = (Code.SWITCH_OPEN, Code.LABEL_DIFFERS)
 NEEDS_LOG_CODES = (Code.STATE_UNSTORABLE, Code.ATTRIBUTE_NOT_STORED)
 """With one of these problems, only the log has all data of a machine in memory."""
 
+_own_remedies: Final[dict[Code, str]] = {}
+
+
+def use_remedies(remedies: Mapping[Code, str]) -> None:
+    """Give the problems that this process creates other remedies than those of their codes."""
+    _own_remedies.update(remedies)
+
+
+def remedy_of(code: Code) -> str:
+    """Return the usual remedy for a problem of this process."""
+    return _own_remedies.get(code, code.remedy)
+
 
 class Problem(str):
     """Something that needs attention. As a string it is its text, after "warning: " for a warning.
@@ -596,7 +608,7 @@ class Problem(str):
         problem = super().__new__(cls, _WARNING_PREFIX + text if severity is _WARNING else text)
         problem.code, problem.text, problem.severity = code, text, severity
         problem.subjects = tuple(subjects)
-        problem.cause, problem._remedy = text, code.remedy
+        problem.cause, problem._remedy = text, remedy_of(code)
         return problem
 
     def __getnewargs__(self) -> tuple[Any, ...]:
@@ -641,7 +653,7 @@ class Problem(str):
         code = next((each for each in Code if each == fields["code"]), Code.OTHER)
         problem = cls(code, fields["text"], fields["subjects"], Severity(fields["severity"]))
         problem.cause = fields.get("cause", problem.text)
-        problem._remedy = fields.get("remedy", code.remedy)
+        problem._remedy = fields.get("remedy", remedy_of(code))
         return problem
 
 
@@ -650,7 +662,7 @@ def advised(code: Code, cause: str, subjects: Iterable[str] = (), *, remedy: str
 
     A ``remedy`` that depends on the situation replaces that of the code. It has no full stop.
     """
-    advice = remedy or code.remedy.removesuffix(".")
+    advice = remedy or remedy_of(code).removesuffix(".")
     problem = Problem(code, f"{cause}. {advice}", subjects)
     problem.cause, problem._remedy = cause, f"{advice}."
     return problem

@@ -92,6 +92,8 @@ class StoredState(NamedTuple):
 
     position: Position
     chunks: Callable[[], Iterator[bytes]]
+    unverified_chunks: Callable[[], Iterator[bytes]] | None = None
+    """Returns the same data without a first pass that verifies them, if ``chunks`` makes one."""
 
 
 @attrs.define
@@ -209,6 +211,7 @@ def stored_snapshots(directory: Path) -> list[StoredState]:
         StoredState(
             Position(meta.command_index, meta.raft.term, meta.clock_ms),
             partial(_snapshot_chunks, store, meta),
+            partial(store.contents, meta.raft),
         )
         for meta in store.readable()
     ]

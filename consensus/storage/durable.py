@@ -97,9 +97,8 @@ def lock_file(path: Path, *, subject: str, advice: str) -> int:
             opened.callback(_close, forksafety.close_in_children(descriptor))
             try_lock(descriptor)
             os.ftruncate(descriptor, 0)
-            pwrite(
-                descriptor, f"{os.getpid():<{_OWNER_BYTES - 1}}\n{process_scope()}\n".encode(), 0
-            )
+            process = str(os.getpid()).ljust(_OWNER_BYTES - 1)
+            pwrite(descriptor, f"{process}\n{process_scope()}\n".encode(), 0)
             opened.pop_all()
     except BlockingIOError:
         if _is_locked_here(directory):

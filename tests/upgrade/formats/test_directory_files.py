@@ -40,5 +40,5 @@ def test_the_previous_release_is_excluded_and_reads_the_process_in_the_lock(tmp_
     with contextlib.closing(DataDirectory(tmp_path, {}, data="*.wal")):
         command, tree = [sys.executable, "-c", code, tmp_path], previous_release().tree
         done = subprocess.run(command, cwd=tree, capture_output=True, text=True, timeout=120)
-    assert f'File "{tree}' in done.stderr
+    assert f'File "{tree.resolve()}' in done.stderr
     assert f"is in use by process {os.getpid()}; stop it" in done.stderr
