@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, Final
 
 from consensus.codec.current import is_in_query
 from consensus.codec.kinds.levels import Level
 from consensus.codec.references import tag_start
 from consensus.codec.table.rows import GRAPH_START, SEPARATOR
-from consensus.codec.table.view import NOT_STORABLE, stored_texts
-from consensus.codec.writing.walk import Walk
+from consensus.codec.table.view import NOT_STORABLE, TableView, stored_texts
+from consensus.codec.writing.walk import Walk, Writer
 
 
 def write_view(view: Any, walk: Walk) -> str:
@@ -24,3 +24,6 @@ def write_view(view: Any, walk: Walk) -> str:
             items = pairs.split(SEPARATOR)
             return f"{tag_start('dict')}[[{','.join(items[::2])}],[{','.join(items[1::2])}]]}}"
     return walk.text(dict(view.items()))
+
+
+VIEW_WRITERS: Final[dict[type, Writer]] = {TableView: write_view}
