@@ -65,7 +65,7 @@ class AttributeState:
         """Return the codec for snapshots that no ``restore`` of the class has to parse."""
         table = self._adapter.table
         codec = table.lenient_codec if self._own.load_state else table.codec
-        return codec.for_state_of(self._machine)
+        return codec.for_state_of(self._machine, self._adapter.time)
 
     # -- snapshots and hashes ------------------------------------------------------------------
 
