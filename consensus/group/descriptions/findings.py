@@ -56,6 +56,8 @@ class Findings:
         self._places: defaultdict[Change, Counter[str]] = defaultdict(Counter)
         self._refused: set[Change] = set()
         self._unsettled: Counter[tuple[Change, str]] = Counter()
+        self.count = 0
+        """Rises with each call of ``add``."""
         self.obstacles: list[Change] = []
         """The obstacles to a rolling restart. A member that starts does not look for them."""
         self.changes_label = False
@@ -72,6 +74,7 @@ class Findings:
 
     def add(self, change: Change, place: str, *, refuses: bool = False) -> None:
         """Count one value; ``place`` is empty if the data could not be searched."""
+        self.count += 1
         self._places[change][place] += 1
         self._unsettled[change, place] += 1
         if refuses:
@@ -111,12 +114,19 @@ class Findings:
             if change not in self._refused and places.keys() != {except_in}
         }
 
+    def causes(self, except_in: str | None = None) -> dict[Change, str]:
+        """Return what ``warnings`` returns, without the remedies."""
+        return {change: self._cause(change) for change in self.warnings(except_in)}
+
     def all_warnings(self) -> list[str]:
         """Return the warnings about stored data, and the obstacles to a rolling restart."""
         return [*self.warnings().values(), *map(str, self.obstacles)]
 
     def _text(self, change: Change) -> str:
+        return f"{self._cause(change)}. {change.remedy}"
+
+    def _cause(self, change: Change) -> str:
         counts = self._places[change].items()
         places = [f"{max(count, 1):,} in {place}" for place, count in counts if place]
         stored = f" (stored: {', '.join(places)})" if places else ""
-        return f"{change.text}{stored}. {change.remedy}"
+        return f"{change.text}{stored}"

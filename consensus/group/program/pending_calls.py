@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from typing import Final
 
 import attrs
@@ -16,6 +16,7 @@ from consensus.errors import InvalidCommand
 from consensus.group.checks.monitor import Monitor
 from consensus.group.descriptions.findings import Change, Findings, or_drop
 from consensus.group.descriptions.programs import Program, changed_classes, missing_part
+from consensus.group.program.passed_calls import PassedCalls
 from consensus.group.service import AppliedState
 from consensus.group.time.schedule import Schedule
 from consensus.machines.calls.encoding import Call, decode_call
@@ -31,6 +32,8 @@ STEP_CALLS: Final = 50
 PAUSE_S: Final = 0.01
 """A search pauses after each step, so that many timers take a small share of the time."""
 
+_PASSED_PER_CALL: Final = 20
+"""Recognizing so many calls of a known form takes as long as resolving one call."""
 _REMEDY: Final = (
     "That program cannot run these timers. Before they are due, give all members one program that "
     "accepts the former and the new calls"
@@ -111,23 +114,39 @@ class PendingCallWatch:
 
     async def _search(self, others: dict[NodeId, Program]) -> dict[Change, str]:
         findings, adapters = Findings(), self._router.with_methods
-        for number, (name, command) in enumerate(list(self._schedule.pending_calls()), 1):
-            if not number % STEP_CALLS:
-                await asyncio.sleep(PAUSE_S)
-            adapter, call = adapters.get(name), decode_call(command)
-            if adapter is None:
-                continue
-            if change := unresolved_call(adapter, call, self._router.skipped):
-                findings.add(change, PENDING_TIMERS)
-            elif others:
-                with contextlib.suppress(InvalidCommand):  # of a command that is skipped
-                    if call.tagged_text:
-                        call.arguments = call.decode_values(adapter.table.codec)
-                for member, program in others.items():
-                    if lack := self._lack(member, program, name, call):
-                        text = f"the program of member {member} {lack}"
-                        findings.add(Change(text, _REMEDY), PENDING_TIMERS)
+        pending = {name: [*each.pending.values()] for name, each in self._schedule.timers.items()}
+        for name in filter(adapters.__contains__, pending):
+            passed = PassedCalls(self._table.own["program"][name]["classes"])
+            work = 0
+            for timer in pending[name]:
+                if work >= STEP_CALLS * _PASSED_PER_CALL:
+                    work = 0
+                    await asyncio.sleep(PAUSE_S)
+                if timer.call in passed:
+                    work += 1
+                    continue
+                work += _PASSED_PER_CALL
+                changes = list(self._changes(adapters[name], name, timer.call, others))
+                for change in changes:
+                    findings.add(change, PENDING_TIMERS)
+                if not changes:
+                    passed.add(timer.call)
         return findings.warnings()
+
+    def _changes(
+        self, adapter: MethodAdapter, name: str, text: str, others: dict[NodeId, Program]
+    ) -> Iterator[Change]:
+        """Yield why this member or the others cannot run the call of a timer."""
+        call = decode_call(text.encode())
+        if change := unresolved_call(adapter, call, self._router.skipped):
+            yield change
+        elif others:
+            with contextlib.suppress(InvalidCommand):  # of a command that is skipped
+                if call.tagged_text:
+                    call.arguments = call.decode_values(adapter.table.codec)
+            for member, program in others.items():
+                if lack := self._lack(member, program, name, call):
+                    yield Change(f"the program of member {member} {lack}", _REMEDY)
 
     def _lack(self, member: NodeId, program: Program, name: str, call: Call) -> str:
         report = self._table.others.get(member)

@@ -54,10 +54,13 @@ class ChangedKeys:
             types = [before.get("types", {}).get(field, []) for field in old]
             self._tuples.append((types, change))
 
+    def __bool__(self) -> bool:
+        return bool(self._values or self._tuples)
+
     def changes_of(self, timer: Timer) -> Iterator[Change]:
         """Yield the changes that may concern the key of a timer."""
         tuples: list[list[str]] = [[]]
-        for token in _TOKEN.findall(timer.key) if self._values or self._tuples else ():
+        for token in _TOKEN.findall(timer.key):
             if token == ")":
                 items = tuples.pop()
                 for types, change in self._tuples:

@@ -2,6 +2,9 @@
 
 A difference is a warning. It can be harmless, it ends with the timers, and a rolling upgrade that
 causes it must be able to continue.
+
+The hash of a command's timers is a sum, so only the timers that have changed are hashed. A longer
+interval would hardly save any of that work, which therefore does not count as the cost of a hash.
 """
 
 from __future__ import annotations
@@ -10,11 +13,11 @@ import asyncio
 import contextlib
 import hashlib
 import json
-import time
+import re
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from functools import lru_cache, partial
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from consensus.codec import ValueCodec
 from consensus.codec.kinds.records import UNSET, layout_of
@@ -22,16 +25,24 @@ from consensus.codec.reading.decoding import class_of_tag
 from consensus.group.checks.monitor import TICK_S, Monitor
 from consensus.group.reports.differences import hash_equally, layouts_of
 from consensus.group.reports.table import REPORTED_HASHES
-from consensus.machines.calls.encoding import decode_call
 from consensus.machines.router import Router
-from consensus.machines.timers.pending import Timer
+from consensus.machines.timers.pending import Timer, TimerChanges
 from consensus.problems import Code, advised
+from consensus.runtime.concurrency.steps import wait_steps
+from consensus.statemachine import Steps
 
 SLICE_TIMERS: Final = 200
 _RECORD_TAGS: Final = ("class ", "record ", "object ")
+_RECORD: Final = re.compile(f'"(?:{"|".join(_RECORD_TAGS)})')
+_DECODER: Final = json.JSONDecoder()
+_ENCODER: Final = json.JSONEncoder(sort_keys=True, check_circular=False)
 
-FrozenTimers = tuple[int, Mapping[str, Sequence[Timer]]]
-"""An index, and the timers of each machine at that index."""
+
+class FrozenTimers(NamedTuple):
+    """The changes of each machine's timers, from the previous such index to this one."""
+
+    applied_index: int
+    changes: Mapping[str, TimerChanges]
 
 
 def timer_hash(timer: Timer, codec: ValueCodec | None = None) -> int:
@@ -39,14 +50,17 @@ def timer_hash(timer: Timer, codec: ValueCodec | None = None) -> int:
 
     With the machine's ``codec``, a record has the same hash before and after it gains a field.
     """
-    call = decode_call(timer.call.encode())
-    arguments = call.arguments
-    if call.tagged_text and codec is not None:
-        hook = partial(_with_new_fields, codec)
-        arguments = json.loads(call.tagged_text, object_pairs_hook=hook)["values"]
+    has_records = codec is not None and _RECORD.search(timer.call)
+    call, _ = (_record_decoder(codec) if has_records else _DECODER).raw_decode(timer.call)
+    arguments = call["args"] if "args" in call else call["values"]
     fields = timer.key, timer.is_date, timer.due_ms, timer.every_ms, timer.local, arguments
-    digest = hashlib.blake2b(json.dumps(fields, sort_keys=True).encode(), digest_size=8).digest()
+    digest = hashlib.blake2b(_ENCODER.encode(fields).encode(), digest_size=8).digest()
     return int.from_bytes(digest)
+
+
+@lru_cache(maxsize=64)
+def _record_decoder(codec: ValueCodec) -> json.JSONDecoder:
+    return json.JSONDecoder(object_pairs_hook=partial(_with_new_fields, codec))
 
 
 def _with_new_fields(codec: ValueCodec, pairs: list[tuple[str, Any]]) -> dict[str, Any]:
@@ -71,10 +85,39 @@ def _defaults(codec: ValueCodec, tag: str) -> dict[str, Any]:
     return defaults
 
 
+class TimerSums:
+    """The sums of the hashes of one machine's timers."""
+
+    def __init__(self, codec: ValueCodec | None) -> None:
+        self._codec = codec
+        self._hashes: dict[int, int] = {}
+        """By the number of the timer."""
+        self._sums = Counter[str]()
+
+    def by_command(self) -> dict[str, int]:
+        """Return the sum for each command that has timers."""
+        return +self._sums
+
+    def update_steps(self, changes: TimerChanges) -> Steps[None]:
+        """Apply the changes since the previous call."""
+        if changes.is_complete:
+            self._hashes.clear()
+            self._sums.clear()
+        for count, (number, timer) in enumerate(changes.removed.items(), 1):
+            self._sums[timer.method] -= self._hashes.pop(number)
+            if count % SLICE_TIMERS == 0:
+                yield None
+        for count, (number, timer) in enumerate(changes.added.items(), 1):
+            self._hashes[number] = timer_hash(timer, self._codec)
+            self._sums[timer.method] += self._hashes[number]
+            if count % SLICE_TIMERS == 0:
+                yield None
+
+
 class TimerComparison:
     """Reports a hash for the timers of each command, and compares it with the others' reports.
 
-    ``take_frozen`` returns the timers at the index of a new hash of the state, or None.
+    ``take_frozen`` returns the changes up to the index of a new hash of the state, or None.
     """
 
     def __init__(
@@ -84,6 +127,7 @@ class TimerComparison:
         self._router = router
         self._table = monitor.exchange.table
         self._take_frozen = take_frozen
+        self._sums: dict[str, TimerSums] = {}
 
     async def run(self) -> None:
         """Hash and report the timers, until cancelled."""
@@ -93,7 +137,7 @@ class TimerComparison:
             await asyncio.sleep(TICK_S)
             if (frozen := self._take_frozen()) is None:
                 continue
-            hashes = frozen[0], await self._hash(frozen[1])
+            hashes = frozen.applied_index, await self._hash(frozen.changes)
             earlier = own.get("timers", [])
             if hashes not in earlier:
                 own["timers"] = [*earlier, hashes][-REPORTED_HASHES:]
@@ -101,19 +145,17 @@ class TimerComparison:
                 if hashes[1] or (earlier and earlier[-1][1]):
                     self._monitor.exchange.request()
 
-    async def _hash(self, machines: Mapping[str, Sequence[Timer]]) -> dict[str, int]:
-        sums = Counter[str]()
-        for machine, timers in machines.items():
-            adapter = self._router.with_methods.get(machine)
-            codec = adapter.table.codec if adapter else None
-            for first in range(0, len(timers), SLICE_TIMERS):
-                began_s = time.thread_time()
-                for timer in timers[first : first + SLICE_TIMERS]:
-                    sums[f"{machine}.{timer.method}"] += timer_hash(timer, codec)
-                # The interval between two hashes grows with this cost.
-                self._monitor.hasher.seconds += time.thread_time() - began_s
-                await asyncio.sleep(0)
-        return dict(sums)
+    async def _hash(self, machines: Mapping[str, TimerChanges]) -> dict[str, int]:
+        self._sums = {name: self._sums.get(name) or self._new_sums(name) for name in machines}
+        hashes = {}
+        for machine, sums in self._sums.items():
+            await wait_steps(sums.update_steps(machines[machine]))
+            hashes |= {f"{machine}.{name}": each for name, each in sums.by_command().items()}
+        return hashes
+
+    def _new_sums(self, machine: str) -> TimerSums:
+        adapter = self._router.with_methods.get(machine)
+        return TimerSums(adapter.table.codec if adapter else None)
 
     def _compare(self) -> None:
         table, problems = self._table, {}

@@ -76,12 +76,6 @@ class Schedule:
             self.timers[machine] = Timers(changes, classes)
         return self.timers[machine]
 
-    def pending_calls(self) -> Iterator[tuple[str, bytes]]:
-        """Yield the machine and the call of each pending timer, as a command is logged."""
-        for name, timers in self.timers.items():
-            for timer in timers.pending.values():
-                yield name, timer.call.encode()
-
     def call_of(self, request: Mapping[str, Any], clock_ms: int) -> bytes:
         """Return the call that a ``run`` with these arguments would apply; b"" if none."""
         timers = self.timers.get(self.current_name(request["machine"]))
@@ -137,11 +131,15 @@ class Schedule:
         return sum(zlib.crc32(f"{each.key} {each.due_ms}".encode()) for each in pending)
 
     def freeze(self, index: int) -> None:
-        """Keep the timers for the comparison with other members; ``index`` is the applied one."""
-        self._frozen = index, {name: [*each.pending.values()] for name, each in self.timers.items()}
+        """Keep the changes for the comparison with other members; ``index`` is the applied one."""
+        changes = {name: timers.take_changes() for name, timers in self.timers.items()}
+        if self._frozen is not None:
+            for name, earlier in self._frozen.changes.items():
+                changes[name] = earlier.followed_by(changes[name])
+        self._frozen = FrozenTimers(index, changes)
 
     def take_frozen(self) -> FrozenTimers | None:
-        """Return the result of the last ``freeze``, once."""
+        """Return the changes up to the last ``freeze`` that no earlier call has returned."""
         frozen, self._frozen = self._frozen, None
         return frozen
 

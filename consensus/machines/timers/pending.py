@@ -30,6 +30,8 @@ from datetime import UTC, datetime, timedelta
 from typing import Any, Final, NamedTuple
 from zoneinfo import ZoneInfoNotFoundError
 
+import attrs
+
 from consensus.codec.kinds.classes import ClassTable
 from consensus.machines.timers.keys import same_enumerations
 from consensus.machines.timers.local_times import LocalTime
@@ -142,6 +144,32 @@ def duration_ms(name: str, duration: Duration) -> int:
     return math.ceil(round(duration * 1000, 3))
 
 
+@attrs.define
+class TimerChanges:
+    """How the timers of a machine differ from those at an earlier time, by their numbers.
+
+    Args:
+        is_complete: ``added`` has all timers, and the earlier ones no longer count.
+    """
+
+    added: dict[int, Timer] = attrs.Factory(dict)
+    removed: dict[int, Timer] = attrs.Factory(dict)
+    is_complete: bool = False
+
+    def note_removal(self, number: int, timer: Timer) -> None:
+        if self.added.pop(number, None) is None:
+            self.removed[number] = timer
+
+    def followed_by(self, later: TimerChanges) -> TimerChanges:
+        """Return the changes of both periods. It may change this object."""
+        if later.is_complete:
+            return later
+        for number, timer in later.removed.items():
+            self.note_removal(number, timer)
+        self.added |= later.added
+        return self
+
+
 class Timers:
     """The timers of one machine by number. Setting, cancelling and running one takes O(log n).
 
@@ -160,6 +188,8 @@ class Timers:
         """The times and numbers for durations and for dates, also of timers that have ended."""
         self.unknown_zones: dict[int, str] = {}
         """By number, the zones that this host does not know. These timers are in no heap."""
+        self._untaken: TimerChanges | None = None
+        """The changes since ``take_changes``; None if any timer may have changed."""
 
     def apply_changes(self, index: int, texts: Sequence[str]) -> None:
         """Apply the results of ``change_text`` of the command at ``index``."""
@@ -191,6 +221,8 @@ class Timers:
 
     def add(self, number: int, timer: Timer) -> None:
         self.pending[number] = timer
+        if self._untaken is not None:
+            self._untaken.added[number] = timer
         if key := _logged_key(timer.key):
             self._numbers[key] = (*self._numbers.get(key, ()), number)
         self._push(number, timer)
@@ -198,12 +230,20 @@ class Timers:
     def remove(self, number: int) -> None:
         """Remove a timer, if it is pending."""
         if (timer := self.pending.pop(number, None)) is not None:
+            if self._untaken is not None:
+                self._untaken.note_removal(number, timer)
             key = _logged_key(timer.key)
             if others := tuple(each for each in self._numbers.pop(key, ()) if each != number):
                 self._numbers[key] = others
             self.unknown_zones.pop(number, None)
             if sum(map(len, self._heaps)) > 2 * len(self.pending) + _STALE_MAX:
                 self._sort()
+
+    def take_changes(self) -> TimerChanges:
+        """Return the changes since the last call. The first call returns all timers."""
+        changes = self._untaken or TimerChanges(self.pending.copy(), is_complete=True)
+        self._untaken = TimerChanges()
+        return changes
 
     def request(self, number: int, date_ms: int, *, by_key: bool = True) -> dict[str, Any]:
         """Return the arguments of the entry that runs a timer which is due at ``date_ms``."""
@@ -272,6 +312,7 @@ class Timers:
                 self.pending[number] = timer._replace(
                     due_ms=timer.due_ms + by_ms, first_ms=timer.first_ms + by_ms
                 )
+        self._untaken = None
         self._sort()
 
     def date_set_back(self, now_ms: int) -> None:
@@ -280,6 +321,7 @@ class Timers:
             next_ms = timer.due_ms + (timer.every_ms if timer.local else 0)
             if timer.is_date and timer.every_ms and next_ms > now_ms + timer.every_ms:
                 self.pending[number] = timer.after(now_ms)
+                self._untaken = None
         self._sort()
 
     def _push(self, number: int, timer: Timer) -> None:

@@ -144,7 +144,7 @@ def test_a_stored_key_is_found_after_an_upgrade_or_a_renaming(stored, is_found):
     before.apply_changes("Alarms", 1, [setting("1", 5, enumerations=stored)])
     run_steps(after.load_steps(before.snapshot().chunks()))
     after.apply_changes("Alarms", 2, [change_text("1", "=Reminder")])
-    assert len(list(after.pending_calls())) == (0 if is_found else 1)
+    assert sum(len(each.pending) for each in after.timers.values()) == (0 if is_found else 1)
 
 
 def test_a_pending_timer_keeps_its_period_and_an_ended_one_is_set_again():
