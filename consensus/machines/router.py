@@ -20,13 +20,10 @@ from consensus.machines.commands.unknown_calls import UnknownCall
 from consensus.machines.commands.versions import Versions
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.outcomes.results import refusal_result
+from consensus.machines.state.added_fields import AddedFields
 from consensus.machines.state.frames import FORMAT, FramedSnapshot, read_sections
 from consensus.machines.state.progress import with_progress
-from consensus.machines.state.stored_rows import (
-    as_texts,
-    classes_to_decode,
-    replace_groups,
-)
+from consensus.machines.state.stored_rows import classes_to_decode, replace_groups
 from consensus.machines.storage import ReplaceState
 from consensus.statemachine import BytesSnapshot, MachineIdentity, StateSnapshot, Steps
 from consensus.types import Entry, Position
@@ -69,8 +66,10 @@ def _read_state(
         if index == position.index:
             return (yield from prepare())
         del prepare  # so that the member does not hold two states
-    if adapter.has_json_state:
-        chunks = replace_groups(chunks, classes_to_decode(described, adapter.description), as_texts)
+    if isinstance(adapter, MethodAdapter) and adapter.has_json_state:
+        changed = classes_to_decode(described, adapter.description)
+        added = AddedFields(changed, described, adapter.description, adapter.table.codec)
+        chunks = replace_groups(chunks, added.other_classes, added.written_into)
     return (yield from adapter.prepare_restore(chunks, position))
 
 

@@ -13,7 +13,7 @@ from types import NoneType
 from typing import TYPE_CHECKING, Any, Final
 
 from consensus.codec import columns
-from consensus.codec.corrections import are_corrected
+from consensus.codec.corrections import release_of_values
 from consensus.codec.cycles import FILLED
 from consensus.codec.kinds import models, protocol, records, registry
 from consensus.codec.kinds.conversions import (
@@ -25,6 +25,7 @@ from consensus.codec.references import ReadObjects
 from consensus.codec.table.mapping import Table, table_of
 from consensus.codec.table.rows import RowGroup
 from consensus.runtime.logs import get_logger
+from consensus.runtime.releases import RELEASE_0_4
 
 if TYPE_CHECKING:
     from consensus.codec.values import ValueCodec
@@ -52,8 +53,6 @@ def value_of(codec: ValueCodec, tag: str, content: Any, shared: ReadObjects | No
             return columns.values_of(name, content, codec.object_of, shared)
         case "rows" if shared is not None:
             return RowGroup.of_pairs(content, codec.for_rows(), shared.has_graphs)
-        case "texts" if shared is not None:
-            return RowGroup.of_texts(content[0], content[1], codec.for_rows())
         case "graph" if shared is not None or codec.canonical:
             if shared is not None:
                 shared.has_graphs = True
@@ -79,7 +78,7 @@ def value_of(codec: ValueCodec, tag: str, content: Any, shared: ReadObjects | No
         return protocol.instance_of(kind, content)
     if family in ("class", "record") and tag not in codec.readers:
         codec.readers[tag] = reader_of(kind, form, is_sorted=codec.canonical)
-    if form.is_record and codec.canonical and are_corrected():
+    if form.is_record and codec.canonical and release_of_values() >= RELEASE_0_4:
         content = _in_declared_order(kind, content)
     if form.is_record or form.family == "copy":
         return records.instance_of(kind, _without_removed(codec, kind, content))

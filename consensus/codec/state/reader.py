@@ -12,13 +12,28 @@ import json
 from collections.abc import Generator, Iterable
 from typing import Any, Final
 
+from consensus.codec.errors import InvalidValue
 from consensus.codec.kinds.levels import TRAILERS
 from consensus.codec.pieces import no_garbage_collection
+from consensus.codec.references import tag_start
+from consensus.codec.table.rows import RowGroup
 from consensus.codec.values import ValueCodec
 
 READ_CHARACTERS: Final = 64 * 1024
 """A container that is longer than this is parsed item by item."""
 _SHARED: Final = '{"$":"shared '
+_KEPT: Final = "kept"
+"""The tag that stands for a ``KeptGroup`` in the reader's text. Its content is a number."""
+
+
+class KeptGroup(bytes):
+    """A chunk that is one group of a table's rows, for which decoding would only give ``pairs``.
+
+    A ``JsonReader`` takes the pairs and skips the chunk. To all other code it is a usual chunk.
+    """
+
+    pairs: list[str]
+    """See ``RowGroup.of_texts``."""
 
 
 def read_steps(
@@ -37,6 +52,8 @@ class JsonReader:
 
     def __init__(self, chunks: Iterable[bytes], codec: ValueCodec) -> None:
         self._object_of = codec.snapshot_hook()
+        self._row_codec = codec.for_rows()
+        self._kept_groups: list[RowGroup] = []
         self._chunks = iter(chunks)
         self._decode = codecs.getincrementaldecoder("utf-8")().decode
         self._text = ""
@@ -66,6 +83,8 @@ class JsonReader:
     def _object(self, pairs: list[tuple[str, Any]]) -> Any:
         """Create an object whose keys share memory with equal keys of other objects."""
         if len(pairs) == 2 and pairs[0][0] == pairs[1][0]:
+            if pairs[0][1] == _KEPT and self._kept_groups:
+                return self._kept_groups[pairs[1][1]]
             return self._object_of(pairs)
         share = self._keys.setdefault
         found = {share(key, key): value for key, value in pairs}
@@ -180,10 +199,21 @@ class JsonReader:
         if self._ended:
             return False
         chunk = next(self._chunks, None)
+        if type(chunk) is KeptGroup:
+            chunk = self._keep(chunk)
         self._ended = chunk is None
         self._text = self._text[self._at :] + self._decode(chunk or b"", self._ended)
         self._at = 0
         return not self._ended
+
+    def _keep(self, group: KeptGroup) -> bytes:
+        """Return the text that is read in place of a group."""
+        try:
+            rows = RowGroup.of_texts(group.pairs, self._row_codec)
+        except InvalidValue:  # of a key; the reader's own codec reports it
+            return group
+        self._kept_groups.append(rows)
+        return f"{tag_start(_KEPT)}{len(self._kept_groups) - 1}}}".encode()
 
     def _error(self, message: str) -> ValueError:
         return json.JSONDecodeError(message, self._text[self._at : self._at + 80], 0)

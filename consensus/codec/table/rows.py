@@ -22,8 +22,9 @@ from collections.abc import (
     Mapping,
     Sequence,
 )
-from itertools import islice
+from itertools import islice, repeat
 from typing import TYPE_CHECKING, Any, Final, Protocol
+from uuid import UUID
 
 import attrs
 
@@ -46,6 +47,12 @@ _GRAPH_ROW: Final = SEPARATOR + GRAPH_START
 UNWRITTEN: Final = ""
 """The text of a row that exists only as an object so far."""
 _NO_INDEXES: Final[Indexes] = {}
+
+_UUID_START: Final = '{"$":"UUID","$":"'
+_UUID_DIGITS: Final = slice(len(_UUID_START), len(_UUID_START) + len(str(UUID(int=0))))
+_UUID_END: Final = '"}'
+_UUID_RANK: Final = order_of(UUID(int=0))[0]
+_scan: Final = json.JSONDecoder().scan_once  # type: ignore[attr-defined]
 
 
 class RowCodec(Protocol):
@@ -173,23 +180,34 @@ class Rows:
         return rows
 
 
+@attrs.frozen(eq=False)
 class RowGroup:
     """Consecutive rows of a snapshot."""
 
-    def __init__(self, decoded_keys: list[Any], texts: list[str]) -> None:
-        self.orders = list(map(order_of, decoded_keys))
-        self.texts = texts
-        self.digest = sum(map(_digest, texts))
+    orders: list[Order]
+    texts: list[str]
+    digest: int
 
     @classmethod
     def of_pairs(cls, pairs: list[list[Any]], codec: RowCodec, shares: bool) -> RowGroup:
         """Encode decoded keys and rows again, because their classes may have changed."""
-        keys = [key for key, _ in pairs]
         texts = [_pair_text(codec.dumps(key), row, codec, shares)[0] for key, row in pairs]
-        return cls(keys, texts)
+        return cls([order_of(key) for key, _ in pairs], texts, sum(map(_digest, texts)))
 
     @classmethod
-    def of_texts(cls, key_texts: list[str], row_texts: list[str], codec: RowCodec) -> RowGroup:
-        """Keep the stored texts of keys and rows whose classes are unchanged."""
-        texts = list(map(SEPARATOR.join, zip(key_texts, row_texts, strict=True)))
-        return cls(codec.loads(f"[{','.join(key_texts)}]"), texts)
+    def of_texts(cls, pairs: list[str], codec: RowCodec) -> RowGroup:
+        """Keep the stored texts. Each pair is a key, a comma, and a row that is no graph."""
+        orders: list[Order]
+        if all(map(str.startswith, pairs, repeat(_UUID_START))):  # ``UUID`` is slow to create
+            orders = [(_UUID_RANK, int(pair[_UUID_DIGITS].replace("-", ""), 16)) for pair in pairs]
+            with_comma, with_separator = f"{_UUID_END},", _UUID_END + SEPARATOR
+            texts = [pair.replace(with_comma, with_separator, 1) for pair in pairs]
+        else:
+            keys = [pair[: _scan(pair, 0)[1]] for pair in pairs]
+            orders = list(map(order_of, codec.loads(f"[{','.join(keys)}]")))
+            texts = [
+                f"{key}{SEPARATOR}{pair[len(key) + 1 :]}"
+                for key, pair in zip(keys, pairs, strict=True)
+            ]
+        hashes = [hashlib.sha256(text.encode()).digest() for text in texts]
+        return cls(orders, texts, sum(map(int.from_bytes, hashes)))

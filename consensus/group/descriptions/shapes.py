@@ -56,7 +56,7 @@ class Shape(TypedDict):
     is_tuple: NotRequired[bool]
     runs_own_code: NotRequired[bool]
     storage: NotRequired[str]
-    """Further details, which are only compared."""
+    """Further details, which are only compared: the text of a tuple that ends with the slots."""
 
 
 def shapes_of(codec: ValueCodec) -> dict[str, Shape]:

@@ -43,6 +43,7 @@ from consensus.group.events.history import UNCONSUMED_MAX, EventHistory
 from consensus.group.program.clients import ClientChanges
 from consensus.group.program.counting import CountingReader
 from consensus.group.program.obstacles import Obstacles
+from consensus.group.program.passed_calls import PassedCalls
 from consensus.group.program.pending_calls import END_THE_TIMER, PENDING_TIMERS, unresolved_call
 from consensus.group.program.recorder import digests_of
 from consensus.group.program.stored_keys import ChangedKeys
@@ -61,10 +62,11 @@ from consensus.machines.commands.versions import PREFIX, migrations_of, missing_
 from consensus.machines.labels import label_of
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.router import PROGRAM, Router, SectionReader, missing_machine_parts
+from consensus.machines.state.added_fields import AddedFields
 from consensus.machines.state.attributes import renamed_attributes
 from consensus.machines.state.frames import read_sections
 from consensus.machines.state.progress import with_progress
-from consensus.machines.state.stored_rows import as_texts, classes_to_decode, replace_groups
+from consensus.machines.state.stored_rows import classes_to_decode, replace_groups
 from consensus.runtime.progress import WorkProgress
 from consensus.runtime.releases import RELEASE_0_3
 from consensus.statemachine import GroupTime, run_steps
@@ -277,7 +279,8 @@ class CompatibilityCheck:
         adapter, former, present = self._adapters[name], self._former(name), self._program[name]
         # A stored value of a widened class can be an obstacle to a rolling restart.
         seeks_obstacles = self._preview is not None and not self.changes_label
-        classes = classes_to_decode(self._described.get(name), present, widened=seeks_obstacles)
+        described = self._described.get(name)
+        classes = classes_to_decode(described, present, widened=seeks_obstacles)
         has_same_attributes = former is not None and all(
             former.get(key) == present.get(key) for key in ("attributes", "item_types")
         )
@@ -287,9 +290,12 @@ class CompatibilityCheck:
         place = self._inspector(name, f"the state of {name}", Impact.FATAL)
         codec = place.values.for_state_of(adapter.machine)
         count_rows = (self._preview or WorkProgress()).add_rows
-        chunks = replace_groups(with_progress(chunks, name), classes, as_texts, count_rows)
+        added = AddedFields(classes, described, present, adapter.table.codec)
+        chunks = with_progress(chunks, name)
+        chunks = replace_groups(chunks, added.other_classes, added.written_into, count_rows)
         with no_garbage_collection():
             state = run_steps(CountingReader(chunks, codec, self.findings.settle).read())
+        place.values.changed_classes |= added.found_classes
         self.findings.states[adapter] = state
         if former and not (adapter.own.dump_state or adapter.own.load_state):
             self._check_attributes(name, former, state, place)
@@ -382,14 +388,20 @@ class CompatibilityCheck:
         timers = (
             self._schedule.timers[name].pending.values() if name in self._schedule.timers else ()
         )
+        passed = PassedCalls(present["classes"])
         for timer in timers:
-            place.check_call(timer.call.encode(), self._router.skipped, repeats=timer.every_ms > 0)
-        periodic = {decode_call(timer.call.encode()).method for timer in timers if timer.every_ms}
+            if timer.call not in passed:
+                count, repeats = self.findings.count, timer.every_ms > 0
+                place.check_call(timer.call.encode(), self._router.skipped, repeats=repeats)
+                if self.findings.count == count:
+                    passed.add(timer.call)
+        periodic_calls = {timer.method: timer.call for timer in timers if timer.every_ms}
+        periodic = {decode_call(call.encode()).method for call in periodic_calls.values()}
         for method in sorted(periodic.intersection(present.get("dropped", ()))):
             self.findings.notes.append(f"a periodic timer of {method} never ends. {END_THE_TIMER}")
         if former:
             keys = ChangedKeys(former["classes"], present["classes"], present["dropped"])
-            for timer in timers:
+            for timer in timers if keys else ():
                 for change in keys.changes_of(timer):
                     self._add("keys of timers", name in self._described, change)
 

@@ -7,22 +7,37 @@ snapshot is true for each row. A reader with an equal description of a class can
 
 from __future__ import annotations
 
-import codecs
 import json
 import operator
 import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from consensus.codec.references import tag_start
+from consensus.codec.state.reader import KeptGroup
 from consensus.codec.table.rows import GROUP_CHARACTERS
+from consensus.runtime.releases import RELEASE_0_7, RELEASE_0_8, parse_release
 
-_START: Final = f"{tag_start('rows')}["
-_BETWEEN_PAIRS: Final = "],["
+ROW_FORMAT_SINCE: Final = RELEASE_0_7
+"""All releases from this one on give a row the same text. A release that changes a text, or what
+a text means, must raise it."""
+
+_START: Final = f"{tag_start('rows')}[".encode()
+_END: Final = b"]}"
+_GRAPH: Final = tag_start("graph").encode()
+_BETWEEN_PAIRS: Final = b"],["
+_BETWEEN_GROUPS: Final = b"]" + _END + b"," + _START
+_NO_STRUCTURE: Final = bytes(set(range(256)) - set(b'"[]\n'))
 _scan: Final = json.JSONDecoder().scan_once  # type: ignore[attr-defined]
 
-ReplaceGroup = Callable[[list[str], list[str]], str]
-"""Returns what is read in place of a group, from the texts of its keys and of its rows."""
+Rewrite = Callable[[str], str | None]
+"""Returns the ``lines`` of a ``_Group`` for the present classes; None if they must be decoded."""
+
+
+class _Group(NamedTuple):
+    lines: bytes
+    """Each has a pair without its brackets. JSON has no line breaks of its own."""
+    end: int
 
 
 def classes_to_decode(
@@ -34,14 +49,24 @@ def classes_to_decode(
         stored, own: the descriptions of one machine in a snapshot and in this program.
         widened: also return the classes that have only gained types of fields, or members.
     """
-    if not stored or not own or not own.get("release") or stored.get("release") != own["release"]:
+    if not stored or not own or not _has_own_format(stored.get("release"), own.get("release")):
         return None
     is_kept = operator.eq if widened else _includes
-    return {
+    classes = {
         name
         for name, shape in stored["classes"].items()
         if shape.get("runs_own_code") or not is_kept(own["classes"].get(name), shape)
     }
+    if parse_release(stored["release"]) < RELEASE_0_8:  # it has missed changes of these classes
+        classes |= {name for name in stored["classes"] if not name.isascii()}
+    return classes
+
+
+def _has_own_format(stored: str | None, own: str | None) -> bool:
+    """Return whether a release has written rows as this one does. A later release may not have."""
+    if not stored or not own:
+        return False
+    return ROW_FORMAT_SINCE <= parse_release(stored) <= parse_release(own)
 
 
 def _includes(new: Mapping[str, Any] | None, old: Mapping[str, Any]) -> bool:
@@ -56,76 +81,121 @@ def _includes(new: Mapping[str, Any] | None, old: Mapping[str, Any]) -> bool:
         is_wider = old["members"].items() <= new.get("members", {}).items()
     else:
         ignored = {"types": None}
-        before, after = old.get("types", {}), new.get("types", {})
-        is_wider = all({*before[name]} <= {*after[name]} for name in before.keys() & after.keys())
+        is_wider = accepts_former_types(new, old)
     return is_wider and {**old, **ignored} == {**new, **ignored}
 
 
-def as_texts(keys: list[str], rows: list[str]) -> str:
-    """Return the group that the codec reads without decoding its rows."""
-    return f"{tag_start('texts')}{json.dumps([keys, rows])}}}"
+def accepts_former_types(new: Mapping[str, Any], old: Mapping[str, Any]) -> bool:
+    """Return whether no field of a record class has lost a type, between two of its shapes."""
+    before, after = old.get("types", {}), new.get("types", {})
+    return all({*before[name]} <= {*after[name]} for name in before.keys() & after.keys())
+
+
+def as_texts(lines: str) -> str:
+    """The ``Rewrite`` for classes without changes."""
+    return lines
 
 
 def replace_groups(
     chunks: Iterable[bytes],
     classes: Collection[str] | None,
-    replace: ReplaceGroup,
+    rewrite: Rewrite,
     count_rows: Callable[[int], object] = lambda rows: None,
 ) -> Iterator[bytes]:
-    """Yield a machine's snapshot, and replace each group of rows that has none of the classes.
+    """Yield a machine's snapshot, with a ``KeptGroup`` for each group that has none of the classes.
 
-    Without ``classes`` all groups stay. No chunk ends inside a group, so each row is decoded once.
+    Without ``classes`` no group is kept. No chunk ends inside a group, so each row is decoded once.
     """
-    # A class is named at the end of a tag or of a factory, perhaps with type arguments. A row with
-    # references is always decoded, because its table must know that it has such rows.
-    patterns = [rf' {re.escape(name)}["\[]' for name in classes or ()]
-    needs_decoding = re.compile("|".join([*patterns, re.escape(tag_start("graph"))])).search
-    pieces = codecs.iterdecode(chunks, "utf-8")
-    text, wanted, has_ended = "", 2 * GROUP_CHARACTERS, False
-    while text or not has_ended:
-        parts, length = [text], len(text)
+    needs_decoding = _decoding_test(classes)
+    rest = filter(None, chunks)
+    data, wanted, has_ended = b"", 2 * GROUP_CHARACTERS, False
+    while data or not has_ended:
+        parts, length = [data], len(data)
         while length < wanted and not has_ended:
-            parts.append(next(pieces, ""))
+            parts.append(next(rest, b""))
             length, has_ended = length + len(parts[-1]), not parts[-1]
-        text, wanted = "".join(parts), 2 * GROUP_CHARACTERS
-        start = text.find(_START)  # not inside a string, in which its quotes would be escaped
+        data, wanted = b"".join(parts), 2 * GROUP_CHARACTERS
+        start = data.find(_START)  # not inside a string, in which its quotes would be escaped
         if start < 0:
-            end = len(text) if has_ended else len(text) - len(_START)
-        elif group := _measure_group(text, first := start + len(_START)):
-            rows, end = group
-            count_rows(rows)
-            is_kept = classes is None or needs_decoding(text, start, end)
-            group_text = text[start:end] if is_kept else replace(*_split_group(text, first, *group))
+            end = len(data) if has_ended else len(data) - len(_START)
+        elif group := _find_group(data, start + len(_START)):
+            lines = None if needs_decoding(group.lines) else rewrite(group.lines.decode())
+            if lines is not None:
+                kept = KeptGroup(data[start : group.end])
+                kept.pairs = lines.split("\n")
+                count_rows(len(kept.pairs))
+                yield data[:start]
+                yield kept
+                data = data[group.end :]
+                continue
+            count_rows(group.lines.count(b"\n") + 1)
             # With the next character, without which the reader would read the group again.
-            yield (text[:start] + group_text + text[end : end + 1]).encode()
-            text = text[end + 1 :]
-            continue
+            end = group.end + 1
         elif has_ended:
-            end = len(text)  # the reader reports the error
+            end = len(data)  # the reader reports the error
         else:
-            wanted = 2 * len(text)
+            wanted = 2 * len(data)
             continue
-        yield text[:end].encode()
-        text = text[end:]
+        yield data[:end]
+        data = data[end:]
 
 
-def _measure_group(text: str, at: int) -> tuple[int, int] | None:
-    """Return the number of the pairs from ``at`` on, and the group's end; None if it has none."""
-    try:
-        decoded, end = _scan(text, at - 1)
-    except (StopIteration, ValueError):
-        return None
-    return (len(decoded), end + 1) if decoded and text.startswith("}", end) else None
+def _decoding_test(classes: Collection[str] | None) -> Callable[[bytes], bool]:
+    """Return a function that tells whether some rows must be decoded.
+
+    A row with references always is, because its table must know that it has such rows.
+    """
+    if classes is None:
+        return lambda rows: True
+    if not classes:
+        return lambda rows: _GRAPH in rows
+    # A class is named at the end of a tag or of a factory, perhaps with type arguments.
+    names = "|".join(re.escape(json.dumps(name)[1:-1]) for name in classes)
+    find_class = re.compile(rf' (?:{names})["\[]'.encode()).search
+    return lambda rows: _GRAPH in rows or bool(find_class(rows))
 
 
-def _split_group(text: str, at: int, count: int, end: int) -> tuple[list[str], list[str]]:
-    """Return the texts of the keys and of the rows, for a result of ``_measure_group``."""
-    pairs = text[at + 1 : end - len("]]}")].split(_BETWEEN_PAIRS)
-    if len(pairs) != count:  # some rows contain those characters too
-        pairs = []
-        for _ in range(count):
-            pair_end = _scan(text, at)[1]
-            pairs.append(text[at + 1 : pair_end - 1])
-            at = pair_end + 1
-    keys = [pair[: _scan(pair, 0)[1]] for pair in pairs]
-    return keys, [pair[len(key) + 1 :] for key, pair in zip(keys, pairs, strict=True)]
+def _find_group(data: bytes, at: int) -> _Group | None:
+    """Return the group whose first pair begins at ``at``; None if the data end before it does.
+
+    A group is usually followed by another one, and has ``_BETWEEN_PAIRS`` only between its pairs.
+    It is then split without parsing it.
+    """
+    following = data.find(_START, at)
+    if following < 0:
+        return _parse_group(data, at)
+    following += len(_START)
+    if data.endswith(_BETWEEN_GROUPS, at, following):
+        last_bracket = following - len(_BETWEEN_GROUPS)
+        lines = data[at + 1 : last_bracket].replace(_BETWEEN_PAIRS, b"\n")
+        if _are_whole(lines):
+            return _Group(lines, last_bracket + 1 + len(_END))
+    return _parse_group(data[:following], at)
+
+
+def _are_whole(lines: bytes) -> bool:
+    """Return whether each line closes all strings and lists that it opens."""
+    if b"\\" in lines:
+        lines = lines.replace(b"\\\\", b"").replace(b'\\"', b"")
+    for structure in set(lines.translate(None, _NO_STRUCTURE).split(b"\n")):
+        parts = structure.replace(b'""', b"").split(b'"')
+        ends_in_string = len(parts) % 2 == 0
+        brackets = b"".join(parts[::2])
+        if ends_in_string or brackets.count(b"[") != brackets.count(b"]"):
+            return False
+    return True
+
+
+def _parse_group(data: bytes, at: int) -> _Group | None:
+    text = data.decode("latin-1")  # so that each character has the position of its byte
+    pairs = []
+    while text.startswith("[", at):
+        try:
+            end = _scan(text, at)[1]
+        except (StopIteration, ValueError):
+            return None
+        pairs.append(data[at + 1 : end - 1])
+        if data.startswith(_END, end):
+            return _Group(b"\n".join(pairs), end + len(_END))
+        at = end + len(",")
+    return None

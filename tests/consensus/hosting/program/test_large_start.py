@@ -31,6 +31,7 @@ COUNTED_FIELD = (
         Person.created += 1
 """,
 )
+OWN_HASH = "    created = 0", "    __hash__ = lambda self: 0\n    created = 0"
 MIGRATION = declare("""@migration(2)
     def pay(self):
         assert all(item is self for item in self.items)
@@ -47,7 +48,7 @@ VERSION = (
 def test_each_row_is_decoded_once(member, release, tmp_path, restores):
     member(release(FILL)).fill()
     member.replica.backup(tmp_path / "backup")
-    later = release(FILL, COUNTED_FIELD)
+    later = release(FILL, COUNTED_FIELD, OWN_HASH)
     options = {"directory": tmp_path / "new", "restore": tmp_path / "backup"} if restores else {}
     shop = member(later, **options)
     # The reader parses the beginning again when it finds that a container is large.
@@ -75,8 +76,19 @@ def test_a_widened_class_keeps_the_texts_of_its_rows(member, release, encoded):
 
 
 @pytest.mark.slow
+def test_a_new_field_is_written_into_the_texts(member, release, encoded):
+    first = release()
+    member(first).put(1, first.Person("ann@"))
+    member.stop()
+    encoded.clear()
+    [row] = member(release(COUNTED_FIELD)).read()[2]
+    assert vars(row) == {"mail": "ann@", "paid": False}
+    assert encoded == []
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("refers_to_machine", [False, True])
-def test_the_check_encodes_a_row_to_load_it_and_after_each_migration(
+def test_the_check_encodes_a_row_only_after_each_migration(
     member, release, tmp_path, encoded, refers_to_machine
 ):
     owner = ("self.items = []", "self.items = [self]" if refers_to_machine else "self.items = []")
@@ -87,18 +99,18 @@ def test_the_check_encodes_a_row_to_load_it_and_after_each_migration(
     later = release(owner, COUNTED_FIELD, MIGRATION, *VERSION)
     encoded.clear()
     assert check_release(later.Shop(), tmp_path / "backup") == []
-    assert len(encoded) == 3
+    assert len(encoded) == 2
 
 
 @pytest.mark.slow
-def test_a_switch_encodes_a_row_to_load_it_and_after_both_migrations(member, release, encoded):
+def test_a_switch_encodes_a_row_only_after_both_migrations(member, release, encoded):
     first = release()
     member(first).put(1, first.Person("ann@"))
     member.replica.begin_switch("v2")
     encoded.clear()
     shop = member(release(COUNTED_FIELD, MIGRATION, *VERSION))
     assert shop.read()[2][0].paid
-    assert len(encoded) == 3
+    assert len(encoded) == 2
 
 
 @pytest.mark.parametrize(("step_s", "lines"), [(0, 0), (progress.INTERVAL_S, 3)])
