@@ -164,6 +164,8 @@ class Table(MutableMapping[K, V]):
             self._open[order] = key, row
             if self._rows.indexes:
                 self._codec.fields.note_opened(self._rows.indexes, order, text, row)
+            if self._writer is not None and self._writer.row_opened:
+                self._writer.row_opened()
         return row
 
     def __setitem__(self, key: K, row: V) -> None:
@@ -171,6 +173,8 @@ class Table(MutableMapping[K, V]):
         if rowtree.find(self._rows.tree, order) is None:
             self._rows = self._rows.with_text(order, None, UNWRITTEN, self._codec)
         self._open[order] = self._open.get(order, (key,))[0], row
+        if self._writer is not None and self._writer.row_opened:
+            self._writer.row_opened()
 
     def __delitem__(self, key: K) -> None:
         self._use_to_change(order := order_in(self._rows.tree, key))

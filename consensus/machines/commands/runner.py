@@ -22,6 +22,7 @@ from consensus.errors import InvalidCommand, Refused, UncertainError
 from consensus.machines.calls.encoding import FORMS_MAX, Call, decode_call, split_call
 from consensus.machines.calls.signatures import Method
 from consensus.machines.calls.slow_calls import SLOW_CALL_S
+from consensus.machines.commands.iterated import COMMAND_BYTES_MIN, release_items
 from consensus.machines.commands.unknown_calls import refuse_logged_call
 from consensus.machines.commands.versions import PREFIX
 from consensus.machines.outcomes.errors import UncertainFailure
@@ -106,7 +107,8 @@ class CommandRunner:
         # An own ``apply`` and the checking mode need the arguments and the result at once.
         is_direct = not (own.apply or self._adapter.observer.run_command)
         decode = self._resolve_logged if is_direct else None
-        results = yield from self._large.apply_steps(self._apply_one, decode, entries)
+        prepare = self._adapter.versions.preparation(self._machine)
+        results = yield from self._large.apply_steps(self._apply_one, decode, entries, prepare)
         if self._adapter.indexes.declared:
             yield from self._adapter.indexes.steps()
         return results
@@ -163,6 +165,8 @@ class CommandRunner:
             method, call, arguments = resolved
         else:
             return resolved
+        if len(entry.command) >= COMMAND_BYTES_MIN and not self._adapter.observer.run_command:
+            release_items(method.body, arguments, call)
         if self._state.unfrozen:
             self._state.freeze_snapshots()
         began_s = perf_counter()
