@@ -13,7 +13,7 @@ def test_each_change_has_a_cost():
     output = output_of(
         "benchmarks.changes", "--kind=dataclass", "--rows=5", "--rounds=1", "--markdown"
     )
-    assert len(re.findall(r"\| [1-9]\d* \|", output)) == 6
+    assert len(re.findall(r"\| [1-9]\d* \|", output)) == 9
 
 
 def test_both_thresholds_are_measured():

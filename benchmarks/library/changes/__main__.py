@@ -1,4 +1,4 @@
-"""Measures a member's start, a switch and the check after a change of the class of all rows."""
+"""Measures a member's start, a switch and the check, also after a change of all rows' class."""
 
 from __future__ import annotations
 
@@ -34,8 +34,11 @@ class Step(NamedTuple):
 
 
 LOADS: Final = {
+    "a start": Step("start", "fill"),
+    "a start with a timer for each row": Step("start", "schedule"),
     "a start with a widened field": Step("start", "fill", "widened"),
     "a switch with a widened field": Step("start", "begin", "widened", "v2"),
+    "a switch with a new field": Step("start", "begin", "extended", "v2"),
     "a switch with a new field and a migration": Step("start", "begin", "migrated", "v2"),
     "the check of that switch": Step("check", "fill", "migrated", "v2"),
     "a switch with all three": Step("start", "begin", "widened migrated", "v2"),
@@ -53,6 +56,7 @@ class Member:
         self._directory = directory
         (self._address,) = free_addresses(1)
         self.run(Step("fill"))
+        self.run(Step("schedule", "fill"))
         self.run(Step("begin", "fill"))
 
     def run(self, step: Step) -> float:

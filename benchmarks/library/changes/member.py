@@ -29,6 +29,9 @@ def run(action: str, directory: Path, address: str, rows: int) -> float:
             for first in range(0, rows, FILL_ROWS):
                 orders.fill(first, min(first + FILL_ROWS, rows))
             replica.backup(directory / "backup")
+        if action == "schedule":
+            for first in range(0, rows, FILL_ROWS):
+                orders.set_timers(first, min(first + FILL_ROWS, rows))
         item_count = orders.fill(0, 0)
         cpu_s = time.process_time() - began_s
         assert item_count == (2 if IS_MIGRATED else 0)

@@ -5,10 +5,11 @@ import os
 from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING, Final
 
-from consensus import MethodMachine, Table, command, migration
+from consensus import MethodMachine, Table, command, context, migration
 
 IS_WIDENED: Final = "widened" in os.environ.get("ORDERS_CHANGES", "")
 IS_MIGRATED: Final = "migrated" in os.environ.get("ORDERS_CHANGES", "")
+IS_EXTENDED: Final = IS_MIGRATED or "extended" in os.environ.get("ORDERS_CHANGES", "")
 LABEL: Final = os.environ.get("ORDERS_LABEL", "v1")
 
 if TYPE_CHECKING or os.environ.get("ORDERS_RECORDS") != "pydantic":
@@ -44,7 +45,7 @@ class Order(Base):
     cents: int
     phase: Phase
     placed: datetime
-    if IS_MIGRATED:
+    if IS_EXTENDED:
         item_count: int = 0
 
 
@@ -67,6 +68,17 @@ class Orders(MethodMachine, label=LABEL, version=2 if IS_MIGRATED else 1):
                 placed=datetime(2030, 1, 1, tzinfo=UTC) + timedelta(minutes=number),
             )
         return getattr(self.orders[0], "item_count", 0)
+
+    @command
+    def set_timers(self, first: int, end: int) -> None:
+        """Give the orders with these numbers a timer that is not due during a measurement."""
+        for number in range(first, end):
+            context.schedule(self.expire, number, after=timedelta(days=30), key=number)
+
+    @command
+    def expire(self, number: int) -> None:
+        """Remove an order."""
+        del self.orders[number]
 
     if IS_MIGRATED:
 

@@ -92,7 +92,7 @@ class Deployment:
 
 
 @contextmanager
-def deployed(tree: Path, rows: int) -> Iterator[Deployment]:
+def deployed(tree: Path, rows: int, has_timers: bool) -> Iterator[Deployment]:
     """Run a group with so many rows, with the packages in a directory."""
     with ExitStack() as running:
         directory = Path(running.enter_context(tempfile.TemporaryDirectory(prefix="raftyard-")))
@@ -104,15 +104,20 @@ def deployed(tree: Path, rows: int) -> Iterator[Deployment]:
         client = running.enter_context(SyncClient(cluster.endpoints))
         deployment = Deployment(cluster, client, directory)
         for first in range(0, rows, FILL_ROWS):
-            deployment.shop.fill(first, min(first + FILL_ROWS, rows))
+            end = min(first + FILL_ROWS, rows)
+            deployment.shop.fill(first, end)
+            if has_timers:
+                deployment.shop.set_timers(first, end)
         yield deployment
 
 
-def measure(trees: Sequence[Path], kinds: Sequence[str], rows: int, rounds: int) -> list[str]:
+def measure(
+    trees: Sequence[Path], kinds: Sequence[str], rows: int, rounds: int, has_timers: bool
+) -> list[str]:
     """Return the median wait of each kind of restart. The groups of the releases take turns."""
     waits_s: dict[str, list[list[float]]] = {kind: [[] for _ in trees] for kind in kinds}
     with ExitStack() as running:
-        deployments = [running.enter_context(deployed(tree, rows)) for tree in trees]
+        deployments = [running.enter_context(deployed(tree, rows, has_timers)) for tree in trees]
         for _, kind, (place, deployment) in product(range(rounds), kinds, enumerate(deployments)):
             wait_s = deployment.measure(kind)
             waits_s[kind][place].append(wait_s)
@@ -127,16 +132,34 @@ def measure(trees: Sequence[Path], kinds: Sequence[str], rows: int, rounds: int)
     default="1000,100000,1000000",
     help="Rows of the table.",
 )
+@click.option(
+    "--timers-max",
+    type=click.IntRange(min=0),
+    default=100_000,
+    help="Tables up to this size are also measured with a timer for each row.",
+)
 @click.option("--rounds", type=click.IntRange(min=1), default=3)
 @click.option("--kind", "kinds", type=click.Choice(KINDS), multiple=True, default=KINDS)
 @against_option
 @click.option("--markdown", is_flag=True, help="Print Markdown.")
 def main(
-    rows: Sequence[int], rounds: int, kinds: Sequence[str], trees: Sequence[Path], markdown: bool
+    rows: Sequence[int],
+    timers_max: int,
+    rounds: int,
+    kinds: Sequence[str],
+    trees: Sequence[Path],
+    markdown: bool,
 ) -> None:
     """Measure how long commands wait during a switch, and during a clean stop and start."""
     end_on_signals()
-    lines = [(f"{count:,}", *measure(trees, kinds, count, rounds)) for count in rows]
+    lines = [
+        (
+            f"{count:,} with timers" if has_timers else f"{count:,}",
+            *measure(trees, kinds, count, rounds, has_timers),
+        )
+        for count in rows
+        for has_timers in ((False, True) if count <= timers_max else (False,))
+    ]
     about = f"The longest wait of a command; medians of {rounds} rounds with three members"
     about += RATIO_NOTE if len(trees) > 1 else ""
     Sheet(("rows", *kinds), tuple(lines), 1).show(about, markdown=markdown)

@@ -22,6 +22,12 @@ _FILL: Final = """
             self.orders[UUID(int=number)] = order
         return RELEASE
 
+    @command
+    def set_timers(self, first: int, end: int) -> None:
+        for number in range(first, end):
+            order_id = UUID(int=number)
+            context.schedule(self.expire, order_id, after=10**7, key=order_id)
+
     @query
     def is_migrated(self) -> bool:
         return self.orders[UUID(int=0)].paid
@@ -40,6 +46,11 @@ class Shop(MethodMachine):
     @command
     def fill(self, first: int, end: int) -> int:
         """Write the orders with these numbers, and return the number of the release."""
+        raise NotImplementedError
+
+    @command
+    def set_timers(self, first: int, end: int) -> None:
+        """Give the orders with these numbers a timer that is not due during a measurement."""
         raise NotImplementedError
 
     @query
