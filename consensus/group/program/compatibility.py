@@ -80,6 +80,8 @@ class StoredData:
 
     Args:
         snapshot: the chunks of its snapshot or checkpoint, if it has one.
+        verify: raises ``DataDamaged`` unless these chunks are intact. The check calls it before it
+            decodes a state or reports anything, so an intact snapshot may stay unverified.
         entries: the commands after the snapshot that the member would run.
         last_program: the program of the member's last run, as far as it is known.
         last_label: the label of that program; None if only the snapshot tells it.
@@ -92,6 +94,7 @@ class StoredData:
     """
 
     snapshot: Iterable[bytes] | None = None
+    verify: Callable[[], object] = lambda: None
     entries: Sequence[Entry] = ()
     last_program: Program = attrs.Factory(dict)
     last_label: str | None = None
@@ -150,6 +153,16 @@ class CompatibilityCheck:
 
     def run(self) -> Findings:
         """Return the findings; raise ``IncompatibleProgram`` for an unknown version."""
+        try:
+            self._check_all()
+        except Exception:
+            self._stored.verify()
+            raise
+        if self.findings.count or self.findings.notes:
+            self._stored.verify()
+        return self.findings
+
+    def _check_all(self) -> None:
         if self._stored.snapshot is not None:
             self._check_snapshot(self._stored.snapshot)
         self._check_log()
@@ -165,7 +178,6 @@ class CompatibilityCheck:
                 for _, change in changed_classes({name: self._last[name]}, self._program):
                     self.findings.add(change, "")
         self.findings.notes += self._notes_on_lost_fields()
-        return self.findings
 
     def _notes_on_lost_fields(self) -> Iterator[str]:
         lost: dict[str, bool] = {}
@@ -287,6 +299,7 @@ class CompatibilityCheck:
         is_unchanged = classes == set() and has_same_attributes and not adapter.own.load_state
         if is_unchanged and self._preview is None:
             return
+        self._stored.verify()
         place = self._inspector(name, f"the state of {name}", Impact.FATAL)
         codec = place.values.for_state_of(adapter.machine)
         count_rows = (self._preview or WorkProgress()).add_rows

@@ -8,7 +8,7 @@ import os
 import re
 import tempfile
 from collections.abc import Collection, Iterator
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from typing import Any, Final, cast
 
@@ -264,6 +264,8 @@ def _check_directory(
     history = read_history(directory)
     with storage_errors(f"cannot read the data directory {directory}"):
         stored = _with_last_run(_stored_data(machine, history, pause_at), directory)
+        if preview is not None:  # at a start, the engine verifies the snapshot that it loads
+            stored.verify()
         return _check(machine, directory, MachineRecord(directory), stored, skip_calls, preview)
 
 
@@ -284,13 +286,17 @@ def _stored_data(machine: StateMachine, history: StoredHistory, pause_at: int) -
     entries = [e for e in history.entries if first <= e.index < end and e.index not in skipped]
     if state is None and history.base_index:  # the member takes the state of the others
         entries = []
-    return StoredData(
-        snapshot=state.chunks() if state else None,
+    stored = StoredData(
         index=first - 1,
         entries=entries,
         is_paused=pause_at >= first,
         all_programs=all_programs(directory),
     )
+    if state is None:
+        return stored
+    if state.unverified_chunks is None:
+        return attrs.evolve(stored, snapshot=state.chunks())
+    return attrs.evolve(stored, snapshot=state.unverified_chunks(), verify=cache(state.chunks))
 
 
 def _with_last_run(stored: StoredData, directory: Path) -> StoredData:

@@ -6,9 +6,13 @@ import logging
 import pytest
 
 from consensus.codec.table import rows
+from consensus.errors import DataDamaged
+from consensus.group.program import compatibility
+from consensus.hosting.program.compatibility import check_start
 from consensus.machines.state import progress
+from consensus.storage.snapshots import SnapshotStore
 from consensus.testing import check_release
-from tests.consensus.hosting.shop import declare
+from tests.consensus.hosting.shop import NEW_ARGUMENT, assert_refused, declare
 from tests.consensus.hosting.shop import member as member
 from tests.consensus.hosting.shop import release as release
 
@@ -111,6 +115,57 @@ def test_a_switch_encodes_a_row_only_after_both_migrations(member, release, enco
     shop = member(release(COUNTED_FIELD, MIGRATION, *VERSION))
     assert shop.read()[2][0].paid
     assert len(encoded) == 2
+
+
+@pytest.mark.slow
+def test_a_start_verifies_its_snapshot_once(member, release, monkeypatch):
+    shop = release()
+    member(shop).put(1, shop.Person("ann@"))
+    member.stop()
+    verified, verify = [], SnapshotStore.verify
+    monkeypatch.setattr(SnapshotStore, "verify", lambda *it: verified.append(it) or verify(*it))
+    assert member(shop).read()[2] == [shop.Person("ann@")]
+    assert len(verified) == 1
+
+
+@pytest.mark.slow
+def test_no_damage_is_taken_for_a_change_of_the_program(member, release):
+    first = release()
+    shop = member(first)
+    shop.put(1, first.Person("ann@"))
+    shop.order("ann")
+    member.stop()
+    path = max((member.directory / "snap").iterdir())
+    intact = path.read_bytes()
+    for program, text, damaged in [
+        (first, rb"\"remind", rb"\"remond"),
+        (first, b'"classes"', b'"clasces"'),
+        (release(COUNTED_FIELD), b"ann@", b"bob@"),
+    ]:
+        assert text in intact
+        path.write_bytes(intact.replace(text, damaged))
+        assert check_start(program.Shop(), member.directory, (), 0) is None
+        with pytest.raises(DataDamaged):
+            check_release(program.Shop(), member.directory)
+
+
+@pytest.mark.slow
+def test_one_timer_of_each_form_is_checked_and_each_refused_one_is_counted(
+    member, release, monkeypatch
+):
+    shop = member(release())
+    for user in range(5):
+        shop.order(str(user))
+    member.stop()
+    checked, check = [], compatibility.unresolved_call
+    monkeypatch.setattr(
+        compatibility,
+        "unresolved_call",
+        lambda *it, **more: checked.append(it) or check(*it, **more),
+    )
+    assert check_release(release().Shop(), member.directory) == []
+    assert len(checked) == 1
+    assert_refused(member, release(NEW_ARGUMENT), "5 in pending timers")
 
 
 @pytest.mark.parametrize(("step_s", "lines"), [(0, 0), (progress.INTERVAL_S, 3)])
