@@ -147,7 +147,7 @@ class TimerComparison:
 
     async def _hash(self, machines: Mapping[str, TimerChanges]) -> dict[str, int]:
         self._sums = {name: self._sums.get(name) or self._new_sums(name) for name in machines}
-        hashes = {}
+        hashes: dict[str, int] = {}
         for machine, sums in self._sums.items():
             await wait_steps(sums.update_steps(machines[machine]))
             hashes |= {f"{machine}.{name}": each for name, each in sums.by_command().items()}

@@ -80,7 +80,7 @@ class AddedFields:
         except _Uncertain:
             return None
         insertions.sort(key=attrgetter("at"))  # a record can be inside another one
-        pieces = []
+        pieces: list[str] = []
         copied = 0
         for at, inserted in insertions:
             pieces += text[copied:at], inserted
