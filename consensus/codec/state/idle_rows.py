@@ -4,8 +4,8 @@ No result may show that a row was closed. So a row is *idle*, and is closed, onl
 
 1. Nothing but its table refers to the row or to a mutable object inside it. The row then cannot
    change, and the program cannot compare it with the object that the table returns next.
-2. Its text decodes to an indistinguishable object. That is tested for each row, because a text can
-   omit something, such as the value of a cached property or the order of attributes.
+2. Its text decodes to an indistinguishable object. That is tested for each shape of rows, because
+   a text can omit something, such as the value of a cached property or the order of attributes.
 
 Counts of references may differ between members, and decide only how much memory is used.
 """
@@ -13,34 +13,24 @@ Counts of references may differ between members, and decide only how much memory
 from __future__ import annotations
 
 import contextlib
-import enum
-import functools
-from collections import defaultdict, deque
-from collections.abc import Iterable, Iterator
-from types import MemberDescriptorType
+from collections.abc import Iterator
 from typing import Any, Final
 
 from consensus.codec.corrections import release_of_values
 from consensus.codec.current import TableUser
-from consensus.codec.kinds.conversions import CONVERSIONS
-from consensus.codec.plain import SCALARS
-from consensus.codec.state.children import CONTAINERS, MAPPINGS
+from consensus.codec.state.outlines import Outline, outline_of
 from consensus.codec.table import rowtree
 from consensus.codec.table.mapping import Table
 from consensus.codec.table.ownership import are_private
 from consensus.codec.table.rows import SEPARATOR
 from consensus.codec.table.rowtree import Order
-from consensus.codec.values import SETS, ValueCodec
+from consensus.codec.values import ValueCodec
 from consensus.runtime.releases import RELEASE_0_4
 
 OPENED_MAX: Final = 1000
 """After a migration has opened so many rows, the idle rows are closed."""
-
-_UNSET: Final = object()
-
-
-class _NotIdle(Exception):
-    """A row has an object twice, or an object whose content is not known."""
+SHAPES_MAX: Final = 4096
+SHAPE_LENGTH_MAX: Final = 300
 
 
 class IdleRows:
@@ -54,6 +44,7 @@ class IdleRows:
         self._running = running
         self._codec: ValueCodec = running.row_codec()
         self._until_sweep = OPENED_MAX
+        self._exact_shapes: set[tuple[Any, ...]] = set()
         self.closed = 0
 
     @contextlib.contextmanager
@@ -85,113 +76,29 @@ class IdleRows:
                 self._close_if_idle(table, order)
 
     def _close_if_idle(self, table: Table[Any, Any], order: Order) -> None:
-        outline = _Outline(self._codec)
-        outline.add(table._open[order])
-        if not are_private(outline.take_mutable()):
+        outline = outline_of(table._open[order][1], self._codec)
+        if outline is None or not are_private(outline.mutable):
             return
         codec: Any = table._codec
         shares = release_of_values() >= RELEASE_0_4
         rows = table._rows.with_rows({order: table._open[order]}, codec, shares)
         key_text, _, row_text = (rowtree.find(rows.tree, order) or "").partition(SEPARATOR)
-        key = table._open[order][0]
-        if not rowtree.find(table._rows.tree, order):  # the table has returned this object so far
-            key = codec.loads(key_text)
-        decoded = _Outline(self._codec)
-        decoded.add([key, codec.loads(row_text)])
-        if decoded.parts == outline.parts:
+        if not rowtree.find(table._rows.tree, order):  # a loop gets the key's object until now
+            key_outline = outline_of(table._open[order][0], self._codec)
+            if key_outline is None or not self._is_exact(key_outline, key_text):
+                return
+        if self._is_exact(outline, row_text):
             table._rows = rows
             del table._open[order]
             self.closed += 1
 
-
-class _Outline:
-    """What a program can observe in some values, apart from their identities.
-
-    Attributes:
-        parts: the types, lengths and scalars. Equal parts mean indistinguishable values.
-    """
-
-    def __init__(self, codec: ValueCodec) -> None:
-        self._codec = codec
-        self.parts: list[Any] = []
-        self._mutable: dict[int, Any] = {}
-
-    def add(self, values: Iterable[Any]) -> None:
-        """Add values and the objects inside them, or raise ``_NotIdle``."""
-        parts = self.parts
-        for value in values:
-            kind = type(value)
-            parts.append(kind)
-            if kind in SCALARS:
-                parts.append(value)
-            elif kind is tuple or kind is frozenset:
-                self._add_immutable(value)
-            elif kind in CONTAINERS:
-                self._note_mutable(value)
-                self._add_items(value)
-            elif kind in CONVERSIONS and kind is not bytearray:
-                parts.append(repr(value))
-            elif value is _UNSET or isinstance(value, enum.Enum):
-                parts.append(id(value))
-            elif not self._codec.is_record(kind):
-                raise _NotIdle
-            elif isinstance(value, tuple) and not kind.__dictoffset__:
-                self._add_immutable(value)
-            else:
-                self._note_mutable(value)
-                self.add(_contents_of(value))
-
-    def take_mutable(self) -> list[Any]:
-        """Return the objects through which the values can change, and stop referring to them."""
-        mutable, self._mutable = self._mutable, {}
-        return list(mutable.values())
-
-    def _add_immutable(self, container: Any) -> None:
-        """Other places may have the container, unless they can reach a mutable object in it."""
-        count = len(self._mutable)
-        self._add_items(container)
-        if len(self._mutable) > count:
-            self._note_mutable(container)
-
-    def _add_items(self, container: Any) -> None:
-        kind = type(container)
-        self.parts.append(len(container))
-        if kind in SETS and {str}.issuperset(map(type, container)):
-            self.parts.append(sorted(container))  # the order differs between processes anyway
-            return
-        self.add(container)
-        if kind in MAPPINGS:
-            self.add(container.values())
-        if kind is deque:
-            self.parts.append(container.maxlen)
-        elif kind is defaultdict:
-            self.parts.append(container.default_factory)
-
-    def _note_mutable(self, value: Any) -> None:
-        if id(value) in self._mutable:
-            raise _NotIdle
-        self._mutable[id(value)] = value
-
-
-def _contents_of(record: Any) -> list[Any]:
-    """Return all that a record refers to, also what is not stored."""
-    kind: Any = type(record)
-    contents = [_slot_value(slot, record) for slot in _all_slots(kind)]
-    if kind.__dictoffset__:
-        contents.append(object.__getattribute__(record, "__dict__"))
-    if issubclass(kind, tuple):
-        contents += record
-    return contents
-
-
-def _slot_value(slot: Any, record: Any) -> Any:
-    try:
-        return slot.__get__(record)
-    except AttributeError:
-        return _UNSET
-
-
-@functools.lru_cache(maxsize=1024)
-def _all_slots(kind: type) -> list[Any]:
-    members = [member for base in kind.__mro__ for member in vars(base).values()]
-    return [member for member in members if type(member) is MemberDescriptorType]
+    def _is_exact(self, outline: Outline, text: str) -> bool:
+        """Return whether the text of a value decodes to an indistinguishable value."""
+        if outline.shape in self._exact_shapes:
+            return True
+        decoded = outline_of(self._codec.loads(text), self._codec)
+        if decoded is None or decoded.shape != outline.shape or decoded.leaves != outline.leaves:
+            return False
+        if len(self._exact_shapes) < SHAPES_MAX and len(outline.shape) <= SHAPE_LENGTH_MAX:
+            self._exact_shapes.add(outline.shape)
+        return True
