@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import enum
+import math
 import subprocess
 import sys
 from collections.abc import Mapping, Sequence
@@ -19,8 +20,11 @@ from consensus.hosting.program.compatibility import check_against
 from consensus.hosting.program.loading import load_machines
 from consensus.machines.outcomes.tracebacks import FAILURE_LISTENERS
 from consensus.runtime.progress import COPYING, LOADING, MIGRATING
+from consensus.runtime.timeouts import TRIAL_TIMEOUT_S
 
 TIME_LIMIT_S: Final = 600.0
+TRIAL_MARGIN: Final = 2
+"""A member's trial may take so many times as long as that of the check."""
 
 
 class CheckOutcome(enum.StrEnum):
@@ -135,4 +139,9 @@ def describe_durations(seconds: Mapping[str, float], *, is_switch: bool) -> str:
         wait = "each member needs that time at its start"
     else:
         wait = f"commands wait about {migrate_s:.1f} s after the last member's restart"
-    return f"{took}. On hosts as fast as this one, {wait}"
+    text = f"{took}. On hosts as fast as this one, {wait}"
+    if is_switch and migrate_s is not None:
+        trial_limit_s = TRIAL_MARGIN * (seconds[COPYING] + migrate_s)
+        if trial_limit_s > TRIAL_TIMEOUT_S:
+            text += f". Give the members --trial-timeout {math.ceil(trial_limit_s)}"
+    return text

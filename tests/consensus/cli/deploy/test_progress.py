@@ -50,6 +50,12 @@ def test_the_wait_follows_from_the_steps(seconds, is_switch, wait):
     assert wait in describe_durations(seconds, is_switch=is_switch)
 
 
+def test_a_long_migration_gets_a_limit_for_its_trial():
+    assert "--trial-timeout" not in describe_durations(MIGRATED, is_switch=True)
+    long = MIGRATED | {COPYING: 50.0, MIGRATING: 400.0}
+    assert describe_durations(long, is_switch=True).endswith("--trial-timeout 900")
+
+
 def test_without_a_terminal_lines_are_printed(monkeypatch, capsys):
     monkeypatch.setattr(display, "LINE_S", 0.01)
     printed = []
