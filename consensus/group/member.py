@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from typing import Any, Final
 
@@ -417,6 +418,13 @@ class GroupMember(Layer):
 
     def can_lead(self) -> bool:
         return self.gate.is_settled and self.queries.long_query() is None
+
+    def needs_log(self) -> bool:
+        monitor = self.monitor
+        if monitor.replay.index < math.inf:  # the replay has not been compared with the last run
+            return True
+        has_doubt = monitor.replayed_changes or monitor.needs_log(self.machine.applied_index)
+        return has_doubt or not self.gate.is_current
 
     def problems(self) -> list[str]:
         if self._running is not None:

@@ -163,6 +163,10 @@ class Layer:
         """Return False while the layer keeps the machine from applying commands."""
         return True
 
+    def needs_log(self) -> bool:
+        """Return whether a snapshot could lose something that a replay of the log would restore."""
+        return False
+
     def problems(self) -> Iterable[str]:
         """Return ``NodeStatus.problems``."""
         return filter(None, [self.failures.problem()])

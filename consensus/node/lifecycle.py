@@ -86,6 +86,7 @@ class NodeLifecycle:
         self._snapshots = Snapshots(type(machine).__name__, self._parts)
         self._layer = applier.layer = new_layer(self._parts)
         self._is_storage_open = False
+        self._cpu_times = applier.scheduler.cpu_times
 
     @cached_property
     def _loop(self) -> asyncio.AbstractEventLoop:
@@ -271,6 +272,12 @@ class NodeLifecycle:
         if failures.paused_index or failures.pause_at > applied:
             return False
         return self._state.is_running and applied >= index and self._layer.can_lead()
+
+    def _may_save_early(self) -> bool:
+        """Return whether a snapshot would shorten the next start, and would lose nothing."""
+        if self._applier.paused.is_set() or self._layer.needs_log():
+            return False
+        return not self.position().index  # a machine on disk replays only its last commands
 
     def halt(self, reason: str, logged_reason: str = "") -> None:
         """Stop applying commands and fail all pending calls; ``wait_halted`` returns ``reason``.

@@ -31,6 +31,7 @@ from typing import Any, Final
 from consensus.node.layer import Pause
 from consensus.runtime.concurrency.state_guard import StateGuard
 from consensus.runtime.concurrency.steps import call_when_done, is_waiting
+from consensus.runtime.cpu_times import CpuTimes
 from consensus.statemachine import SLICE_S, Step, Steps
 from consensus.types import Committed
 
@@ -57,6 +58,7 @@ class Scheduler:
         self.applying: Batch = ()
         """The commands of which the state may contain a part."""
         self.step_began_s = 0.0
+        self.cpu_times = CpuTimes()
         self._tasks: deque[Steps[None]] = deque()
         """The running task, and those that run before the next batch."""
         self._deferred: deque[Batch] = deque()
@@ -179,6 +181,7 @@ class Scheduler:
         """Run the next step of the first task."""
         self.step_began_s = time.monotonic()
         self._awaited = None
+        is_of_batch, began_cpu_s = bool(self.applying), time.thread_time()
         try:
             self._awaited = self.guard.reading() or next(self._tasks[0])
         except BaseException as error:
@@ -186,6 +189,10 @@ class Scheduler:
             self.applying = ()
             if not isinstance(error, StopIteration):
                 raise
+        if is_of_batch:
+            self.cpu_times.commands_s += time.thread_time() - began_cpu_s
+        else:
+            self.cpu_times.tasks_s += time.thread_time() - began_cpu_s
         if self._awaited is not None:
             self._has_waited = True
             if self.is_paused_in_batch:

@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 
 from consensus import MethodMachine, Refused, command, context, migration, query
 from consensus.codec import Table
+from consensus.engines import replay_cost
 from consensus.testing.lifecycle import Lifecycle, Subject
 from tests.waiting import wait_until_sync
 
@@ -79,6 +80,16 @@ def test_a_table_equals_a_dict_in_a_random_history() -> None:
     shelf = st.integers(0, 4)
     arguments = {"add": {"shelf": shelf}, "move": {"shelf": shelf, "target": shelf}}
     result = Lifecycle(Subject(Shelves, arguments=arguments)).explore(0, 50)
+    assert result.violation is None, f"{result.violation}\n{result.history}"
+    assert COMPARISONS
+    assert all(COMPARISONS)
+
+
+@pytest.mark.slow
+def test_early_snapshots_keep_the_table_in_a_random_history(monkeypatch) -> None:
+    monkeypatch.setattr(replay_cost, "is_replay_long", lambda commands_cpu_s, _: commands_cpu_s > 0)
+    COMPARISONS.clear()
+    result = Lifecycle(Subject(Shelves)).explore(1, 30)
     assert result.violation is None, f"{result.violation}\n{result.history}"
     assert COMPARISONS
     assert all(COMPARISONS)

@@ -15,6 +15,7 @@ import attrs
 from consensus.engine import EngineHost
 from consensus.engines.native.config import Services
 from consensus.engines.native.driver import Driver
+from consensus.engines.replay_cost import ReplayCost
 from consensus.errors import SnapshotFailed, StateUnavailable, StorageError
 from consensus.runtime.concurrency.steps import wait_step
 from consensus.runtime.logs import get_logger
@@ -32,6 +33,7 @@ class BackgroundTasks:
     _driver: Driver
     _host: EngineHost
     _services: Services
+    _replay_cost: ReplayCost
     _writing: bool = attrs.field(default=False, init=False)
     _written: asyncio.Event = attrs.field(factory=asyncio.Event, init=False)
     _restoring: bool = attrs.field(default=False, init=False)
@@ -40,14 +42,14 @@ class BackgroundTasks:
     _not_before_s: float = attrs.field(default=0.0, init=False)
 
     def tick(self) -> None:
-        """Let the next ``start_due`` check the length of the log."""
+        """Let the next ``start_due`` check whether a snapshot is due."""
         self._check_log = True
 
     def start_due(self) -> None:
         """Start the tasks that are due; called after ``Driver.process_events``."""
         if self._check_log:
             self._check_log = False
-            if self._driver.needs_compaction:
+            if self._driver.needs_compaction or self._replay_cost.needs_snapshot():
                 self.compact()
         if self._driver.restoring and not self._restoring:
             self._restoring = True
@@ -89,9 +91,11 @@ class BackgroundTasks:
     async def _write_snapshot(self) -> None:
         try:
             await self._host.between_batches()
+            self._replay_cost.begin_snapshot()
             with closing(self._driver.take_snapshot()) as steps:
-                for step in steps:
+                for step in self._replay_cost.measured(steps):
                     await wait_step(step)
+            self._replay_cost.end_snapshot(self._driver.snapshot_bytes)
             self._services.wake()
         except asyncio.CancelledError:
             self._failure = "the engine was stopped"

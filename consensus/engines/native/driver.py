@@ -118,7 +118,8 @@ class Driver:
         self._index_map = start.index_map
         self._position = start.position
         self.core.sends_state = config.sends_state and start.position.index > 0
-        self._snapshot_bytes = 0
+        self.snapshot_bytes = 0
+        """The size of the last snapshot that this process has written."""
         self._processing = False
         # A leader remembers the numbers of forwarded proposals, also across this member's restart.
         self._request_ids = count(((storage.incarnation & 0xFFFF_FFFF) << 32) + 1)
@@ -371,12 +372,12 @@ class Driver:
             return False
         # A large state is not written again before the log has grown by its size.
         limit = self._config.log_bytes_max
-        growth = max(limit * (1 - KEPT_SHARE), self._snapshot_bytes)
+        growth = max(limit * (1 - KEPT_SHARE), self.snapshot_bytes)
         removed_bytes = self._index_map.bytes_up_to(last_removed)
         too_large = limit > 0 and removed_bytes >= int(growth)
         too_long = self.log_commands >= self._config.snapshot_entries + kept
-        is_small = self._snapshot_bytes <= SMALL_SNAPSHOT_BYTES
-        return too_large or (too_long and (is_small or removed_bytes >= self._snapshot_bytes))
+        is_small = self.snapshot_bytes <= SMALL_SNAPSHOT_BYTES
+        return too_large or (too_long and (is_small or removed_bytes >= self.snapshot_bytes))
 
     def _kept_commands(self) -> int:
         """Return the number of applied commands that other members may still need."""
@@ -418,7 +419,7 @@ class Driver:
         file.finish()
         yield file.future
         file.future.result()
-        self._snapshot_bytes = file.size
+        self.snapshot_bytes = file.size
         base_index = self.core.log.snapshot.index
         self.log_writer.add_job(partial(self._retention.prune, base_index, meta.raft.index))
         self.compact_log(position.index)

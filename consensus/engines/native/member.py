@@ -34,6 +34,7 @@ from consensus.engines.native.snapshots.streams import SnapshotStreams
 from consensus.engines.native.startup.identity import check_directory, lost_data_reason
 from consensus.engines.native.startup.repair import repair_instructions, reverted_reason
 from consensus.engines.native.status_changes import StatusChanges
+from consensus.engines.replay_cost import ReplayCost
 from consensus.errors import ConsensusError, DataDamaged, Removed, Stopped, StorageError
 from consensus.raft.configuration import InvalidConfiguration
 from consensus.raft.invariants import CommittedEntriesDiffer, InvariantViolated, LogRolledBack
@@ -114,7 +115,8 @@ class RunningMember:
         self.changes = MemberChanges(config, driver, self.transport, services)
         self.reads = Reads(config, driver, services)
         self.leader_requests = LeaderRequests(driver.core, host, self.reads, self.transport)
-        self.background = BackgroundTasks(driver, host, services)
+        replay_cost = ReplayCost(host, config.driver.snapshot_entries)
+        self.background = BackgroundTasks(driver, host, services, replay_cost)
         self._long_transfers = LongTransfers(driver, self.transport)
         self._snapshots = SnapshotStreams(
             driver.core, host, driver.incoming, driver.outgoing, self.transport, services

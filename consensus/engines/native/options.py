@@ -13,6 +13,7 @@ from consensus.engines.native.capabilities import FEATURE_LEVEL
 from consensus.engines.native.config import DriverConfig, EngineConfig
 from consensus.engines.native.membership.limits import check_founders
 from consensus.engines.native.policy import MemberPolicy
+from consensus.engines.replay_cost import SNAPSHOT_ENTRIES
 from consensus.errors import ConfigError
 from consensus.raft.config import CoreConfig
 from consensus.raft.configuration import Configuration
@@ -41,7 +42,8 @@ class MemberOptions(TypedDict, total=False):
         heartbeat_interval_ms: how often the leader sends heartbeats, and members check timeouts.
         leader_priority: the leadership moves to the voter with the highest number that keeps up
             with the log. Any voter can still be elected, also with the default of 0.
-        snapshot_entries: number of applied commands after which the log is compacted.
+        snapshot_entries: number of applied commands after which the log is compacted. Unless it
+            is above the default, costly commands cause an earlier snapshot.
         history_snapshots: number of earlier snapshots that stay on disk with the log since then,
             for inspection and repair; see docs/library/INSPECTION.md.
         dial: replaces peers' addresses when connecting to them, for proxies.
@@ -114,7 +116,7 @@ DEFAULTS: Final = EngineOptions(
     election_timeout_ms=1000,
     heartbeat_interval_ms=100,
     leader_priority=0,
-    snapshot_entries=10_000,
+    snapshot_entries=SNAPSHOT_ENTRIES,
     history_snapshots=1,
     dial=None,
     listen=None,

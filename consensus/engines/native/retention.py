@@ -18,6 +18,9 @@ from consensus.storage.wal import WriteAheadLog
 
 PROGRAM_SNAPSHOTS_MAX: Final = 5
 """Limits the disk space of a member whose program changes often between few commands."""
+INTERVAL_SHARE: Final = 0.9
+"""A snapshot begins a new interval of the history after this share of ``snapshot_entries``. Regular
+snapshots can be a little closer than that number, because the log is compacted by whole entries."""
 
 
 class _Point(NamedTuple):
@@ -63,14 +66,15 @@ class Retention:
         self._wal.purge_before(min(first, base_index))
 
     def _spaced(self, points: list[_Point]) -> list[_Point]:
-        """Leave out points soon after another one, so that restarts do not shorten the history."""
+        """Leave out points soon after another one, so that early snapshots keep the history."""
         config, segments = self._config, self._wal.full_segments()
         long_bytes = (config.log_bytes_max or config.segment_bytes) * (1 - KEPT_SHARE)
         spaced = points[:1]
         for point in points[1:]:
             last = spaced[-1]
             size = sum(size for end, size in segments if last.log_index < end <= point.log_index)
-            is_long = 2 * (point.command_index - last.command_index) >= config.snapshot_entries
+            commands = point.command_index - last.command_index
+            is_long = commands >= INTERVAL_SHARE * config.snapshot_entries
             if is_long or size >= long_bytes:
                 spaced.append(point)
         return spaced

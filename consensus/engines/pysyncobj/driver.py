@@ -35,6 +35,7 @@ from consensus.engines.pysyncobj.raft import Raft, error_of
 from consensus.engines.pysyncobj.serializer import Serializer
 from consensus.engines.pysyncobj.snapshot_file import SNAPSHOT_NAME
 from consensus.engines.pysyncobj.transport import PeerTransport
+from consensus.engines.replay_cost import ReplayCost
 from consensus.errors import NotLeader, OutcomeUnknown, SnapshotFailed, StorageError
 from consensus.runtime.concurrency.steps import is_waiting
 from consensus.runtime.logs import get_logger
@@ -91,7 +92,13 @@ class PySyncObjDriver:
         self._pending = PendingFrames(host.dropped)
         snapshot = directory / SNAPSHOT_NAME
         self.serializer = Serializer(
-            snapshot, config, journal, delivery, self._pending, lambda: self.raft.raftLastApplied
+            snapshot,
+            config,
+            journal,
+            delivery,
+            self._pending,
+            lambda: self.raft.raftLastApplied,
+            ReplayCost(host, config.snapshot_entries),
         )
         self._poller = EpollPoller()
         self._readiness = self._poller.readiness(self._tick)

@@ -23,6 +23,7 @@ from consensus.engines.pysyncobj.driver import PySyncObjDriver
 from consensus.engines.pysyncobj.frames import COMMAND_BYTES_MAX
 from consensus.engines.pysyncobj.journal import SegmentJournal
 from consensus.engines.pysyncobj.startup import restore_machine
+from consensus.engines.replay_cost import SNAPSHOT_ENTRIES
 from consensus.errors import (
     BadTransferTarget,
     ConfigError,
@@ -74,8 +75,9 @@ class PySyncObjEngine(Engine):
             milliseconds, without a message from a leader.
         heartbeat_interval_ms: milliseconds between a leader's heartbeats.
         password: encrypts and authenticates the connections between members; needs `cryptography`.
-        snapshot_entries: minimum number of commands between two snapshots; a machine whose state is
-            larger than the log since the last one waits longer.
+        snapshot_entries: number of commands between two snapshots; a machine whose state is larger
+            than the log since the last one waits longer. Unless the number is above the default,
+            costly commands cause an earlier snapshot.
         dial: where to connect to a peer, by its address, if that is elsewhere (a proxy). Of two
             members the one with the greater address, as text, connects to the other.
         listen: address to listen on, "host:port", if that is not this member's own address.
@@ -96,7 +98,7 @@ class PySyncObjEngine(Engine):
         election_timeout_ms: int = 1000,
         heartbeat_interval_ms: int = 100,
         password: str | None = None,
-        snapshot_entries: int = 10_000,
+        snapshot_entries: int = SNAPSHOT_ENTRIES,
         dial: Mapping[str, str] | None = None,
         listen: str | None = None,
         feature_level: int = 0,

@@ -30,6 +30,7 @@ from consensus.engines.pysyncobj.snapshot_file import (
     StreamChecksum,
     replace_snapshot,
 )
+from consensus.engines.replay_cost import ReplayCost
 from consensus.errors import OutcomeUnknown, SnapshotFailed, StorageError
 from consensus.runtime.concurrency.steps import wait_steps
 from consensus.runtime.logs import get_logger
@@ -83,6 +84,7 @@ class Serializer:
     _delivery: Delivery
     _pending: PendingFrames
     _applied_index: Callable[[], int]
+    _replay_cost: ReplayCost
     last: LastSnapshot = attrs.field(factory=LastSnapshot, init=False)
     failure: str = attrs.field(default="", init=False)
     _requested: bool = attrs.field(default=False, init=False)
@@ -111,7 +113,8 @@ class Serializer:
         """Return whether PySyncObj is to take a snapshot now.
 
         Without a request one is due after ``snapshot_entries`` commands, if the log is also larger
-        than the last snapshot: a large state is not written again after a few commands.
+        than the last snapshot: a large state is not written again after a few commands, unless
+        these are costly (see ``ReplayCost``).
         """
         if (
             self._delivery.waiting
@@ -128,6 +131,7 @@ class Serializer:
             or (commands > interval and log_bytes > self.last.bytes)
             or log_bytes > LOG_BYTES_MAX
             or self._applied_index() - self.last.log_index > LOG_ENTRIES_FACTOR * interval
+            or self._replay_cost.needs_snapshot()
         )
         if due:
             self._requested = False
@@ -136,8 +140,10 @@ class Serializer:
     def serialize(self, data: tuple[Any, LogEntry, LogEntry, Any], id: int) -> None:
         """Begin a snapshot that covers the last applied entry, ``data[1]``, with index ``id``."""
         _, last, previous, _ = data
+        self._replay_cost.begin_snapshot()
         try:
-            frozen = self._delivery.freeze()
+            with self._replay_cost.measuring():
+                frozen = self._delivery.freeze()
         except SnapshotFailed as error:
             self._fail(error)
             return
@@ -159,16 +165,17 @@ class Serializer:
     async def _write(self, header: DumpHeader, state: StateSnapshot) -> None:
         writer: DumpWriter | None = None
         try:
-            await wait_steps(state.freeze_steps())
+            await wait_steps(self._replay_cost.measured(state.freeze_steps()))
             writer = DumpWriter(self._path.with_suffix(".writing"), header)
             began = time.monotonic()
-            for chunk in state.chunks():
+            for chunk in self._replay_cost.measured(state.chunks()):
                 writer.write(chunk)
                 if time.monotonic() - began > SLICE_S:
                     await asyncio.sleep(0)
                     began = time.monotonic()
             writer.finish(self._path)
             self._set_last(header)
+            self._replay_cost.end_snapshot(self.last.bytes)
             self._state = SERIALIZER_STATE.SUCCESS
             log.info("snapshot written", index=self.last.command_index, bytes=self.last.bytes)
         except BaseException as error:

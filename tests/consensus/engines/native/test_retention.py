@@ -51,3 +51,22 @@ def test_the_option_keeps_more_of_the_log_but_never_all(tmp_path, writes_snapsho
     )
     assert 10 < more < default <= none
     assert (default < none) == writes_snapshots
+
+
+def test_frequent_snapshots_keep_an_interval_of_history(tmp_path):
+    config = DriverConfig(
+        core=CoreConfig(node_id="a"),
+        bootstrap=MEMBERS,
+        snapshot_entries=10,
+        catch_up_entries=0,
+        history_snapshots=1,
+    )
+    store = SnapshotStore(RealFileSystem(tmp_path / "s"))
+    with contextlib.closing(WriteAheadLog(RealFileSystem(tmp_path / "wal"))) as wal:
+        wal.open()
+        for index in range(1, 31):
+            store.writer(StoredMeta(SnapshotMeta(index, 1, MEMBERS), index, 0)).finish()
+            Retention(config, wal, store).prune(index, index)
+            kept = [each.command_index for each in store.readable()]
+            assert len(kept) <= 3
+            assert index < 18 or 9 <= index - min(kept) < 18
