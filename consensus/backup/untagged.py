@@ -74,6 +74,8 @@ def _untag(
             return inner
         case "bytes" | "bytearray", _:
             return {"base64": content}
+        case "Fraction", [numerator, denominator]:
+            return f"{numerator}/{denominator}"
         case "timedelta", list(parts):
             return timedelta(*parts).total_seconds()
         case "datetime" | "time", [str(local), zone, *_]:

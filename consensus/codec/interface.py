@@ -9,6 +9,7 @@ from consensus.codec.kinds.forms import Form
 from consensus.codec.kinds.levels import Level
 from consensus.codec.table.mapping import Table
 from consensus.codec.table.rows import Rows
+from consensus.runtime.releases import Release
 
 
 class Codec(Protocol):
@@ -21,6 +22,7 @@ class Codec(Protocol):
     keeps_order: bool
     owner: dict[int, Any]
 
+    def release(self) -> Release: ...
     def stored_type(self, kind: type) -> type: ...
     def form_of(self, kind: type) -> Form | None: ...
     def step_into(self, kind: type) -> str: ...

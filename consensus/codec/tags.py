@@ -9,8 +9,8 @@ import enum
 from collections import defaultdict
 from typing import Any
 
-from consensus.codec.corrections import are_corrected, release_of_values
-from consensus.codec.current import is_in_query
+from consensus.codec.corrections import release_of_values
+from consensus.codec.current import CURRENT, is_in_query
 from consensus.codec.errors import (
     InvalidValue,
     NeedsUpgrade,
@@ -21,12 +21,13 @@ from consensus.codec.kinds.conversions import (
     CONVERSIONS,
     FACTORIES,
     FIRST_FACTORIES,
+    SINCE_BY_TAG,
     own_name,
 )
 from consensus.codec.kinds.levels import Level
 from consensus.codec.table.mapping import Table
 from consensus.codec.table.view import NOT_STORABLE, TableView
-from consensus.runtime.releases import RELEASE_0_4, RELEASE_0_6
+from consensus.runtime.releases import RELEASE_0_4, RELEASE_0_6, Release
 
 
 def split(codec: Codec, value: Any) -> tuple[str, Any]:
@@ -42,7 +43,7 @@ def split(codec: Codec, value: Any) -> tuple[str, Any]:
 
 def _split(codec: Codec, value: Any, kind: type) -> tuple[str, Any]:
     if kind is defaultdict and (factory := factory_name(codec, value)) not in FIRST_FACTORIES:
-        if factory == "Table" and not _may_name_table(codec):
+        if factory == "Table" and codec.release() < RELEASE_0_4:
             if codec.exact:
                 raise NeedsUpgrade("a defaultdict of tables")
         elif factory:
@@ -57,6 +58,8 @@ def _split(codec: Codec, value: Any, kind: type) -> tuple[str, Any]:
         raise TypeError(NOT_STORABLE)
     if form is None:
         raise _unsupported(kind)
+    if form.since:
+        check_active(codec, kind, form.since)
     content = codec.attributes_of(value) if form.is_record else codec.content_of(form, value)
     if codec.level < Level.TAGGED_3 and form.is_record:
         for name in content.keys() - {records.UNSET, *models.KEYS}:
@@ -101,21 +104,28 @@ def _try_reading(codec: Codec, value: Any, tag: str, content: Any) -> None:
     codec.classes.tried.add(key)
 
 
-def _may_name_table(codec: Codec) -> bool:
-    """Return whether all members know ``Table`` as the factory of a ``defaultdict``."""
-    releases = (machine._raftyard_adapter.time.release for machine in codec.owner.values())
-    return are_corrected() and all(release >= RELEASE_0_4 for release in releases)
+def _is_active(codec: Codec, release: Release) -> bool:
+    return codec.release() >= release or is_in_query()
+
+
+def check_active(codec: Codec, kind: type, since: Release) -> None:
+    """Raise ``TypeError`` for a type until the release that has added its conversion is active."""
+    if _is_active(codec, since):
+        return
+    if CURRENT.get() is None:
+        raise NeedsUpgrade(f"an object of type {kind.__name__}")
+    raise _unsupported(kind)  # the command has this result on the members of earlier releases
 
 
 def check_known_to_all(codec: Codec, kind: type) -> None:
     """Raise the error of earlier releases for a class, until one that knows it is active."""
     kind = models.generic_origin(kind) or kind
-    if kind in codec.classes.indirect and kind not in registry.BY_TYPE and not is_in_query():
-        releases = [machine._raftyard_adapter.time.release for machine in codec.owner.values()]
-        if not codec.classes.is_known_in(min([release_of_values(), *releases]), kind):
-            if codec.classes.is_hidden_object(kind):
-                raise _unsupported(kind)
-            raise codec.classes.unknown_class(kind.__name__)
+    if kind not in codec.classes.indirect or kind in registry.BY_TYPE or is_in_query():
+        return
+    if not codec.classes.is_known_in(codec.release(), kind):
+        if codec.classes.is_hidden_object(kind):
+            raise _unsupported(kind)
+        raise codec.classes.unknown_class(kind.__name__)
 
 
 def _unsupported(kind: type) -> TypeError:
@@ -147,13 +157,17 @@ def factory_name(codec: Codec, value: defaultdict[Any, Any]) -> str:
 
 def _factory_name(codec: Codec, factory: Any) -> str:
     for name, known in FACTORIES.items():
-        if factory is known:
+        if factory is known and name not in SINCE_BY_TAG:
             return name
     # Without ``exact``, release 0.3 hashes such a dictionary as one without a stored factory.
     if factory is Table and (codec.exact or not codec.canonical):
         return "Table"
     if isinstance(factory, type) and factory in registry.BY_TYPE:
         return f"type {registry.BY_TYPE[factory].name}"
+    # Without ``exact``, earlier releases store and hash such a dictionary as a ``dict``.
+    for name, since in SINCE_BY_TAG.items() if codec.exact else ():
+        if name in FACTORIES and factory is FACTORIES[name] and _is_active(codec, since):
+            return name
     if isinstance(factory, type) and (
         records.is_value_class(factory) or codec.classes.form_of(factory)
     ):

@@ -48,7 +48,7 @@ from consensus.codec.table.rows import Rows
 from consensus.codec.writing.deep import DeepWalk, write_deep
 from consensus.codec.writing.selection import Writers
 from consensus.codec.writing.walk import CyclicRow, quote
-from consensus.runtime.releases import RELEASE_0_4
+from consensus.runtime.releases import RELEASE_0_4, Release
 
 if TYPE_CHECKING:
     from consensus.codec.table.index import TextReader
@@ -116,6 +116,11 @@ class ValueCodec:
         codec = copy.copy(self)
         codec.owner, codec.owner_time = {id(machine): machine}, time
         return codec
+
+    def release(self) -> Release:
+        """Return the oldest release that may have to read what is written now."""
+        release = release_of_values()
+        return release if self.owner_time is None else min(release, self.owner_time.release)
 
     def for_rows(self) -> ValueCodec:
         """Return the codec for the rows of tables, whose texts are also hashed."""
@@ -266,7 +271,8 @@ class ValueCodec:
             kind = self.stored_type(type(content[name]))
             if kind in SCALARS or kind is list:
                 continue
-            if self.form_of(kind) is None or self.classes.is_hidden_object(kind):
+            form = self.form_of(kind)
+            if form is None or form.since or self.classes.is_hidden_object(kind):
                 del content[name]  # it is computed again
         if (
             self.keeps_order
@@ -282,8 +288,9 @@ class ValueCodec:
         content = form.content_of(value)
         if form.family not in ("copy", "error"):
             return content
-        if self.canonical or not (release_of_values() >= RELEASE_0_4 or is_in_query()):
-            with_corrections = release_of_values() >= RELEASE_0_4 and self is self.classes.row_codec
+        is_corrected = release_of_values() >= RELEASE_0_4
+        if self.canonical or not (is_corrected or is_in_query()):
+            with_corrections = is_corrected and self is self.classes.row_codec
             return protocol.sorted_content(value, content, with_corrections)
         return content
 

@@ -110,8 +110,7 @@ class Operator(contextlib.ExitStack):
 
 
 def stores_a_value_that_cannot_be_saved(operator):
-    operator.changes += [before_classes("from fractions import Fraction")]
-    operator.changes += [in_each_sale("self.share = Fraction(1, number + 1)")]
+    operator.changes += [in_each_sale("self.share = complex(1, number + 1)")]
     operator.load.expects_unstorable = True
     operator.deploy(operator.release(2))
     advice = operator.advice("state-unstorable")
@@ -119,7 +118,7 @@ def stores_a_value_that_cannot_be_saved(operator):
     label = printed_label(advice)
 
     operator.changes += [before_classes("from consensus import register_type")]
-    operator.changes += [before_classes("register_type(Fraction, str, Fraction)")]
+    operator.changes += [before_classes("register_type(complex, str, complex)")]
     refusal = operator.deploy(operator.release(2), code=1)
     assert (printed_label(refusal), "--force" in refusal) == (label, False)
     assert "as source_label does" in operator.deploy(operator.release(2, label=label))

@@ -8,11 +8,13 @@ from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Callable
 from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
+from fractions import Fraction
 from pathlib import Path, PosixPath, PurePosixPath, PureWindowsPath
 from typing import Any, Final, NamedTuple
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
+from consensus.runtime.releases import RELEASE_0_8, Release
 from consensus.runtime.zones import decode_zone
 
 ZONE_NAME: Final = "$zone"
@@ -27,14 +29,22 @@ FACTORIES: Final[dict[str, Any]] = {
         for kind in (bool, bytes, bytearray, tuple, frozenset, OrderedDict, defaultdict, timedelta)
     },
     "None": None,
+    "Fraction": Fraction,
 }
 
 
 class Conversion(NamedTuple):
-    """Turns a value into its content, which consists of other types, and back."""
+    """Turns a value into its content, which consists of other types, and back.
+
+    Args:
+        since: the release that has added the type. Members write the type once that release is
+            active. Programs of earlier releases may have registered the type, so a registration
+            takes precedence. None is only for the types of release 0.7, which refuse one.
+    """
 
     content_of: Callable[[Any], Any]
     value_of: Callable[[Any], Any]
+    since: Release | None = None
 
 
 def own_name(zone: Any) -> str | None:
@@ -118,6 +128,11 @@ def _ipv6_text(address: ipaddress.IPv6Address) -> str:
     return address.packed.hex(":", 2) + (f"%{address.scope_id}" if address.scope_id else "")
 
 
+def _fraction_of(parts: list[int]) -> Fraction:
+    numerator, denominator = parts  # alone, a text such as "1e999999999" would take hours
+    return Fraction(numerator, denominator)
+
+
 FIRST_CONVERSIONS: Final[dict[type, Conversion]] = {
     tuple: Conversion(list, tuple),
     set: _set_conversion(set),
@@ -168,4 +183,10 @@ CONVERSIONS: Final[dict[type, Conversion]] = {
     ipaddress.IPv6Interface: Conversion(
         lambda value: f"{_ipv6_text(value)}/{value.network.prefixlen}", ipaddress.IPv6Interface
     ),
+    Fraction: Conversion(
+        lambda value: [value.numerator, value.denominator], _fraction_of, since=RELEASE_0_8
+    ),
+}
+SINCE_BY_TAG: Final[dict[str, Release]] = {
+    kind.__name__: each.since for kind, each in CONVERSIONS.items() if each.since
 }

@@ -17,7 +17,8 @@ from typing import Any, Final, NamedTuple
 
 from consensus.codec.kinds import models, protocol, records
 from consensus.codec.kinds.conversions import CONVERSIONS, is_fixed_zone
-from consensus.codec.kinds.levels import Level
+from consensus.codec.kinds.levels import Level, level_of_tag
+from consensus.runtime.releases import Release
 
 
 class Form(NamedTuple):
@@ -37,6 +38,8 @@ class Form(NamedTuple):
     """What a member must read to know the form."""
     older: Form | None = None
     """The form that is written while a member does not."""
+    since: Release | None = None
+    """See ``Conversion``. Each writer of such a form calls ``tags.check_active``."""
 
 
 def record_form(kind: type, family: str, name: str = "") -> Form:
@@ -95,13 +98,19 @@ BY_TAG: Final[dict[str, Callable[[Any], Any]]] = {
 """The functions that read the tags without a class name."""
 
 
+def _converted_form(kind: type) -> Form:
+    content_of, value_of, since = CONVERSIONS[kind]
+    level = max(level_of_tag(kind.__name__), Level.TAGGED_2)
+    return Form(content_of, value_of, kind.__name__, level=level, since=since)
+
+
 def _standard_form(kind: type) -> Form | None:
     if kind in CONVERSIONS:
-        return Form(*CONVERSIONS[kind], kind.__name__)
+        return _converted_form(kind)
     if kind in _THIRD_FORMS:
         return _THIRD_FORMS[kind]
     if is_fixed_zone(kind):
-        return Form(*CONVERSIONS[timezone], "timezone")
+        return _converted_form(timezone)
     if kind is WindowsPath:  # the reader of this tag creates the ``Path`` of its own system
         return Form(WindowsPath.as_posix, Path, "PosixPath")
     if issubclass(kind, enum.Enum):

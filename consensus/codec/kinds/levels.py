@@ -6,7 +6,8 @@ import enum
 import re
 from typing import Final
 
-from consensus.codec.kinds.conversions import FIRST_CONVERSIONS, ZONE_NAME
+from consensus.codec.kinds.conversions import FIRST_CONVERSIONS, SINCE_BY_TAG, ZONE_NAME
+from consensus.runtime.releases import Release
 
 
 class Level(enum.IntEnum):
@@ -19,7 +20,10 @@ class Level(enum.IntEnum):
     TAGGED_2 = 2
     """Also shared objects, models, paths, addresses and registered types."""
     TAGGED_3 = 3
-    """Also ordinary objects, exceptions, objects inside themselves, columns and tables."""
+    """Also ordinary objects, exceptions, objects inside themselves, columns and tables.
+
+    Each conversion with a ``since`` is of this level, so a codec of level 2 never writes it.
+    """
     NEWEST = TAGGED_3
 
 
@@ -29,7 +33,7 @@ TRAILERS: Final = ("", '\n"tagged values 1"', '\n"tagged values 2"', '\n"tagged 
 _FIRST_TAGS: Final = frozenset({"class", *(kind.__name__ for kind in FIRST_CONVERSIONS)})
 _THIRD_TAGS: Final = frozenset(
     {"object", "copy", "error", "Pattern", "Random", "empty", "joined", "columns", "table"}
-)
+).union(SINCE_BY_TAG)
 TAG: Final = re.compile(r'\{"\$":"([^"]*)","\$":')
 
 
@@ -45,3 +49,12 @@ def level_of(text: str) -> Level:
     """Return the level that a text needs. It must have been written by a ``ValueCodec``."""
     level = max(map(level_of_tag, set(TAG.findall(text))), default=Level.PLAIN)
     return Level.TAGGED_2 if level is Level.TAGGED_1 and f',{{"{ZONE_NAME}":' in text else level
+
+
+def unknown_type_in(data: bytes, release: Release) -> str:
+    """Return the name of a type in a call that a later release has added, or ""."""
+    for name, since in SINCE_BY_TAG.items():
+        as_value, as_factory = f'{{"$":"{name}","$":', f'{{"$":"factory","$":["{name}",'
+        if since > release and (as_value.encode() in data or as_factory.encode() in data):
+            return name
+    return ""

@@ -58,9 +58,10 @@ def register_type(
     Call it in the machine's module, so that all members and clients run it::
 
         register_type(SortedDict)   # stored as ``copy.copy`` would copy it
-        register_type(Fraction, str, Fraction)
+        register_type(Version, str, Version)
 
-    Classes that the machine's module defines need no registration.
+    Classes that the machine's module defines need no registration. A registration stays in force
+    when a later release supports the class itself, so stored values keep their format.
 
     Args:
         kind: the class. Subclasses are registered separately.
@@ -74,7 +75,8 @@ def register_type(
     if not isinstance(kind, type):
         raise TypeError(f"register_type expects a class, not a {type(kind).__name__}")
     name = name or kind.__name__
-    if kind in CONVERSIONS or kind in (bool, float, str, list, type(None), Table):
+    has_fixed_conversion = kind in CONVERSIONS and CONVERSIONS[kind].since is None
+    if has_fixed_conversion or kind in (bool, float, str, list, type(None), Table):
         raise TypeError(f"{kind.__name__} is supported without registration")
     if not re.fullmatch(r"[\w.\[\]-]+", name):
         raise TypeError(f"the name {name!r} must consist of letters, digits, '_', '-' and '.'")

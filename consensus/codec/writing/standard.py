@@ -118,8 +118,11 @@ def conversion_writer(kind: type, form: Form) -> Writer:
     content_of = form.content_of
     is_mutable = has_identity(kind, form)
     is_readable = kind in _ALWAYS_READABLE
+    since = form.since
 
     def write(value: Any, walk: Walk) -> str:
+        if since:
+            tags.check_active(walk.codec, kind, since)
         if is_mutable:
             walk.note_mutable(value)
         earlier_parts = len(walk.unproven)

@@ -20,6 +20,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
+from fractions import Fraction
 from pathlib import Path, PurePosixPath
 from typing import Any, Final
 from uuid import UUID
@@ -63,6 +64,12 @@ def _decimal(value: str | float) -> Decimal:
     return number
 
 
+def _fraction(value: str | float) -> Fraction:
+    if "e" in str(value).lower():  # a large exponent would take hours
+        raise ValueError('write it without an exponent, as "1/3" or "0.25"')
+    return Fraction(_decimal(value) if type(value) is float else value)
+
+
 def _literal(text: str) -> Any:
     """Return the value of a word that JSON lacks, such as ``True`` or ``.5``; else the text."""
     if text.lower() in _WORDS:
@@ -89,6 +96,7 @@ _SCALARS: Final[dict[Any, tuple[tuple[type, ...], Callable[[Any], Any]]]] = {
     **{kind: ((str,), kind) for kind in _FROM_TEXT},
     float: ((float, int), lambda value: value),
     Decimal: ((str, int, float), _decimal),
+    Fraction: ((str, int, float), _fraction),
     date: ((str,), iso_times.parse_date),
     time: ((str,), iso_times.parse_time),
     datetime: ((str,), iso_times.parse_datetime),

@@ -251,9 +251,13 @@ class MethodTable:
         self.dropped = _dropped_names(machine)
         classes = ClassTable(machine)
         self.codec = ValueCodec(classes)
+        """For logged calls, results, events, and the state of a class without overrides."""
         self._strict_codec = ValueCodec(classes, strict=True)
+        """For received calls, which are refused if a record has an unknown field."""
         self.compatible_codec = ValueCodec(classes, exact=False)
+        """For the state of a class whose own ``restore`` parses the snapshot."""
         self.lenient_codec = ValueCodec(classes, exact=False, keeps_supported=True)
+        """For the state of a class with its own ``load_state``."""
         self._json_only = json_only
         self._machine = machine.__name__
         self._methods = {

@@ -7,7 +7,6 @@ import threading
 import time
 from array import array
 from collections.abc import Collection
-from fractions import Fraction
 from typing import Any, NamedTuple
 
 from consensus import ConfigError, MethodMachine, command, context, migration, query, source_label
@@ -175,7 +174,7 @@ def _notes_class(defect: Defect) -> type:
         elif defect is Defect.UNSTORABLE:
 
             def note(self, item: int) -> Any:
-                return Fraction(item) if item in RARE_ITEMS else item
+                return complex(item) if item in RARE_ITEMS else item
 
         elif defect is Defect.HALTS:
 

@@ -1,8 +1,9 @@
 """Decides whether a command may be logged now.
 
 A command is refused if the program of some member could not apply it, unless that program cannot
-load the group's state either. A command waits while a machine still needs setup commands, such as
-schema migrations, and during a switch.
+load the group's state either, or if an argument has a type of a release that is not active. A
+command waits while a machine still needs setup commands, such as schema migrations, and during a
+switch.
 """
 
 from __future__ import annotations
@@ -11,9 +12,9 @@ import asyncio
 import contextlib
 import time
 from collections.abc import Awaitable, Callable, Iterator, Sequence
-from functools import partial
 from typing import Any, Final
 
+from consensus.codec.kinds.levels import unknown_type_in
 from consensus.engine import Engine
 from consensus.errors import (
     ConsensusError,
@@ -102,7 +103,8 @@ class Admission:
         if self._awaits_founders and (self._router.used or not self._activation.lacks_releases()):
             self._awaits_founders = False
         must_wait = self.needs_setup or self._awaits_founders or not self._gate.is_settled
-        self.admits_all = self._exchange.uniform and not must_wait
+        is_uniform = self._exchange.uniform and not self._activation.obstacles()
+        self.admits_all = is_uniform and not must_wait
 
     async def _wait_for_founders(self) -> None:
         """Let a new group activate its release with its first command, if all founders run."""
@@ -122,7 +124,11 @@ class Admission:
                 return dict.fromkeys(range(len(commands)), refusal), timeout_s
             timeout_s = max(timeout_s, RETRY_S)
         is_large = sum(map(len, commands)) > LARGE_BYTES
-        refusals = partial(outside_loop, is_large, self._refusals, commands)
+
+        async def refusals() -> dict[int, ConsensusError]:
+            found = await outside_loop(is_large, self._refusals, commands)
+            return found | self._refusals_of_types(commands)
+
         refused = await refusals()
         exchange, began_s = self._exchange, time.monotonic()
         if refused or not (exchange.known.is_set() or self._engine.status().leader is None):
@@ -179,6 +185,20 @@ class Admission:
             except InvalidCommand as error:
                 refused[place] = error
         return refused
+
+    def _refusals_of_types(self, commands: Sequence[bytes]) -> dict[int, ConsensusError]:
+        """Refuse the arguments that a member of an earlier release could not decode."""
+        if not self._activation.is_pending:
+            return {}
+        release = self._activation.next_release()
+        return {
+            place: InvalidCommand(
+                f"the call was not logged, because a {name} needs the activation of a later "
+                "release of Raftyard. Call it when all members are upgraded and running"
+            )
+            for place, command in enumerate(commands)
+            if (name := unknown_type_in(command, release))
+        }
 
     def _must_halt(self, report: MemberReport) -> bool:
         """Return whether a member lacks a machine or a version that the group's state needs.

@@ -1,0 +1,107 @@
+"""A program with fractions, which release 0.8 has learned. It runs with each release from 0.7 on.
+
+With the variable ``REGISTER`` it registers the class itself. Its arguments are one of:
+
+- ``apply MINOR``: print what some commands do in a group whose active release is 0.MINOR;
+- ``read FILE``: print the state in a snapshot;
+- ``serve DIRECTORY OWN MEMBERS...``: run a member, and print the value of each line of input.
+"""
+
+import dataclasses
+import functools
+import os
+import sys
+from collections import defaultdict
+from fractions import Fraction
+from pathlib import Path
+
+from consensus import MethodMachine, Replica, Table, command, context, query, register_type
+from consensus.machines.calls.encoding import Call
+from consensus.types import Entry
+
+if os.environ.get("REGISTER"):
+    register_type(Fraction, str, Fraction)
+
+
+@dataclasses.dataclass
+class Stake:
+    share: object
+
+    @functools.cached_property
+    def half(self):
+        return Fraction(1, 2)
+
+
+class Shares(MethodMachine, atomic=True):
+    def __init__(self):
+        self.rows = Table()
+        self.kept = []
+
+    @command
+    def put(self, key: str, share=Fraction(1, 7)) -> None:
+        self.rows[key] = Stake(share)
+
+    @command
+    def keep(self, share) -> None:
+        self.kept += [share, share]
+
+    @command
+    def third(self):
+        return Fraction(1, 3)
+
+    @command
+    def announce(self) -> None:
+        context.emit(Fraction(1, 3))
+
+    @command
+    def postpone(self) -> None:
+        context.schedule(self.put, "later", Fraction(1, 3), after=3600)
+
+    @command
+    def count(self) -> None:
+        self.rows["counts"] = defaultdict(Fraction)
+
+    @command
+    def cache(self) -> float:
+        self.kept.append(stake := Stake(1))
+        return float(stake.half)
+
+    @query
+    def shares(self):
+        return [row.share for row in self.rows.values() if type(row) is Stake]
+
+
+def apply(minor):
+    shares = Shares()
+    shares._raftyard_adapter.time.release = (0, int(minor))
+    for index, method in enumerate(["put", "third", "announce", "postpone", "count", "cache"], 1):
+        call = Call(method, {"key": "a"} if method == "put" else {}, encode_result=True)
+        logged = shares.prepare_command(call.encode(None))
+        result = shares.apply(Entry(1, index, 0, logged))
+        print(method, logged.decode(), result.get("failed", result))
+    if os.environ.get("REGISTER") or minor != "7":
+        shares.apply(Entry(1, 7, 0, Shares.encode("keep", share=Fraction(-2, 3))))
+    print(shares.state_hash().hex())
+    print(b"".join(shares.snapshot().chunks()).decode())
+
+
+def read(path):
+    (shares := Shares()).restore(Path(path).read_bytes().strip())
+    print(shares.state_hash().hex())
+    print(dict(shares.rows), shares.kept)
+
+
+def serve(directory, own, *members):
+    replica = Replica(own, list(members), directory, snapshot_entries=4)
+    shares = replica.replicate(Shares())
+    with replica:
+        for line in sys.stdin:
+            try:
+                answer = eval(line, {"replica": replica, "shares": shares, "Fraction": Fraction})
+            except Exception as error:
+                answer = error
+            print(repr(answer), flush=True)
+
+
+if __name__ == "__main__":
+    globals()[sys.argv[1]](*sys.argv[2:])

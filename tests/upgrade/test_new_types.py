@@ -1,0 +1,127 @@
+"""A type that a release has added waits for the activation, and a registration stays in force.
+
+``fractions-1.txt`` is the snapshot that ``fractions_program apply 8`` prints, and
+``fractions-registered-1.txt`` the one that release 0.7 prints with ``REGISTER``.
+"""
+
+import contextlib
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from consensus.launcher.ports import free_addresses
+from tests.upgrade.outputs import output_of
+from tests.upgrade.releases import PRESENT, RELEASE_0_7, released
+from tests.waiting import wait_until_sync
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+
+PROGRAM = Path(__file__).with_name("fractions_program.py")
+STORED = Path(__file__).with_name("stored")
+
+
+def run(release, *arguments, register=""):
+    return output_of(
+        release, "-m", "tests.upgrade.fractions_program", *arguments, REGISTER=register
+    )
+
+
+def test_commands_have_the_results_of_the_active_release():
+    before = run(released(RELEASE_0_7), "apply", "7")
+    assert before.count("an object of type Fraction cannot be replicated") == 4
+    assert run(PRESENT, "apply", "7") == before
+    after = run(PRESENT, "apply", "8")
+    assert "Error" not in after
+    assert after.endswith((STORED / "fractions-1.txt").read_text())
+
+
+def test_a_registration_has_the_same_effect_in_all_releases():
+    before = run(released(RELEASE_0_7), "apply", "7", register="yes")
+    assert before.endswith((STORED / "fractions-registered-1.txt").read_text())
+    assert run(PRESENT, "apply", "7", register="yes") == before
+    assert run(PRESENT, "apply", "8", register="yes") == before
+
+
+@pytest.mark.parametrize(
+    ("name", "register", "digest"),
+    [
+        ("fractions-1.txt", "", "a77d4896fa4c813b"),
+        ("fractions-registered-1.txt", "yes", "e9df192148846e60"),
+    ],
+)
+def test_stored_fractions_are_read_and_keep_their_hashes(name, register, digest):
+    found, state = run(PRESENT, "read", STORED / name, register=register).splitlines()
+    assert found[:16] == digest
+    assert state == (
+        "{'a': Stake(share=Fraction(1, 7)), "
+        "'counts': defaultdict(<class 'fractions.Fraction'>, {})} "
+        "[Stake(share=1), Fraction(-2, 3), Fraction(-2, 3)]"
+    )
+
+
+class Group(contextlib.ExitStack):
+    """Three members, each in a process of any release."""
+
+    def __init__(self, directory, register=""):
+        super().__init__()
+        self._directory = directory
+        self._register = register
+        self._addresses = free_addresses(3)
+        self._members = {}
+
+    def start(self, number, release):
+        if former := self._members.get(number):
+            former.communicate(timeout=60)
+        directory, own = self._directory / str(number), self._addresses[number]
+        process = subprocess.Popen(
+            [sys.executable, PROGRAM, "serve", directory, own, *self._addresses],
+            env={**os.environ, "PYTHONPATH": str(release.tree), "REGISTER": self._register},
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            text=True,
+        )
+        self._members[number] = self.enter_context(process)
+        self.callback(process.kill)
+
+    def ask(self, number, expression):
+        print(expression, file=self._members[number].stdin, flush=True)
+        return self._members[number].stdout.readline().strip()
+
+    def wait_for(self, number, expression, answer):
+        wait_until_sync(lambda: answer in self.ask(number, expression), 90)
+
+
+def test_an_argument_is_not_logged_before_the_last_member_is_upgraded(tmp_path):
+    with Group(tmp_path) as group:
+        for number, release in enumerate([released(RELEASE_0_7), PRESENT, PRESENT]):
+            group.start(number, release)
+        for number in range(3):
+            group.wait_for(number, "shares.put('a', 1)", "None")
+        assert "needs the activation" in group.ask(1, "shares.put('b', Fraction(1, 3))")
+        assert "cannot be replicated" in group.ask(1, "shares.put('b')")
+        group.wait_for(0, "shares.shares()", "[1]")
+        group.start(0, PRESENT)
+        group.wait_for(1, "shares.put('b', Fraction(1, 3))", "None")
+        group.wait_for(0, "shares.shares()", "[1, Fraction(1, 3)]")
+
+
+def test_a_program_with_a_registration_is_upgraded_member_by_member(tmp_path):
+    with Group(tmp_path, register="yes") as group:
+        expected = []
+
+        def write_and_read():
+            for number in range(3):
+                expected.append(share := f"Fraction(1, {len(expected) + 2})")
+                group.wait_for(number, f"shares.put('{len(expected):02}', {share})", "None")
+            for number in range(3):
+                group.wait_for(number, "shares.shares()", f"[{', '.join(expected)}]")
+
+        for number in range(3):
+            group.start(number, released(RELEASE_0_7))
+        for number in range(3):
+            write_and_read()
+            group.start(number, PRESENT)
+        write_and_read()
