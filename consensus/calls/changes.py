@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from consensus.calls.links import TimedPoll, result_digest
+from consensus.calls.links import ANY_INDEX, ResultCursor, TimedPoll, result_digest
 from consensus.calls.options import CallOptions
 from consensus.calls.proxies import channel_of
 from consensus.machines.method_machine import MethodMachine
@@ -32,8 +32,8 @@ class ResultChange:
         self._table = self._channel.machine._raftyard_methods
         self._known = known
         request = self._channel.watched_request(getattr(proxy, query)._method, arguments)
-        # With these bounds of the index, the member runs the query at once.
-        cursor = [-1, 0, result_digest(encoded_result(known, self._table.codec))]
+        digest = result_digest(encoded_result(known, self._table.codec))
+        cursor = list(ResultCursor(ANY_INDEX, digest=digest))
         self._poll = TimedPoll("query", cursor=cursor, waits=True, request=request)
 
     def wait(self, timeout_s: float) -> Any:

@@ -6,7 +6,7 @@ import abc
 import asyncio
 import hashlib
 from collections.abc import Collection, Sequence
-from typing import TYPE_CHECKING, Any, Literal, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple
 
 from consensus.errors import Unsupported
 from consensus.machines.calls.prefixes import prefix_of
@@ -49,6 +49,24 @@ class TimedPoll(Poll):
 
 PollResult = tuple[list[Any], Any]
 """Items and the next cursor, as JSON values."""
+
+
+class ResultCursor(NamedTuple):
+    """The cursor of a watched query. It is sent as a list.
+
+    Args:
+        index_min: the last result includes the commands up to this index. With ``ANY_INDEX``, the
+            member repeats the query without waiting for a change.
+        index_max: the last result includes no command after this index.
+        digest: see ``result_digest``.
+    """
+
+    index_min: int = 0
+    index_max: int = 0
+    digest: str = ""
+
+
+ANY_INDEX: Final = -1
 
 
 def result_digest(result: Any) -> str:

@@ -14,14 +14,14 @@ import math
 import time
 from collections import defaultdict
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import attrs
 
-from consensus.calls.links import Poll, PollResult, result_digest
+from consensus.calls.links import ANY_INDEX, Poll, PollResult, ResultCursor, result_digest
 from consensus.calls.member.wakeups import Line, Signals, rule_of
 from consensus.calls.retries import ATTEMPT_S_MAX
-from consensus.calls.wakeups import SIGNALLED
+from consensus.calls.wakeups import SIGNALLED, SignalKey
 from consensus.errors import EventsCompacted, Halted, Stopped
 from consensus.group.events import requests as consumers
 from consensus.group.node import Node
@@ -36,6 +36,15 @@ ANSWER_S: Final = 0.0002
 CHEAP_S: Final = 0.002
 """Queries up to this time are of cost class 0. Each further class takes four times as long."""
 COSTS_MAX: Final = 10_000
+PAUSE_S_MIN: Final = 0.005
+"""A watch skips a shorter pause. Its time still counts for the next watch of the queue."""
+
+
+class _Answer(NamedTuple):
+    """The result of a watched query."""
+
+    result: Any
+    cursor: ResultCursor
 
 
 @attrs.define
@@ -66,7 +75,8 @@ class Polls:
             node.group.check_can_catch_up()
             await node.read_index(timeout_s)
         if poll.kind == "query":
-            return await self._changed_result(node, poll, timeout_s)
+            answer = await self._changed_result(node, poll, timeout_s)
+            return [answer.result], list(answer.cursor)
         if poll.kind == "events":
             node.check_state()
             return await _next_events(node, poll, timeout_s)
@@ -75,58 +85,79 @@ class Polls:
             return await _answer_consumer(node, poll), "consumer"
         return await _changed_status(node, poll)
 
-    async def _changed_result(self, node: Node, poll: Poll, timeout_s: float) -> PollResult:
-        """The cursor has a lower and an upper bound of the last result's index, and its digest."""
-        request = poll.addressed_request()
-        before, after, seen = poll.cursor or (0, 0, "")
+    async def _changed_result(self, node: Node, poll: Poll, timeout_s: float) -> _Answer:
+        """Wait in the way that the machine declares for the query; see ``calls.wakeups``."""
+        last = ResultCursor(*poll.cursor or ())
         # The last result may come from a member that was ahead of this one, or from a part of a
         # batch. If the whole group is behind that result, the group was restored from a backup.
-        if node.status().applied_index < after:
-            if node.visible_index() >= after:
-                await node.wait_applied(after)
-            elif await node.read_index(timeout_s) < after:
-                before = -1
-        if poll.waits and (found := rule_of(node, poll.machine, poll.request)):
-            if found[0] != SIGNALLED:
-                return await self._result_in_line(node, poll.machine, request)
-            with self._signals.listen(node, poll.machine, found[1]) as woken:
-                while (answer := await _run_query(node, request))[1][2] == seen:
-                    await woken.wait()
-                    woken.clear()
-                return answer
+        if node.status().applied_index < last.index_max:
+            if node.visible_index() >= last.index_max:
+                await node.wait_applied(last.index_max)
+            elif await node.read_index(timeout_s) < last.index_max:
+                last = last._replace(index_min=ANY_INDEX)
+        rule = rule_of(node, poll.machine, poll.request) if poll.waits else None
+        if rule is None:
+            return await self._result_after_change(node, poll, last)
+        if rule.kind == SIGNALLED:
+            return await self._result_after_signal(node, poll, last, rule.key)
+        return await self._result_in_line(node, poll)
+
+    async def _result_after_change(self, node: Node, poll: Poll, last: ResultCursor) -> _Answer:
+        """Repeat the query after each change of its machine, within the time for watches."""
+        request = poll.addressed_request()
+        index = last.index_min
         while True:
             if poll.waits:
-                await node.group.wait_changed(poll.machine, before)
+                await node.group.wait_changed(poll.machine, index)
                 await self._wait_for_turn(poll.machine, request)
             await node.queries.wait_open()
             began_s = _cpu_s(node)
             with WatchedQuery() as watched:
                 answer = await _run_query(node, request)
-            before, _, digest = answer[1]
-            cost_s = _cpu_s(node) - began_s + (ANSWER_S if digest != seen else 0)
+            index = answer.cursor.index_min
+            has_changed = answer.cursor.digest != last.digest
+            cost_s = _cpu_s(node) - began_s + (ANSWER_S if has_changed else 0)
             cost_class = self._classify(request, cost_s)
             if poll.waits:
                 self._charge(self._queues[poll.machine, cost_class], cost_s)
-            if digest != seen:
+            if has_changed:
                 return answer
-            if poll.waits and node.visible_index() == before:
-                await watched.sleep(partial(node.group.wait_changed, poll.machine), before)
+            if poll.waits and node.visible_index() == index:
+                await watched.sleep(partial(node.group.wait_changed, poll.machine), index)
 
-    async def _result_in_line(self, node: Node, machine: str, request: bytes) -> PollResult:
-        line = self._lines[machine]
+    async def _result_after_signal(
+        self, node: Node, poll: Poll, last: ResultCursor, key: SignalKey
+    ) -> _Answer:
+        """Repeat the query after each signal with its arguments."""
+        request = poll.addressed_request()
+        with self._signals.listen(node, poll.machine, key) as woken:
+            while True:
+                answer = await _run_query(node, request)
+                if answer.cursor.digest != last.digest:
+                    return answer
+                await woken.wait()
+                woken.clear()
+
+    async def _result_in_line(self, node: Node, poll: Poll) -> _Answer:
+        """Wait behind the earlier watches of the machine, and then for a free item."""
+        request = poll.addressed_request()
+        line = self._lines[poll.machine]
         async with line.turn:
             while True:
-                (result,), (before, _, _) = answer = await _run_query(node, request)
-                if type(result) is not EncodedResult or line.admits(*json.loads(*result.values())):
+                answer = await _run_query(node, request)
+                if type(answer.result) is not EncodedResult:  # the query has failed
+                    return answer
+                claims, free = json.loads(answer.result.text)
+                if line.admits(claims, free):
                     return answer
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(line.left_s()):
-                        await node.group.wait_changed(machine, before)
+                        await node.group.wait_changed(poll.machine, answer.cursor.index_min)
 
     async def _wait_for_turn(self, machine: str, request: bytes) -> None:
         queue = self._queues[machine, self._cost_classes.get(hash(request), 0)]
         async with queue.turn:
-            if (pause_s := queue.next_query_s - time.monotonic()) > 0.005:
+            if (pause_s := queue.next_query_s - time.monotonic()) > PAUSE_S_MIN:
                 await asyncio.sleep(pause_s)
 
     def _classify(self, request: bytes, cost_s: float) -> int:
@@ -149,10 +180,10 @@ def _cpu_s(node: Node) -> float:
     return time.thread_time() + node.queries.watched_cpu_s
 
 
-async def _run_query(node: Node, request: bytes) -> PollResult:
-    before = node.group.machine.applied_index
+async def _run_query(node: Node, request: bytes) -> _Answer:
+    index_min = node.group.machine.applied_index
     result = await node.query(request, Consistency.SERIALIZABLE, ATTEMPT_S_MAX)
-    return [result], [before, node.visible_index(), result_digest(result)]
+    return _Answer(result, ResultCursor(index_min, node.visible_index(), result_digest(result)))
 
 
 async def _answer_consumer(node: Node, poll: Poll) -> list[Any]:
@@ -182,7 +213,9 @@ async def _next_events(node: Node, poll: Poll, timeout_s: float) -> PollResult:
     index, limit = node.group.machine.applied_index, consumers.EVENTS_PER_POLL
     while not (events := node.group.events(poll.machine, after, limit)) and poll.waits:
         index = await node.group.wait_changed(poll.machine, index)
-    return events, events[-1][0] if events else after
+    if events:
+        after, *_ = events[-1]
+    return events, after
 
 
 async def _changed_status(node: Node, poll: Poll) -> PollResult:

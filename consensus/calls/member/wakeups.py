@@ -7,7 +7,7 @@ import contextlib
 import time
 from collections.abc import Iterator
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import attrs
 
@@ -21,16 +21,24 @@ CLAIM_S: Final = 1.0
 """Seconds that an answered watcher has to claim its item before further watchers are answered."""
 
 
-def rule_of(node: Node, name: str, request: bytes) -> tuple[str, SignalKey] | None:
-    """Return the rule that a machine declares for a query, and the key of its signals."""
+class WakeupRule(NamedTuple):
+    """``SIGNALLED`` or ``IN_LINE``, and the key of the query's signals."""
+
+    kind: str
+    key: SignalKey
+
+
+def rule_of(node: Node, name: str, request: bytes) -> WakeupRule | None:
+    """Return the rule that a machine declares for a query."""
     machine: Any = node.machine
     if isinstance(machine, MachineSet):
         machine = machine.machines.get(name or machine.router.default())
     if rules := getattr(type(machine), "_raftyard_wakeups", None):
         with contextlib.suppress(InvalidCommand, KeyError):
             call = decode_call(request)
-            rule, names = rules[call.method]
-            return rule, (id(machine), tuple(str(call.arguments[each]) for each in names))
+            kind, names = rules[call.method]
+            arguments = tuple(str(call.arguments[each]) for each in names)
+            return WakeupRule(kind, (id(machine), arguments))
     return None
 
 
