@@ -348,7 +348,7 @@ class Runner:
             self.link.node = node
         gate = node.group.gate
         if (data := node.engine.data_directory) is not None:
-            gate.expect_trials()
+            gate.trials.expect()
         try:
             await node.start()
             if not node.is_halted():

@@ -11,6 +11,7 @@ A program has a *label*, and the label of the group is replicated state::
 | ``gate`` | applies the rules to the entries, calls and snapshots of one member |
 | ``coordinator`` | saves the state, proposes the steps, and moves the leadership |
 | ``requests`` | an operator's Begin and Abort |
+| ``trials`` | has the outcome of the member's last trial |
 | ``kept_backup`` | keeps the state of Begin until the group takes commands again |
 | ``layouts`` | hashes the names that a program stores |
 | ``levels`` | reads how far the machines have been migrated |

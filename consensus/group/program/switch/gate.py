@@ -12,7 +12,7 @@ import contextlib
 from collections.abc import Callable, Iterable, Sequence
 from itertools import repeat
 from operator import attrgetter
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from consensus.errors import ReadFailed, StateUnavailable, StorageError, SwitchUnderWay
 from consensus.group.program.switch import entries as formats
@@ -26,6 +26,7 @@ from consensus.group.program.switch.rules import (
     SwitchStep,
     Trial,
 )
+from consensus.group.program.switch.trials import Trials
 from consensus.group.program.versions.activation import HEADER_KIND
 from consensus.group.reports.table import ReportTable
 from consensus.group.service import Service
@@ -53,6 +54,14 @@ class OtherProgram(Exception):
 
     def __init__(self, state: SwitchState) -> None:
         self.state = state
+
+
+class WayBack(NamedTuple):
+    """A kept backup, the label of its program, and whether only a restore can go back to that."""
+
+    path: str = ""
+    label: str = ""
+    needs_restore: bool = False
 
 
 class SwitchSection:
@@ -131,19 +140,14 @@ class ProgramGate(Service):
         """The state in the snapshot that was loaded last."""
         self.migrate_index = 0
         """The index of the last Migrate or Adopt since that snapshot, or 0."""
-        self._has_trials = False
-        """Whether the member's host tries migrations. Without that, no trial delays Migrate."""
+        self.trials = Trials(self._update)
+        self.way_back: Callable[[], WayBack] = WayBack
+        """``KeptBackup`` assigns it, and calls ``publish`` when the result changes."""
         self.stall: Problem | None = None
         """Why this member, as the leader, cannot commit."""
-        self._tried = SwitchState(), Trial.NONE
-        """The Begin of the last trial, and its outcome, which counts for no other Begin."""
-        self._trial_cause = ""
-        """Why that trial has failed or was omitted; empty otherwise."""
         self._opened_ms = 0
         """The group's time when commands began to wait. 0 without a switch, and after a restore
         until ``note_time``."""
-        self._backup = "", "", False
-        """The path and the label of the kept backup, and whether only a restore can go back."""
         self.label = ""
         """The program's label if it is enforced. It and ``_header`` are set by ``open``."""
         self._header = b""
@@ -196,12 +200,13 @@ class ProgramGate(Service):
         if self.is_enforced:
             self.is_current = self._has_machines and rules.may_save(self.label, state)
             self.is_settled = self.is_current and not (state.is_open or self._is_blocked)
-        self._publish()
+        self.publish()
         for listener in self.listeners.copy():
             listener()
         self.wake()
 
-    def _publish(self) -> None:
+    def publish(self) -> None:
+        """Put ``progress`` into this member's report. Unlike ``_update``, it calls no listener."""
         self._reports.own["switch"] = self.progress
         self._reports.own["version"] += 1
 
@@ -228,7 +233,7 @@ class ProgramGate(Service):
         """What this member tells the others."""
         state = self.state.value
         needed_label = self._needed_label if self._is_blocked else ""
-        backup_path, backup_label, needs_restore = self._backup
+        way_back = self.way_back()
         levels, levels_index = self._saved_levels
         progress = SwitchProgress(
             self.label,
@@ -236,9 +241,9 @@ class ProgramGate(Service):
             self._is_blocked,
             needed_label=needed_label,
             opened_ms=self._opened_ms,
-            backup_path=backup_path,
-            backup_label=backup_label,
-            needs_restore=needs_restore,
+            backup_path=way_back.path,
+            backup_label=way_back.label,
+            needs_restore=way_back.needs_restore,
             levels=levels,
             levels_index=levels_index,
             has_other_levels=self._has_other_levels,
@@ -256,19 +261,11 @@ class ProgramGate(Service):
 
     @property
     def trial(self) -> Trial:
-        """This member's trial for the open Begin. It counts as running until it has an outcome."""
+        """This member's trial for the open Begin."""
         state = self.state.value
         is_next = self.label == state.next_label and not self._is_blocked
-        if not (self._has_trials and self.is_enforced and is_next and self._needs_migration()):
-            return Trial.NONE
-        begun, outcome = self._tried
-        return outcome if begun == state else Trial.RUNNING
-
-    @property
-    def trial_omission(self) -> str:
-        """Why the last trial could not begin, or "". Unlike ``trial``, it outlasts the switch."""
-        _, outcome = self._tried
-        return self._trial_cause if outcome is Trial.OMITTED else ""
+        is_due = self.trials.are_expected and self.is_enforced and is_next
+        return self.trials.outcome_for(state) if is_due and self._needs_migration() else Trial.NONE
 
     def members(self) -> Members:
         """Return the progress of this member, and of those that have told it since its start."""
@@ -300,20 +297,14 @@ class ProgramGate(Service):
             self._save_error = error
             self._update()
 
-    def expect_trials(self) -> None:
-        """Wait for ``note_trial`` after each Begin. The host calls this before the node starts."""
-        self._has_trials = True
-
     def note_trial(self, begun: SwitchState, outcome: Trial, cause: str) -> None:
-        """Take the outcome of the trial for a Begin."""
-        self._tried = begun, outcome
-        self._trial_cause = cause
-        self._update()
+        """See ``Trials.note``."""
+        self.trials.note(begun, outcome, cause)
 
-    def note_backup(self, path: str, label: str, *, needs_restore: bool) -> None:
-        """Tell the others about the kept backup; ``path`` is empty if there is none."""
-        self._backup = path, label, needs_restore
-        self._publish()  # a listener calls this
+    @property
+    def trial_omission(self) -> str:
+        """See ``Trials.omission``."""
+        return self.trials.omission
 
     def note_time(self) -> None:
         """Date a switch that was open in a snapshot, once the member has that snapshot's time."""
@@ -342,13 +333,12 @@ class ProgramGate(Service):
         voters = self.voters() if is_running else []
         problem = self.stall
         if problem is None and not self.is_founding:
-            _, last_trial = self._tried
             problem = messages.problem(
                 name,
                 self.members(),
                 voters,
                 leads=leads,
-                has_failed=last_trial is Trial.FAILED,
+                has_failed=self.trials.has_failed,
                 lacks_finish=leads and self._is_blocked and self._log_lacks_finish(),
             )
         text = "this member waits for a majority of the voters, and for the label of its group"
@@ -357,7 +347,9 @@ class ProgramGate(Service):
     def _log_lacks_finish(self) -> bool:
         """Return whether the member has received its whole log, and no Finish waits in it."""
         applier = self._parts.applier
-        if not self._backup[0] or applier.delivered_index < self._parts.engine.status().log_index:
+        if not self.way_back().path:
+            return False
+        if applier.delivered_index < self._parts.engine.status().log_index:
             return False
         return not any(_is_finish(each) for run in applier.unapplied() for each in run.commands)
 
@@ -370,7 +362,7 @@ class ProgramGate(Service):
 
     def trial_failure(self) -> Problem:
         """Return the problem of a member whose trial has failed."""
-        return messages.trial_failed(self._trial_cause, self.members())
+        return messages.trial_failed(self.trials.cause, self.members())
 
     def problems(self) -> Iterable[Problem]:
         is_paused = self._is_blocked and self._parts.applier.paused.is_set()  # that has the problem
@@ -378,8 +370,8 @@ class ProgramGate(Service):
             return
         if self.trial is Trial.FAILED:
             yield self.trial_failure()
-        elif self.trial is Trial.OMITTED and self._trial_cause:
-            yield messages.trial_omitted(self._trial_cause)
+        elif self.trial is Trial.OMITTED and self.trials.cause:
+            yield messages.trial_omitted(self.trials.cause)
         yield self.problem()
 
     # -- calls ---------------------------------------------------------------------------------

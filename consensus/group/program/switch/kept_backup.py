@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 from consensus.group.failures.notes import read_applying
 from consensus.group.program.switch import messages
-from consensus.group.program.switch.gate import ProgramGate
+from consensus.group.program.switch.gate import ProgramGate, WayBack
 from consensus.group.service import Service
 from consensus.runtime.concurrency.threadpool import ThreadPool
 from consensus.runtime.logs import get_logger
@@ -51,6 +51,7 @@ class KeptBackup(Service):
         self.path = Path(directory or "", FILE_NAME).absolute()
         self.note: BackupNote | None = None
         """None if the member keeps no backup."""
+        gate.way_back = self._way_back
 
     def open(self) -> None:
         note = NOTE.read(self._directory, lambda fields: BackupNote(**fields))
@@ -104,7 +105,8 @@ class KeptBackup(Service):
 
     def _announce(self, note: BackupNote | None) -> None:
         self.note = note
-        if note is None:
-            self._gate.note_backup("", "", needs_restore=False)
-        else:
-            self._gate.note_backup(str(self.path), note.label, needs_restore=note.needs_restore)
+        self._gate.publish()
+
+    def _way_back(self) -> WayBack:
+        note = self.note
+        return WayBack(str(self.path), note.label, note.needs_restore) if note else WayBack()

@@ -1,0 +1,46 @@
+"""What a member knows about its trials. ``hosting.program.trial`` runs them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from consensus.group.program.switch.rules import SwitchState, Trial
+
+
+class Trials:
+    """The outcome of a member's last trial. ``on_change`` is called after each outcome."""
+
+    def __init__(self, on_change: Callable[[], None]) -> None:
+        self._on_change = on_change
+        self.are_expected = False
+        """Whether the member's host tries migrations. Without that, no trial delays Migrate."""
+        self._begun = SwitchState()
+        """The Begin of the last trial, whose outcome counts for no other Begin."""
+        self._outcome = Trial.NONE
+        self.cause = ""
+        """Why the last trial has failed or was omitted; empty otherwise."""
+
+    def expect(self) -> None:
+        """Wait for ``note`` after each Begin. The host calls this before the node starts."""
+        self.are_expected = True
+
+    def note(self, begun: SwitchState, outcome: Trial, cause: str) -> None:
+        """Take the outcome of the trial for a Begin."""
+        self._begun = begun
+        self._outcome = outcome
+        self.cause = cause
+        self._on_change()
+
+    def outcome_for(self, begun: SwitchState) -> Trial:
+        """Return the trial for a Begin. It counts as running until it has an outcome."""
+        return self._outcome if begun == self._begun else Trial.RUNNING
+
+    @property
+    def has_failed(self) -> bool:
+        """Whether the last trial has failed, also after its switch."""
+        return self._outcome is Trial.FAILED
+
+    @property
+    def omission(self) -> str:
+        """Why the last trial could not begin, also after its switch; or ""."""
+        return self.cause if self._outcome is Trial.OMITTED else ""
