@@ -16,6 +16,7 @@ from typing import Final, NamedTuple
 from urllib.parse import urlsplit
 
 from consensus.runtime.net.connections import open_socket
+from consensus.runtime.net.failures import Cause, failure_cause
 from consensus.runtime.net.resolver import resolve
 
 SILENCE_S_MIN: Final = 0.25
@@ -24,7 +25,9 @@ STEP_TIMEOUT_S: Final = 5.0
 _HELLO_FRAGMENTS: Final = bytes.fromhex("16 0301 0001 01  16 0301 0001 00")
 """Two records with one byte each of a ClientHello. A server of TLS waits for the rest (RFC 8446,
 section 5.1). A balancer that reads the server name from the first record makes its choice."""
-_ENDED: Final = ssl.SSLEOFError, ssl.SSLZeroReturnError, ssl.SSLWantReadError, ssl.SSLSyscallError
+_NO_TLS: Final = (
+    "it does not use TLS. Check the address, or connect without a secret or certificate"
+)
 
 
 class Reason(enum.StrEnum):
@@ -57,20 +60,21 @@ def classify(error: BaseException | None) -> Failure:
     """Return the failure for an error of a socket, or for an error of httpx, which wraps one."""
     if isinstance(error, BaseExceptionGroup):  # one error for each address
         return classify(error.exceptions[0])
-    if isinstance(error, TimeoutError):
-        return TIMEOUT
-    if isinstance(error, ConnectionRefusedError):
-        return Failure(Reason.UNREACHABLE, "cannot be reached: nothing listens there")
-    if error is None or isinstance(error, (ConnectionError, *_ENDED)):
+    if error is None:
         return CLOSED
-    if isinstance(error, ssl.SSLError):
-        is_plain = getattr(error, "reason", "") == "WRONG_VERSION_NUMBER"
-        plain = "it does not use TLS. Check the address, or connect without a secret or certificate"
-        detail = plain if is_plain else error
-        return Failure(Reason.REFUSED, f"cannot be reached: {detail}")
     is_wrapper = type(error) is OSError and error.errno is None and error.__cause__ is not None
-    if isinstance(error, OSError | UnicodeError) and not is_wrapper:
-        return Failure(Reason.UNREACHABLE, f"cannot be reached: {error}")
+    match None if is_wrapper else failure_cause(error):
+        case Cause.TIMEOUT:
+            return TIMEOUT
+        case Cause.NO_LISTENER:
+            return Failure(Reason.UNREACHABLE, "cannot be reached: nothing listens there")
+        case Cause.CLOSED:
+            return CLOSED
+        case Cause.TLS:
+            is_plain = getattr(error, "reason", "") == "WRONG_VERSION_NUMBER"
+            return Failure(Reason.REFUSED, f"cannot be reached: {_NO_TLS if is_plain else error}")
+        case Cause.UNKNOWN_HOST | Cause.NETWORK:
+            return Failure(Reason.UNREACHABLE, f"cannot be reached: {error}")
     return classify(error.__cause__ or error.__context__)
 
 

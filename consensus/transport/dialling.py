@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import socket
 import ssl
 import time
 from functools import partial
@@ -12,6 +11,7 @@ from typing import Final
 
 from consensus.runtime.net.addresses import split_address
 from consensus.runtime.net.connections import ATTEMPT_DELAY_S, first_success, open_socket
+from consensus.runtime.net.failures import Cause, failure_cause
 from consensus.runtime.net.resolver import resolve
 from consensus.runtime.security.trust import without_added_trust
 from consensus.runtime.system.sockets import error_text
@@ -86,18 +86,19 @@ async def _open_streams(
 
 def unreachable_reason(error: Exception) -> str:
     """Describe an error of ``connect`` or of the handshake, other than those of TLS."""
-    if isinstance(error, socket.gaierror):
-        return f"its host name cannot be resolved: {error.strerror}"
     if isinstance(error, BadFrame):
         return f"the server there is not a member: {error}"
-    if isinstance(error, TimeoutError):
-        return str(error) or "it did not answer in time"
-    if isinstance(error, ConnectionRefusedError):
-        return "connection refused: no member listens there"
-    if isinstance(error, asyncio.IncompleteReadError | ConnectionResetError):
-        return "it ended the connection without an answer"
-    if isinstance(error, OSError) and error.errno:
-        return error_text(error.errno).lower()
+    match failure_cause(error):
+        case Cause.UNKNOWN_HOST:
+            return f"its host name cannot be resolved: {getattr(error, 'strerror', error)}"
+        case Cause.TIMEOUT:
+            return str(error) or "it did not answer in time"
+        case Cause.NO_LISTENER:
+            return "connection refused: no member listens there"
+        case Cause.CLOSED:
+            return "it ended the connection without an answer"
+        case Cause.NETWORK if number := getattr(error, "errno", None):
+            return error_text(number).lower()
     return str(error) or type(error).__name__
 
 

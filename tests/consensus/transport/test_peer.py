@@ -146,7 +146,9 @@ def test_log_throttle(monkeypatch: pytest.MonkeyPatch) -> None:
     ("error", "reason"),
     [
         (OSError(113, "x"), "no route to host"),
+        (BrokenPipeError(32, "x"), "ended the connection"),
         (ssl.SSLError("odd"), "odd"),
+        (ssl.SSLError(1, "odd"), "odd"),
         (ValueError(), "ValueError"),
     ],
 )
