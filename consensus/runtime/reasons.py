@@ -11,8 +11,9 @@ UNSUPPORTED_RESULT: Final = "unsupported-result"
 UNKNOWN_METHOD: Final = "unknown-method"
 INVALID_ARGUMENTS: Final = "invalid-arguments"
 
-_TEXTS_OF_0_6: Final = {
-    UNCONVERTED_DICT: "Add --convert",
+_TEXTS_OF_0_6: Final = {UNCONVERTED_DICT: "Add --convert"}
+"""Later releases send these reasons in a field, and may change the texts."""
+_PERMANENT_TEXTS: Final = {
     # An engine passes on only the text of the leader's refusal, so this text never changes.
     NOT_HANDLED: "the leader's node has no `answer` handler",
     # These are results. Sessions store them, and callers compare their keys, so they get no field.
@@ -20,10 +21,14 @@ _TEXTS_OF_0_6: Final = {
     UNKNOWN_METHOD: r"^\w+ has no method '|^'{method}' is a command, not",
     INVALID_ARGUMENTS: r"^\w+\.{method}: |^not a call",
 }
+"""All releases send these reasons only as text, so no release may change the texts."""
 
 
 def reason_of(error: Exception, method: str = "") -> str:
-    """Return the ``reason`` of an error, or "". Members of release 0.6 send only its text."""
-    patterns = {key: text.format(method=re.escape(method)) for key, text in _TEXTS_OF_0_6.items()}
-    in_text = (reason for reason, pattern in patterns.items() if re.search(pattern, str(error)))
-    return getattr(error, "reason", "") or next(in_text, "")
+    """Return the ``reason`` of an error, or else the reason that its text names, or ""."""
+    if reason := getattr(error, "reason", ""):
+        return str(reason)
+    for reason, pattern in (_TEXTS_OF_0_6 | _PERMANENT_TEXTS).items():
+        if re.search(pattern.format(method=re.escape(method)), str(error)):
+            return reason
+    return ""
