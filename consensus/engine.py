@@ -260,7 +260,7 @@ class Engine(abc.ABC):
         """Yield the status now and after each change of term, role, leader or members."""
 
     def supports_tagged_values(self) -> bool:
-        """Return True: all releases that can form a group with this one read tagged values."""
+        """Return True. All members read tagged values, so an engine need not override this."""
         return True
 
     def peer_releases(self) -> Mapping[NodeId, str] | None:

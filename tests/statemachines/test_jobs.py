@@ -71,6 +71,19 @@ def test_a_job_is_released_with_a_delay_until_it_fails(group, jobs):
     assert [each["item"] for each in jobs.failed_items()] == ["x"]
 
 
+async def test_a_coroutine_releases_a_job_with_a_delay(group, jobs):
+    await asyncio.to_thread(jobs.push, "x")
+    for expected in [1], [], [2]:
+        deliveries = []
+        async for job in consume(jobs, idle_s=0):
+            deliveries.append(job.deliveries)
+            with pytest.raises(ValueError, match="delay_s"):
+                await job.release_async(delay_s=-1)
+            await job.release_async(delay_s=60)
+        assert deliveries == expected
+        await asyncio.to_thread(group.advance, 30)
+
+
 def test_a_released_job_is_lost_before_the_group_knows(jobs):
     jobs.push("x")
     for job in consume(jobs, idle_s=0):

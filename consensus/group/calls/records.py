@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 import zlib
 from collections import OrderedDict
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from itertools import islice, repeat
 from operator import itemgetter
@@ -183,10 +183,10 @@ class CallRecords:
 
     def _finish(self, caller: _CallerRecord, finished: int) -> None:
         indexes = caller.indexes
-        few = finished - caller.finished <= len(indexes)
-        numbers = range(caller.finished, finished) if few else [*filter(finished.__gt__, indexes)]
-        # No command has the index 0.
-        ended = [*filter(None, map(indexes.pop, numbers, repeat(0)))]
+        numbers: Sequence[int] = range(caller.finished, finished)
+        if finished - caller.finished > len(indexes):  # most of these numbers have no record
+            numbers = [number for number in indexes if number < finished]
+        ended = [indexes.pop(number) for number in numbers if number in indexes]
         caller.finished = finished
         self._numbered -= len(ended)
         self._drop_results(ended)
