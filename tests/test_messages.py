@@ -24,6 +24,7 @@ from consensus.problems import Code
 from consensus.runtime import reasons
 from consensus.runtime.reasons import NOT_HANDLED, UNCONVERTED_DICT, reason_of
 from statemachines import Map
+from tests.upgrade.releases import RELEASE_0_7, released
 
 ROOT = Path(__file__).resolve().parents[1]
 WORDS_MAX = 50
@@ -35,12 +36,17 @@ NEEDS_CHECKOUT = ROOT / "chaos/mutants"
 
 MESSAGE = re.compile(
     r"str\((error|exc\w*|problem)\)|error\.args\[0\]|(\w+\.)*(error|problem|cause|halted)"
-    r"|(\w+\.)*\w*reason|(error|problem|status|\w+\.error)\.(text|message|cause|remedy)"
+    r"|(\w+\.)*(\w*reason|\w*remedy|advice)|HOW_TO_\w+"
+    r"|(error|problem|status|change|\w+\.error)\.(text|message)"
 )
 """The expressions whose values are messages."""
 READING = re.compile(
-    r"(starts|ends)with|r?(partition|split|find)|replace|remove(pre|suf)fix|search|(full)?match|sub"
+    r"(starts|ends)with|r?(partition|split|find|index)|replace|remove(pre|suf)fix|translate"
+    r"|[lr]?strip|search|(full)?match|subn?|findall"
 )
+DNS_NAME = re.compile(r"host|srv|target")
+"""The expressions whose final dot ends no sentence."""
+FIELDS_OF_CODE = {"remedy", "severity"}
 MAY_READ = {
     "consensus/runtime/reasons.py": "the texts of members of release 0.6",
     "consensus/calls/channels.py": "Python's texts",
@@ -51,7 +57,12 @@ MAY_READ = {
     "kvstore/client/": "the texts of gRPC, and those of etcd's protocol",
     "chaos/calibrate/": "the texts of other systems",
 }
-FOREIGN_READINGS = {"_DISK_ERROR.search(error.message)": "the texts of SQLite and of the system"}
+ALLOWED_READINGS = {
+    "_DISK_ERROR.search(error.message)": "the texts of SQLite and of the system",
+    "damage.rstrip('.')": "the quoted texts of LMDB and of the system",
+    "msg.rstrip('.')": "the quoted text of uvicorn",
+    "remedy_of(code).removesuffix('.')": "``advised`` ends each text without a full stop",
+}
 
 
 def texts(source: str) -> Iterator[str]:
@@ -146,20 +157,76 @@ def test_causes_are_short_enough_for_their_remedies() -> None:
     assert [text for text in composed if len(text.split()) > WORDS_MAX] == []
 
 
+def is_message(node: ast.AST, aliases: set[str]) -> bool:
+    """Return whether an expression is a message, or is made from one by methods and operators."""
+    match node:
+        case ast.Name(name) if name in aliases:
+            return True
+        case ast.Name() | ast.Attribute() | ast.Subscript() | ast.Call(ast.Name("str")):
+            return bool(MESSAGE.fullmatch(ast.unparse(node)))
+        case ast.Call(ast.Attribute(part, "lower" | "casefold" | "strip")):
+            return is_message(part, aliases)
+        case ast.Call(ast.Name("remedy_of" | "cause_of")):
+            return True
+        case ast.FormattedValue(part):
+            return is_message(part, aliases)
+        case ast.JoinedStr(parts) | ast.Tuple(parts) | ast.BoolOp(_, parts):
+            return any(is_message(part, aliases) for part in parts)
+        case ast.BinOp(left, ast.Add(), right):
+            return is_message(left, aliases) or is_message(right, aliases)
+    return False
+
+
+def is_reading(node: ast.AST, aliases: set[str]) -> bool:
+    match node:
+        case ast.Call(ast.Attribute(_, "strip" | "lstrip" | "rstrip"), []):
+            return False
+        case ast.Call(ast.Attribute(value, method), arguments) if READING.fullmatch(method):
+            literals = [getattr(each, "value", None) for each in arguments]
+            cuts_stop = method in ("rstrip", "removesuffix") and "." in literals
+            cuts_stop = cuts_stop and not DNS_NAME.search(ast.unparse(value))
+            has_message = any(is_message(each, aliases) for each in (value, *arguments))
+            return has_message or cuts_stop or ". " in literals
+        case ast.Compare(_, [ast.In() | ast.NotIn()], [value]):
+            return not isinstance(value, ast.Tuple) and is_message(value, aliases)
+        case ast.Subscript(value, ast.Slice(lower, upper)):
+            only_limits = lower is None and re.fullmatch(
+                r"\d+|\w+_MAX", ast.unparse(upper or value)
+            )
+            return not only_limits and is_message(value, aliases)
+    return False
+
+
 def readings(source: str) -> list[str]:
-    """Return the expressions that search, split or edit a message."""
+    """Return the expressions that search, split or edit a message, or another text with one."""
+    nodes = list(ast.walk(ast.parse(source)))
+    found = {node for node in nodes if is_reading(node, set())}
+    functions = [it for it in nodes if isinstance(it, ast.FunctionDef | ast.AsyncFunctionDef)]
+    for node in nodes:
+        match node:
+            case ast.Assign([ast.Name(name)], value) | ast.NamedExpr(ast.Name(name), value) if (
+                is_message(value, set())
+            ):
+                around = [it for it in functions if it.lineno <= node.lineno <= it.end_lineno]
+                inside = itertools.chain(*map(ast.walk, around))
+                found |= {each for each in inside if is_reading(each, {name})}
+    return sorted(map(ast.unparse, found))
+
+
+def assignments(source: str) -> list[str]:
+    """Return the places that assign or delete a field of a ``Code``, under any variable's name."""
     found = []
     for node in ast.walk(ast.parse(source)):
         match node:
-            case ast.Call(ast.Attribute(value, method), arguments) if READING.fullmatch(method):
-                is_pattern = method.endswith(("search", "match", "sub"))
-                subjects = arguments if is_pattern else [value]
-                cuts = any(getattr(each, "value", None) == ". " for each in arguments)
-            case ast.Compare(_, [ast.In() | ast.NotIn()], subjects):
-                cuts = False
+            case ast.Attribute(owner, name, ast.Store() | ast.Del()):
+                pass
+            case ast.Call(ast.Name("setattr") | ast.Attribute(_, "__setattr__"), [owner, field, _]):
+                name = getattr(field, "value", "")
             case _:
                 continue
-        if cuts or any(MESSAGE.fullmatch(ast.unparse(each)) for each in subjects):
+        variable = ast.unparse(owner)
+        is_field = name in FIELDS_OF_CODE and variable != "self"
+        if is_field or re.fullmatch(r"Code\b.*|(\w+\.)*code", variable):
             found.append(ast.unparse(node))
     return found
 
@@ -171,7 +238,46 @@ def test_no_code_reads_a_message(package: str) -> None:
     names = [path.relative_to(ROOT).as_posix() for path in (ROOT / package).rglob("*.py")]
     checked = [name for name in names if not name.startswith(tuple(MAY_READ))]
     found = [(at, each) for at in checked for each in readings((ROOT / at).read_text())]
-    assert [(at, each) for at, each in found if each not in FOREIGN_READINGS] == []
+    assert [(at, each) for at, each in found if each not in ALLOWED_READINGS] == []
+
+
+@pytest.mark.slow
+def test_only_the_catalogue_assigns_to_a_code() -> None:
+    """A process that needs other remedies calls ``use_remedies``."""
+    packages = "consensus", "statemachines", "kvstore", "chaos"
+    sources = {it: it.read_text() for name in packages for it in (ROOT / name).rglob("*.py")}
+    del sources[ROOT / "consensus/problems.py"]
+    users = {path: source for path, source in sources.items() if "consensus.problems" in source}
+    assert len(users) > 20
+    assert [(path, each) for path, source in users.items() for each in assignments(source)] == []
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        "for each in Code: each.remedy = ''",
+        "Code.OTHER.severity, other = Severity.WARNING, 1",
+        "problem.code.remedy += ' Then wait.'",
+        "Code.OTHER.page = 'other'",
+        "setattr(each, 'remedy', '')",
+    ],
+)
+def test_an_assignment_is_found(source: str) -> None:
+    assert assignments(source)
+
+
+@pytest.mark.slow
+def test_the_edits_of_release_0_7_are_found() -> None:
+    tree = released(RELEASE_0_7).tree / "consensus"
+    console = (tree / "console/problems.py").read_text()
+    assert readings((tree / "group/checks/problems.py").read_text()) == [
+        "text.removesuffix(f'. {change.remedy}')"
+    ]
+    assert readings(console) == [
+        "code.remedy.replace(f' {HOW_TO_DEPLOY}', '')",
+        "problem.cause.translate(_WITHOUT_DIGITS)",
+    ]
+    assert assignments(console) == ["code.remedy"]
 
 
 @pytest.mark.parametrize(
@@ -183,6 +289,11 @@ def test_no_code_reads_a_message(package: str) -> None:
         "state.halt_reason.partition(ADVICE)",
         'problem.text.replace(advice, "")',
         're.search("secret", str(error))',
+        'line.removesuffix(f". {change.remedy}")',
+        'line.rstrip(".")',
+        'problem.text.lower().split(":")',
+        "problem.remedy[:-1]",
+        'def shorten(problem):\n    words = problem.cause\n    return words.replace("a", "b")',
     ],
 )
 def test_a_reading_is_found(source: str) -> None:

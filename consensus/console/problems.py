@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Hashable, Iterable
 from typing import Final
 
-from consensus.problems import HOW_TO_DEPLOY, Code, Problem
+from consensus.problems import Code, Problem, use_remedies
 
 MIGRATION_CODES: Final = (Code.MIGRATION_FAILED, Code.MIGRATION_EDITED, Code.MIGRATION_UNKNOWN)
 """A restart shows them as its result."""
@@ -22,7 +23,7 @@ _DETERMINISTIC: Final = (
     f"Let commands use no clock, random numbers, files or order of a set, and let queries change "
     f"nothing. {_RESET}"
 )
-_REMEDIES: Final = {
+_WHOLE_REMEDIES: Final = {
     **dict.fromkeys([Code.STATE_DIFFERS, Code.REPLAY_DIFFERS, Code.TIMERS_DIFFER], _DETERMINISTIC),
     **dict.fromkeys([Code.MEMBER_HALTED, Code.STATE_NEEDED, Code.STATE_DISCARDED], _CORRECT),
     **dict.fromkeys([Code.VOTE_PENDING, Code.VOTE_UNDECIDABLE, Code.SKIP_PENDING], _CORRECT),
@@ -30,35 +31,49 @@ _REMEDIES: Final = {
     Code.STATE_CHANGED_OUTSIDE: f"Make the change in a method with @command. {_RESET}",
     Code.ATTRIBUTE_NOT_STORED: "Keep the value in the machine's state.",
     Code.ATTRIBUTES_RENAMED: f"Declare a renamed attribute in __renamed_fields__. {_RESET}",
-    Code.PROGRAM_CHANGED: "Or press Reset data in the console.",
 }
-"""They replace the remedies with backups, rebuilds and deployments."""
-
-_WITHOUT_DIGITS: Final = str.maketrans("", "", "0123456789")
+"""They replace backups, rebuilds and labels, also in advice that a member has composed."""
+REMEDIES: Final = {
+    **_WHOLE_REMEDIES,
+    Code.PROGRAM_CHANGED: "Or press Reset data in the console.",
+    Code.RULE_BROKEN: "Correct the method that the checking mode has found.",
+    Code.TYPE_NOT_RESTORED: "Convert the value in load_state.",
+    Code.MIGRATION_FAILED: "Correct the migration.",
+    Code.MIGRATION_EDITED: "Undo the edit, and append a new migration.",
+    Code.TIMER_FAILING: "Correct the command or its data. Then set the timer again.",
+    Code.QUERY_STUCK: "Wait or restart the member. Then shorten the query.",
+}
+"""None of them names a deployment, because saving the source deploys it."""
 
 
 def use_remedies_for_temporary_data() -> None:
     """Let the problems of this process have these remedies, for the status and the console."""
-    for code in Code:
-        code.remedy = _REMEDIES.get(code, code.remedy.replace(f" {HOW_TO_DEPLOY}", ""))
+    use_remedies(REMEDIES)
 
 
 class NewProblems:
     """Selects the problems that the terminal has not shown."""
 
     def __init__(self) -> None:
-        self._shown: set[Hashable] = set()
+        self._seen: set[Hashable] = set()
+        self._counts: Counter[Code] = Counter()
+        """The number of problems without subjects in the last report."""
 
     def texts(self, problems: Iterable[Problem]) -> list[str]:
-        """Return a text for each new problem. Another index or duration does not make it new."""
+        """Return a text for each new problem of a report.
+
+        Another index or duration does not make a problem new. So a problem without subjects is new
+        only if its code has more problems than in the last report.
+        """
+        unexpected = [it for it in problems if it.code not in (*_EXPECTED_CODES, *MIGRATION_CODES)]
+        counts = Counter(problem.code for problem in unexpected if not problem.subjects)
+        growing = counts - self._counts
+        self._counts = counts
         texts = []
-        for problem in problems:
-            key = problem.code, problem.subjects or problem.cause.translate(_WITHOUT_DIGITS)
-            if key in self._shown or problem.code in (*_EXPECTED_CODES, *MIGRATION_CODES):
-                continue
-            self._shown.add(key)
-            remedy = _REMEDIES.get(problem.code, problem.remedy)
-            if problem.code is Code.PROGRAM_CHANGED:  # the member has put the declaration first
-                remedy = problem.remedy
-            texts.append(f"{problem.severity} {problem.code}: {problem.cause}\n  {remedy}")
+        for problem in unexpected:
+            key = problem.code, problem.subjects or problem.cause
+            if key not in self._seen and (problem.subjects or problem.code in growing):
+                remedy = _WHOLE_REMEDIES.get(problem.code, problem.remedy)
+                texts.append(f"{problem.severity} {problem.code}: {problem.cause}\n  {remedy}")
+            self._seen.add(key)
         return texts

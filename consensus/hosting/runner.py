@@ -327,7 +327,7 @@ class Runner:
         findings = self._check_program()
         await self._start_node()
         if findings is not None:  # they replace what the monitor has found without the data
-            self.node.group.reported.warn("class", findings.warnings(PENDING_TIMERS))
+            self.node.group.reported.warn("class", findings.causes(PENDING_TIMERS))
         for port in self.ports:
             await port.start()
         self._supervising = asyncio.create_task(self._supervise())

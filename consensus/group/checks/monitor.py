@@ -121,7 +121,7 @@ class Monitor(Service):
         for name, adapter in self._adapters.items():
             adapter.description = program[name]
         changes = changed_classes(self.previous, program)
-        self.reported.warn("class", {change: str(change) for _, change in changes})
+        self.reported.warn("class", {change: change.text for _, change in changes})
         for warning in (
             *changed_attributes(self.previous, program),
             *unreadable_attributes(self.previous, self._router.with_methods),

@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from consensus.group.descriptions.findings import Change
-from consensus.problems import Code, Problem
+from consensus.problems import Code, Problem, remedy_of
 from consensus.runtime.logs import get_logger
 
 log = get_logger(__name__)
@@ -39,9 +39,9 @@ class Problems:
             log.warning(problem.text, code=problem.code.value)
         self._problems[topic] = problem
 
-    def warn(self, kind: str, texts: Mapping[Change, str]) -> None:
-        """Set all problems of one kind to warnings. Each text ends with its change's remedy."""
-        self.replace(kind, {change: _warning(change, text) for change, text in texts.items()})
+    def warn(self, kind: str, causes: Mapping[Change, str]) -> None:
+        """Set all problems of one kind to warnings, each with a cause and its change's remedy."""
+        self.replace(kind, {change: _warning(change, cause) for change, cause in causes.items()})
 
     def replace(self, kind: str, problems: Mapping[Any, str]) -> None:
         """Set all problems of one kind, by their topics."""
@@ -51,9 +51,9 @@ class Problems:
             self.report(topic, problem)
 
 
-def _warning(change: Change, text: str) -> Problem:
+def _warning(change: Change, cause: str) -> Problem:
     """Return a problem with the remedy of its change. That of the code says how to deploy it."""
-    fields = Problem(Code.PROGRAM_CHANGED, text).to_json()
-    fields["cause"] = text.removesuffix(f". {change.remedy}")
-    fields["remedy"] = f"{change.remedy}. {Code.PROGRAM_CHANGED.remedy}"
+    fields = Problem(Code.PROGRAM_CHANGED, f"{cause}. {change.remedy}").to_json()
+    fields["cause"] = cause
+    fields["remedy"] = f"{change.remedy}. {remedy_of(Code.PROGRAM_CHANGED)}"
     return Problem.from_json(fields)

@@ -98,8 +98,8 @@ class PendingCallWatch:
             if machine.restored_index != restored_index:
                 restored_index, searched_index = machine.restored_index, -1
                 changes = changed_classes(self._router.restored_program, own)
-                texts = {each: f"in a snapshot of another member, {each}" for _, each in changes}
-                problems.warn("snapshot", texts)
+                causes = {it: f"in a snapshot of another member, {it.text}" for _, it in changes}
+                problems.warn("snapshot", causes)
             differing = {
                 member: report["program"]
                 for member, report in self._table.with_own_label().items()
@@ -131,7 +131,7 @@ class PendingCallWatch:
                     findings.add(change, PENDING_TIMERS)
                 if not changes:
                     passed.add(timer.call)
-        return findings.warnings()
+        return findings.causes()
 
     def _changes(
         self, adapter: MethodAdapter, name: str, text: str, others: dict[NodeId, Program]
