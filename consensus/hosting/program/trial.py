@@ -73,7 +73,7 @@ class Trials:
 
     Args:
         data: the member's data directory.
-        gate: says when a trial is due, and takes its outcome. It must ``expect_trials``.
+        gate: says when a trial is due, and takes its outcome. Its ``trials`` must be expected.
         router: has the member's machines, and their descriptions.
     """
 
@@ -123,7 +123,7 @@ class Trials:
         if is_retry and self._timeout_s:
             cause = f"the process has ended during it; next try in {RETRY_S:g} s"
             log.error("the last run has ended during the trial of the migrations")
-            self._gate.note_trial(begun, Trial.FAILED, messages.lacks_resources(cause))
+            self._gate.trials.note(begun, Trial.FAILED, messages.lacks_resources(cause))
             await asyncio.sleep(RETRY_S)
         began_s = time.monotonic()
         try:
@@ -138,7 +138,7 @@ class Trials:
         seconds = round(time.monotonic() - began_s, 3)
         report = log.warning if cause else log.info
         report("the trial has ended", outcome=trial.value, cause=cause, seconds=seconds)
-        self._gate.note_trial(begun, trial, cause)
+        self._gate.trials.note(begun, trial, cause)
 
     async def _try(self, begun: SwitchState) -> Outcome:
         from consensus.backup.migrations import TrialRun  # most members never need a replay

@@ -297,10 +297,6 @@ class ProgramGate(Service):
             self._save_error = error
             self._update()
 
-    def note_trial(self, begun: SwitchState, outcome: Trial, cause: str) -> None:
-        """See ``Trials.note``."""
-        self.trials.note(begun, outcome, cause)
-
     @property
     def trial_omission(self) -> str:
         """See ``Trials.omission``."""
