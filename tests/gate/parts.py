@@ -19,35 +19,46 @@ ROTATING = (
     # The tests of the test tools
     "tests/benchmarks/",
     "tests/chaos/",
-    "tests/differential/test_comparer_sees.py",
+    "tests/consensus/cli/bench/",
+    "tests/differential/",  # the stage of that name is in the fixed part
     "tests/forking/",
     "tests/gate/",
     "tests/lifecycle/defects/",
     "tests/lifecycle/test_planted_defects.py",
     "tests/lifecycle/test_unattended.py",
     # Further deployment stories
+    "tests/consensus/cli/deploy/",
     "tests/deploy/",
     "tests/examples/",
     "tests/kubernetes/",
+    "tests/kvstore/server/test_installers.py",
     "tests/systems/",
     "tests/test_distributions.py",
     # Further cells of a matrix
     "tests/refactorings/",
-    # Other engines and frameworks
-    "tests/consensus/engines/pysyncobj/",
+    # Other frameworks, and pages in a browser
+    "tests/consensus/console/test_pages.py",
+    "tests/consensus/syncobj/",
+    "tests/kvstore/console/",
     "tests/statemachines/orm/",
 )
-NOT_ROTATING = ("tests/examples/test_readme.py", "tests/examples/test_tutorial.py")
-"""The guides in a folder of ``ROTATING``."""
+NOT_ROTATING = (
+    "tests/examples/test_readme.py",
+    "tests/examples/test_tutorial.py",
+    "tests/upgrade/",
+)
+"""The guides and the upgrade from the previous release."""
 OLDER_RELEASES = set(ALL_COMMITS) - {PREVIOUS_COMMIT}
 
 
 def rotates(item):
     if not item.get_closest_marker("slow") or item.get_closest_marker("drill"):
         return False
+    if _uses_older_release(item):
+        return True
     if item.nodeid.startswith(NOT_ROTATING):
         return False
-    return item.nodeid.startswith(ROTATING) or _uses_older_release(item)
+    return item.nodeid.startswith(ROTATING) or "pysyncobj" in item.nodeid.lower()
 
 
 def _uses_older_release(item):
