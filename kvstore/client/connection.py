@@ -48,6 +48,7 @@ from kvstore.client.failover import (
 )
 from kvstore.client.link import Link, MemberSilent, Metadata
 from kvstore.client.rpcs import AUTHENTICATE, DEFRAGMENT, Request, Response, Rpc
+from kvstore.client.threaded import keep_in_children
 from kvstore.errors import (
     AUTH_NOT_ENABLED,
     AUTH_OLD_REVISION,
@@ -332,9 +333,8 @@ class Connection:
         deadline = _now() + (self.timeout_s if timeout_s is None else timeout_s)
         link = await self._first_reachable(endpoint, deadline)
         credentials = await self._metadata(link, deadline)
-        call = link.channel.stream_stream(*rpc.stub_args)(
-            metadata=(*credentials, *metadata), timeout=timeout_s
-        )
+        start = link.channel.stream_stream(*rpc.stub_args)
+        call = keep_in_children(start(metadata=(*credentials, *metadata), timeout=timeout_s))
         try:
             with link.guarded(call):
                 yield call
@@ -386,7 +386,8 @@ class Connection:
     ) -> AsyncGenerator[Response, None]:
         for last in (False, True):
             metadata = (*await self._metadata(link, _now() + self.timeout_s), *conditions)
-            call = link.channel.unary_stream(*rpc.stub_args)(request, metadata=metadata)
+            start = link.channel.unary_stream(*rpc.stub_args)
+            call = keep_in_children(start(request, metadata=metadata))
             link.calls += 1
             try:
                 async for answer in call:

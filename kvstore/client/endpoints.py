@@ -28,7 +28,7 @@ from kvstore.client.errors import TlsProblem
 from kvstore.client.failover import Unreachable
 from kvstore.client.link import Link
 from kvstore.client.rpcs import HEALTH
-from kvstore.client.threaded import open_channel
+from kvstore.client.threaded import keep_in_children, open_channel
 from kvstore.client.unverified import fetch_certificate
 
 __all__ = ["DEFAULT_ENDPOINT", "Dialer", "Endpoint", "Tls", "Unreachable"]
@@ -307,7 +307,7 @@ async def _connection_error(channel: grpc.aio.Channel) -> str | None:
     """
     probe = channel.unary_unary(*HEALTH.stub_args)
     try:
-        await probe(HEALTH.request(), timeout=PROBE_TIMEOUT_S)
+        await keep_in_children(probe(HEALTH.request(), timeout=PROBE_TIMEOUT_S))
     except grpc.aio.AioRpcError as error:
         if channel.get_state() is grpc.ChannelConnectivity.READY:
             return None

@@ -18,6 +18,7 @@ import grpc
 
 from kvstore.client.addresses import Endpoint
 from kvstore.client.rpcs import HEALTH, RANGE, Request, Response, Rpc
+from kvstore.client.threaded import keep_in_children
 from kvstore.errors import Code, EtcdError, Status
 from kvstore.pb import etcdserverpb_pb2 as pb
 
@@ -233,11 +234,11 @@ async def _ask(
 ) -> Response:
     answer: Response
     if not rpc.streaming:
-        answer = await channel.unary_unary(*rpc.stub_args)(
-            request, timeout=timeout_s, metadata=metadata
-        )
+        start = channel.unary_unary(*rpc.stub_args)
+        answer = await keep_in_children(start(request, timeout=timeout_s, metadata=metadata))
         return answer
-    call = channel.stream_stream(*rpc.stub_args)(timeout=timeout_s, metadata=metadata)
+    start = channel.stream_stream(*rpc.stub_args)
+    call = keep_in_children(start(timeout=timeout_s, metadata=metadata))
     try:
         await send(call, request)
         with suppress(grpc.aio.InternalError):  # the server has ended the call: ``read`` says why

@@ -4,7 +4,8 @@ gRPC's asyncio API uses one polling thread per process, which does not exist in 
 calls never end there. Forked processes therefore use gRPC's threaded API through
 ``ThreadedChannel``, which has the methods of ``grpc.aio.Channel`` that this client needs.
 
-Inherited channels must not be freed in the child: that would wait for the missing thread.
+Inherited channels and calls must not be freed in the child: the last of them would wait for the
+missing thread. An ended call can outlive its channel in a reference cycle.
 
 Under gevent the polling thread would be a greenlet that never yields.
 """
@@ -27,9 +28,11 @@ from grpc._cython import cygrpc
 from consensus.runtime.concurrency.threads import start_thread, under_gevent
 from consensus.runtime.system.forksafety import call_in_children
 
-# With gRPC's default, epoll, a child that is forked during a call can abort in gRPC. gRPC reads
-# this variable when the process opens its first channel.
-os.environ.setdefault("GRPC_POLL_STRATEGY", "poll")
+# With gRPC's default, epoll, a fork during a call can crash either process. gRPC selects the
+# strategy for its first channel. Before 1.86 it has read the variable already during its import.
+if "GRPC_POLL_STRATEGY" not in os.environ:
+    os.environ["GRPC_POLL_STRATEGY"] = "poll"
+    cygrpc.reset_grpc_config_vars()
 
 POLLING_ENDS_S: Final = 2.0
 """How long a closing channel waits for its polling thread, which wakes up every 0.2 s."""
@@ -38,8 +41,8 @@ Options = Sequence[tuple[str, int | str]]
 Codec = Callable[[Any], Any]
 Call = TypeVar("Call")
 
-_channels: weakref.WeakSet[grpc.aio.Channel] = weakref.WeakSet()
-_inherited: list[grpc.aio.Channel] = []
+_channels_and_calls: weakref.WeakSet[object] = weakref.WeakSet()
+_inherited: list[object] = []
 _forked = False
 _first_user = 0
 """The process that opened the first channel: this one, or one from which it was forked."""
@@ -48,11 +51,17 @@ _first_user = 0
 def _after_fork_in_child() -> None:
     global _forked
     _forked = True
-    _inherited.extend(_channels)
-    _channels.clear()
+    _inherited.extend(_channels_and_calls)
+    _channels_and_calls.clear()
 
 
 call_in_children(_after_fork_in_child)
+
+
+def keep_in_children(call: Call) -> Call:
+    """Return a new call, which a forked child then never frees."""
+    _channels_and_calls.add(call)
+    return call
 
 
 def open_channel(
@@ -75,7 +84,7 @@ def open_channel(
         channel = grpc.aio.insecure_channel(target, options=options)
     else:
         channel = grpc.aio.secure_channel(target, credentials, options=options)
-    _channels.add(channel)
+    _channels_and_calls.add(channel)
     return channel
 
 

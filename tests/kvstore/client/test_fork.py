@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import socket
 import subprocess
 import sys
@@ -12,7 +13,7 @@ import pytest
 
 from tests.kvstore.processes import Process
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.new_interpreter]
 
 LIMIT_S = 20.0
 
@@ -57,10 +58,15 @@ async def aget_with_own():
 '''
 
 
-def run(program: str, endpoint: str) -> list[object]:
-    """Run a program that forks; return what its processes printed."""
+def run(program: str, endpoint: str, **variables: str) -> list[object]:
+    """Run a program that forks; return what its processes printed.
+
+    It does not inherit gRPC's variables, one of which the client has set in this process.
+    """
+    inherited = {name: text for name, text in os.environ.items() if not name.startswith("GRPC_")}
     done = subprocess.run(
         [sys.executable, "-c", PROGRAM + textwrap.dedent(program), endpoint],
+        env=inherited | variables,
         capture_output=True,
         timeout=LIMIT_S * 2,
         check=False,
