@@ -7,10 +7,11 @@ import contextlib
 import os
 import signal
 from collections.abc import AsyncIterator
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import click
 
+from consensus.runtime.concurrency.tasks import cancel_and_wait
 from consensus.runtime.system.processes import on_stop
 from kvstore.cli.kvctl.failures import EXIT_SIGNAL, BadArguments, Failure
 from kvstore.cli.kvctl.settings import settings_of
@@ -42,16 +43,20 @@ async def _interruptible() -> AsyncIterator[asyncio.Event]:
         yield interrupted
 
 
+async def _wait_for_first(*tasks: asyncio.Task[Any]) -> None:
+    """Wait until one of the tasks has ended; then cancel the others, and wait for them."""
+    try:
+        await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+    finally:
+        await cancel_and_wait(*tasks)
+
+
 async def _acquire(candidacy: Candidacy, interrupted: asyncio.Event) -> bool:
     """Wait for the lock; return False if a signal came first."""
     entering = asyncio.create_task(candidacy.__aenter__())
     stopping = asyncio.create_task(interrupted.wait())
-    await asyncio.wait({entering, stopping}, return_when=asyncio.FIRST_COMPLETED)
-    stopping.cancel()
-    if not entering.done():
-        entering.cancel()
-        with contextlib.suppress(asyncio.CancelledError):
-            await entering
+    await _wait_for_first(entering, stopping)
+    if entering.cancelled():
         return False
     entering.result()
     return True
@@ -61,9 +66,7 @@ async def _hold(candidacy: Candidacy, interrupted: asyncio.Event) -> None:
     """Hold the lock until a signal comes. Fails if the lease is lost."""
     lost = asyncio.create_task(candidacy.lease.wait_lost())
     stopping = asyncio.create_task(interrupted.wait())
-    await asyncio.wait({lost, stopping}, return_when=asyncio.FIRST_COMPLETED)
-    lost.cancel()
-    stopping.cancel()
+    await _wait_for_first(lost, stopping)
     if candidacy.lease.is_lost:
         raise Failure("session expired")
 
@@ -117,11 +120,10 @@ async def _run(program: list[str], held: Candidacy) -> None:
         raise Failure(f"cannot run {program[0]}: {error.strerror}") from None
     ending = asyncio.create_task(running.wait())
     losing = asyncio.create_task(held.lease.wait_lost())
-    await asyncio.wait({ending, losing}, return_when=asyncio.FIRST_COMPLETED)
-    losing.cancel()
-    if not ending.done():
+    await _wait_for_first(ending, losing)
+    if running.returncode is None:
         click.echo(f"the lock is lost, and {program[0]} still runs", err=True)
-    status = await ending
+    status = await running.wait()
     if status < 0:
         name = signal.strsignal(-status) or str(-status)
         raise Failure(f"signal: {name.partition(':')[0].lower()}", EXIT_SIGNAL)

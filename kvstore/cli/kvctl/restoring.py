@@ -7,14 +7,13 @@ restore (``kvstore.server.datadir``); the next restore replaces it.
 
 from __future__ import annotations
 
-import os
 import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
-from consensus.storage.durable import lock_file, sync_directory
+from consensus.storage.durable import lock_file, sync_directory, unlock_file
 from kvstore.cli.kvctl.failures import Failure
 from kvstore.server.datadir import RESTORE_PART
 
@@ -62,7 +61,7 @@ def new_data_directory(target: Path) -> Iterator[Path]:
             sync_directory(target.parent)
     finally:
         shutil.rmtree(part, ignore_errors=True)
-        os.close(lock)
+        unlock_file(lock)
         if not exists:
             with suppress(OSError):  # not empty after a successful restore
                 target.rmdir()
