@@ -36,6 +36,13 @@ ETCDCTL_ENDPOINTS. ETCDCTL_API=2 gives etcdctl's older commands (set, get, rm, l
 """
 
 _FLAG_VALUE: Final = re.compile(r"(--[a-z-]+)=(true|false|t|f|1|0)", re.IGNORECASE)
+_LONG_NAMES: Final = {
+    "-d": "--discovery-srv",
+    "-i": "--interactive",
+    "-l": "--listen",
+    "-w": "--write-out",
+}
+"""etcdctl's short options. click would take the ``=`` of ``-w=json`` for a part of the value."""
 _FLAGS: Final = frozenset(
     {
         "--prefix",
@@ -70,11 +77,14 @@ _FLAGS: Final = frozenset(
 
 
 _OFF: Final = {
-    "--insecure-transport": "--no-insecure-transport",
-    "--insecure-discovery": "--no-insecure-discovery",
     "--interactive": "--no-interactive",
+    **{
+        option.opts[0]: option.secondary_opts[0]
+        for option in shared_options(hidden=True)
+        if option.is_flag
+    },
 }
-"""Flags that can be on by default, with the option that turns them off."""
+"""Flags that a default or a variable can turn on, with the option that turns them off."""
 
 
 class LazyGroup(click.Group):
@@ -224,16 +234,16 @@ def normalize(arguments: list[str]) -> list[str]:
     for index, argument in enumerate(arguments):
         if argument == "--":
             return result + arguments[index:]
-        flag = _FLAG_VALUE.fullmatch(argument)
+        name, equals, value = argument.partition("=")
+        spelled = f"{_LONG_NAMES.get(name, name)}={value}" if equals else argument
+        flag = _FLAG_VALUE.fullmatch(spelled)
         if flag is not None and flag[1] in _FLAGS:
             if flag[2].lower() in ("true", "t", "1"):
                 result.append(flag[1])
             elif flag[1] in _OFF:
                 result.append(_OFF[flag[1]])
-        elif argument.startswith("-w="):
-            result += ["-w", argument[3:]]
         else:
-            result.append(argument)
+            result.append(spelled)
     return result
 
 

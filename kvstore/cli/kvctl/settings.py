@@ -120,9 +120,7 @@ class Settings:
             if not os.access(path, os.R_OK):
                 raise Failure(f"cannot read {path}: check --cacert, --cert and --key")
         skip = self.insecure_skip_tls_verify
-        # Anyone who answers DNS queries can name a host, so its certificate must have the domain.
-        name = None if self.insecure_discovery else self.discovery_srv.rstrip(".") or None
-        return Tls(self.cacert or None, self.cert or None, self.key or None, name, skip_verify=skip)
+        return Tls(self.cacert or None, self.cert or None, self.key or None, skip_verify=skip)
 
     def printer(self) -> Printer:
         """Return the printer for the output format. Fails if the format is unknown."""
@@ -205,9 +203,9 @@ def _store_debug(ctx: click.Context, param: click.Parameter, value: Any) -> None
 
 
 def _option(*names: str, callback: Any = _store, **how: Any) -> click.Option:
-    long = next(name for name in names if name.startswith("--"))
-    how.setdefault("envvar", "ETCDCTL_" + long[2:].replace("-", "_").upper())
-    return click.Option(names, expose_value=False, callback=callback, default=None, **how)
+    option = click.Option(names, expose_value=False, callback=callback, default=None, **how)
+    option.envvar = f"ETCDCTL_{option.name}".upper()
+    return option
 
 
 def shared_options(hidden: bool) -> list[click.Option]:
@@ -215,7 +213,7 @@ def shared_options(hidden: bool) -> list[click.Option]:
     options = [
         _option("--endpoints", metavar="LIST", help="Servers, comma-separated [127.0.0.1:2379]."),
         _option("-w", "--write-out", metavar="FORMAT", help="simple, json, table or fields."),
-        _option("--hex", is_flag=True, help=r"Print keys and values as \x61\x62."),
+        _option("--hex/--no-hex", help=r"Print keys and values as \x61\x62."),
         _option("--command-timeout", type=Duration(), help="Timeout of a short command [5s]."),
         _option("--dial-timeout", type=Duration(), help="Connection timeout [2s]."),
         _option("--keepalive-time", type=Duration(), help="Time between pings [6s, the minimum]."),
@@ -226,7 +224,7 @@ def shared_options(hidden: bool) -> list[click.Option]:
         _option("--discovery-srv-name", metavar="SUFFIX", help="Of the SRV records' service."),
         _option(
             "--insecure-discovery/--no-insecure-discovery",
-            help="Accept SRV records without TLS, and certificates without the domain [on].",
+            help="Accept SRV records of servers without TLS [on].",
         ),
         _option("--cacert", metavar="FILE", help="Certificates to trust (enables TLS)."),
         _option("--cert", metavar="FILE", help="The client's own certificate."),
@@ -238,8 +236,11 @@ def shared_options(hidden: bool) -> list[click.Option]:
             "--insecure-transport/--no-insecure-transport",
             help="No TLS where an endpoint has no scheme [on].",
         ),
-        _option("--insecure-skip-tls-verify", is_flag=True, help="Accept any certificate (tests)."),
-        _option("--debug", is_flag=True, callback=_store_debug, help="Print gRPC's log."),
+        _option(
+            "--insecure-skip-tls-verify/--no-insecure-skip-tls-verify",
+            help="Accept any certificate (tests).",
+        ),
+        _option("--debug/--no-debug", callback=_store_debug, help="Print gRPC's log."),
     ]
     for option in options:
         option.hidden = option.hidden or hidden

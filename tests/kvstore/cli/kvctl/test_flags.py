@@ -1,6 +1,7 @@
 """kvctl has the commands, flags and exit codes of etcdctl 3.7."""
 
 import codecs
+import itertools
 import re
 import subprocess
 from pathlib import Path
@@ -8,7 +9,9 @@ from pathlib import Path
 import httpx
 import pytest
 
+from consensus.runtime.security.tls import TlsFiles, client_context
 from kvstore.client import endpoints
+from tests.certificates import Authority
 from tests.clusters import Cluster, Program
 from tests.interop import require_etcd
 from tests.kvstore.cli.kvctl.running import clean_environment, kvctl, last_error
@@ -52,7 +55,8 @@ def test_each_command_has_the_flags_of_etcdctl():
             compared += 1
             missing += [(*words, flag) for flag in (short, long) if flag and flag not in known]
             if not value and long != "--help":
-                forms = [[*words, f"{long}={truth}", "--help"] for truth in ("true", "false")]
+                given = itertools.product(filter(None, (short, long)), ("true", "false"))
+                forms = [[*words, f"{flag}={truth}", "--help"] for flag, truth in given]
                 missing += [form for form in forms if kvctl(form, {}).status]
     assert missing == []
     assert compared > 100
@@ -123,6 +127,20 @@ def test_endpoints_are_discovered(here, names):
     assert secure.status == 1 and b"ignoring discovered insecure endpoint" in secure.stderr
     absent = kvctl(["get", "a", *flags[:2]], {})
     assert absent.status == 1 and b"has no SRV records" in absent.stderr
+
+
+def test_a_discovered_server_needs_only_its_host_in_its_certificate(names, tmp_path):
+    authority = Authority(tmp_path / "pki")
+    cert, key = authority.sign("server")
+    flags = [f"--cert-file={cert}", f"--key-file={key}"]
+    cluster = Cluster(Program.kvstore(), tmp_path, 1, flags)
+    cluster.tls = client_context(TlsFiles(trusted_ca=authority.file))
+    with cluster:
+        port = cluster.endpoints[0].rpartition(":")[2]
+        names.ports["_etcd-client-ssl._tcp.cluster.test."] = [port]
+        words = ["put", "a", "1", "-d=cluster.test.", "--insecure-discovery=false"]
+        done = kvctl([*words, f"--cacert={authority.file}"], {})
+    assert done.stdout == b"OK\n", done
 
 
 def test_input_may_begin_with_a_byte_order_mark(here):
