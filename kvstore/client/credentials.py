@@ -66,8 +66,8 @@ class RenewedCredentials:
             assessment = assess(files_of(tls), Use.CLIENT)
         except (ConfigError, OSError) as error:  # a file has changed in the meantime
             return str(error)
-        if self._assessment and (objection := assessment.objection(self._assessment, time.time())):
-            return objection
+        if self._assessment and (reason := assessment.renewal_error(self._assessment, time.time())):
+            return reason
         self._assessment = assessment
         return ""
 

@@ -57,6 +57,9 @@ _FAILURES: Final = {
         Reason.REFUSED, "it does not accept HTTP/2 without TLS (use https://)"
     ),
     "WRONG_VERSION_NUMBER": Failure(Reason.REFUSED, "it does not speak TLS (use http://)"),
+    "KEY_USAGE_BIT_INCORRECT": Failure(
+        Reason.REFUSED, "the key usage of its certificate must include digitalSignature"
+    ),
     "TSI_DATA_CORRUPTED|Secure read failed": Failure(  # by gRPC's release
         Reason.REFUSED, "it requires a client certificate, or does not accept this one"
     ),

@@ -36,9 +36,9 @@ def load_certificates(config: ServerConfig) -> Certificates:
         elif port == "peer" and domain:
             reason = "without --peer-trusted-ca-file, peers expect the --discovery-srv domain"
             if problem := certificate_problem(files.cert, [domain], reason):
-                problems.append(f"{files.flags[0]}: {problem}")
+                problems.append(f"{files.cert_flag}: {problem}")
         elif problem := certificate_problem(files.cert, _hosts(advertised)):
-            problems.append(f"{files.flags[0]}: {problem}")
+            problems.append(f"{files.cert_flag}: {problem}")
     certificates = Certificates(
         peers=config.peer_tls,
         peers_out=config.peer_client_tls,

@@ -16,6 +16,8 @@ from tests.certificates import DAY
 
 PEM = serialization.Encoding.PEM
 LOOPBACK = x509.IPAddress(ipaddress.ip_address("127.0.0.1"))
+UNKNOWN = x509.ObjectIdentifier("1.3.6.1.4.1.32473.1")
+"""An extension that no program knows. It is critical."""
 
 
 class Issued(NamedTuple):
@@ -33,14 +35,16 @@ def leaf(by, *extensions, names=(LOOPBACK,), **options) -> Issued:
     return issue("leaf", by, x509.SubjectAlternativeName(names), *extensions, **options)
 
 
-def issue(name, by, *extensions, begin=None, end=None, key=None, identifiers=True) -> Issued:
+def issue(
+    name, by, *extensions, begin=None, end=None, key=None, serial=0, identifiers=True
+) -> Issued:
     """Return a certificate, which signs itself if ``by`` is None."""
     now = datetime.now(UTC)
     key = key or ec.generate_private_key(ec.SECP256R1())
     subject = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, name)])
     issuer, signer = (by.certificate.subject, by.key) if by else (subject, key)
     life = (begin or now - 365 * DAY, end or now + 365 * DAY)
-    serial = x509.random_serial_number()
+    serial = serial or x509.random_serial_number()
     builder = x509.CertificateBuilder(issuer, subject, key.public_key(), serial, *life)
     if identifiers:
         extensions += (
@@ -48,7 +52,7 @@ def issue(name, by, *extensions, begin=None, end=None, key=None, identifiers=Tru
             x509.AuthorityKeyIdentifier.from_issuer_public_key(signer.public_key()),
         )
     for extension in extensions:
-        is_critical = isinstance(extension, x509.BasicConstraints | x509.UnrecognizedExtension)
+        is_critical = isinstance(extension, x509.BasicConstraints) or extension.oid == UNKNOWN
         builder = builder.add_extension(extension, is_critical)
     return Issued(builder.sign(signer, hashes.SHA256()), key)
 
@@ -59,6 +63,14 @@ def key_usage(*allowed: str) -> x509.KeyUsage:
         *("key_agreement", "key_cert_sign", "crl_sign", "encipher_only", "decipher_only"),
     )
     return x509.KeyUsage(**{name: name in allowed for name in names})
+
+
+def issuer_with_serial(issuer: Issued) -> x509.AuthorityKeyIdentifier:
+    """Return what OpenSSL writes for ``authorityKeyIdentifier=keyid,issuer:always``."""
+    certificate = issuer.certificate
+    key = x509.SubjectKeyIdentifier.from_public_key(certificate.public_key()).digest
+    names = [x509.DirectoryName(certificate.issuer)]
+    return x509.AuthorityKeyIdentifier(key, names, certificate.serial_number)
 
 
 def pem_of(*issued: Issued) -> bytes:

@@ -12,10 +12,21 @@ from datetime import datetime
 from typing import NamedTuple
 
 from cryptography import x509
+from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID as Usage
 
 from tests.certificates import DAY
-from tests.pki.issuing import LOOPBACK, Issued, authority, issue, key_usage, leaf
+from tests.pki.issuing import (
+    LOOPBACK,
+    UNKNOWN,
+    Issued,
+    authority,
+    issue,
+    issuer_with_serial,
+    key_usage,
+    leaf,
+    revocation_list,
+)
 
 
 class Result(enum.Enum):
@@ -39,17 +50,20 @@ class Setup(NamedTuple):
     """A row of the table.
 
     Attributes:
+        crl: the revocation list.
         only_for: "server" or "client", if the other role is refused.
         difference: words of COMPATIBILITY.md, if etcd has the opposite result.
+        advice: words of the error, in which ``{role}`` is the refused role.
     """
 
     name: str
     result: Result
     shown: Sequence[Issued]
     trusted: Sequence[Issued]
-    revoked: Sequence[Issued] = ()
+    crl: bytes = b""
     only_for: str = ""
     difference: str = ""
+    advice: str = ""
 
     @property
     def is_timed(self) -> bool:
@@ -59,6 +73,10 @@ class Setup(NamedTuple):
         """Whether Raftyard accepts the chain from a "server" or a "client"."""
         return self.result.accepts(after=after) and self.only_for in ("", role)
 
+
+NETSCAPE_TYPE = x509.ObjectIdentifier("2.16.840.1.113730.1.1")
+FIRST_SERIAL = 0x1000
+"""Where ``openssl ca`` usually begins to count, for each authority."""
 
 _numbers = itertools.count()
 
@@ -79,7 +97,7 @@ def reissued(former: Issued, by=None, **options) -> Issued:
 def all_setups(time: datetime) -> list[Setup]:
     """Return the table. Its certificates begin or end at ``time``, or a day or more from it."""
     timed = (*_lives(time), *_renewals(time), *_cross_signatures(time))
-    return [*timed, *_chains(), *_bundles(), *_usages(), *_revocations()]
+    return [*timed, *_chains(), *_bundles(), *_usages(), *_revocations(), *_shared_serials()]
 
 
 def _chains() -> Iterator[Setup]:
@@ -162,6 +180,22 @@ def _renewals(time: datetime) -> Iterator[Setup]:
     former = ca(root := ca(), end=time)
     trusted = [reissued(former, root)]
     yield Setup("the chain has the former issuer", STAYS, [leaf(former), former], trusted)
+    former = ca(end=time)
+    yield Setup("the chain has the former root", STAYS, [leaf(former), former], [reissued(former)])
+    for name, serial in (("its", 7), ("another", 8)):
+        former = ca(serial=7)
+        shown = [leaf(former, issuer_with_serial(former), identifiers=False)]
+        setup = Setup(
+            f"a root is renewed with {name} serial",
+            ACCEPTED,
+            shown,
+            [reissued(former, serial=serial)],
+        )
+        if serial != 7:
+            setup = setup._replace(
+                result=UNTRUSTED, difference="issuer:always", advice="serial number 0x7"
+            )
+        yield setup
 
 
 def _cross_signatures(time: datetime) -> Iterator[Setup]:
@@ -189,17 +223,45 @@ def _usages() -> Iterator[Setup]:
     ]
     yield Setup("both usages", ACCEPTED, shown, [root])
     for role, only in (("server", Usage.SERVER_AUTH), ("client", Usage.CLIENT_AUTH)):
-        yield Setup(f"a {role}'s leaf", ACCEPTED, [leaf(root, usage(only))], [root], only_for=role)
+        shown, advice = (
+            [leaf(root, usage(only))],
+            "(its extended key usage must include {role}Auth)",
+        )
+        yield Setup(f"a {role}'s leaf", ACCEPTED, shown, [root], only_for=role, advice=advice)
         issuing = ca(root, usage(only))
-        yield Setup(f"a {role}'s issuer", ACCEPTED, [leaf(issuing), issuing], [root], only_for=role)
+        shown, advice = (
+            [leaf(issuing), issuing],
+            "(the extended key usage of its authority must include {role}Auth)",
+        )
+        yield Setup(f"a {role}'s issuer", ACCEPTED, shown, [root], only_for=role, advice=advice)
     yield Setup("a leaf for mail", INVALID, [leaf(root, usage(Usage.EMAIL_PROTECTION))], [root])
     shown = [leaf(root, usage(Usage.ANY_EXTENDED_KEY_USAGE))]
     yield Setup("any usage", INVALID, shown, [root], difference="anyExtendedKeyUsage")
     shown = [leaf(root, key_usage("content_commitment"))]
-    yield Setup("a key that may not sign", INVALID, shown, [root], difference="digitalSignature")
+    signing = {
+        "difference": "digitalSignature",
+        "advice": "(its key usage must include digitalSignature)",
+    }
+    yield Setup("a key that may not sign", INVALID, shown, [root], **signing)
+    both, encrypting = (
+        usage(Usage.SERVER_AUTH, Usage.CLIENT_AUTH),
+        key_usage("key_encipherment", "data_encipherment"),
+    )
+    shown = [leaf(root, both, encrypting, key=rsa.generate_private_key(65537, 2048))]
+    yield Setup("a key that only encrypts", ACCEPTED, shown, [root], only_for="server", **signing)
+    netscape = x509.UnrecognizedExtension(NETSCAPE_TYPE, bytes.fromhex("03020640"))
+    typed = {"difference": "nsCertType", "advice": "(its nsCertType must include client)"}
+    yield Setup(
+        "Netscape's server type",
+        ACCEPTED,
+        [leaf(root, netscape)],
+        [root],
+        only_for="server",
+        **typed,
+    )
     issuing = ca(root, key_usage("digital_signature"))
     yield Setup("an issuer that may not sign", INVALID, [leaf(issuing), issuing], [root])
-    unknown = x509.UnrecognizedExtension(x509.ObjectIdentifier("1.3.6.1.4.1.32473.1"), b"\x05\x00")
+    unknown = x509.UnrecognizedExtension(UNKNOWN, b"\x05\x00")
     yield Setup("an unknown critical extension", INVALID, [leaf(root, unknown)], [root])
     issuing = ca(root, x509.NameConstraints([x509.DNSName("example.org")], None))
     names = [LOOPBACK, x509.DNSName("example.com")]
@@ -208,13 +270,36 @@ def _usages() -> Iterator[Setup]:
 
 def _revocations() -> Iterator[Setup]:
     root = ca()
-    yield Setup("another leaf is revoked", ACCEPTED, [leaf(root)], [root], [leaf(root)])
-    yield Setup("a revoked leaf", INVALID, [own := leaf(root)], [root], [own])
-    issuing = ca(root)
-    yield Setup("a revoked issuer", INVALID, [leaf(issuing), issuing], [root], [issuing])
+    crl = revocation_list(root, [leaf(root)])
+    yield Setup("another leaf is revoked", ACCEPTED, [leaf(root)], [root], crl)
+    own = leaf(root, serial=FIRST_SERIAL)
+    yield Setup("a revoked leaf", INVALID, [own], [root], revocation_list(root, [own]))
+    issuing = ca(root, serial=FIRST_SERIAL + 1)
+    crl = revocation_list(root, [issuing])
+    yield Setup("a revoked issuer", INVALID, [leaf(issuing), issuing], [root], crl)
     issuing = ca(upper := ca(root))
-    shown = [leaf(issuing), issuing, upper]
-    yield Setup("revoked above the trusted issuer", INVALID, shown, [issuing], [upper])
+    shown, crl = [leaf(issuing), issuing, upper], revocation_list(root, [upper])
+    yield Setup("revoked above the trusted issuer", INVALID, shown, [issuing], crl)
     issuing = ca(root)
-    shown, words = [leaf(issuing)], "revoked authority"
-    yield Setup("a revoked issuer is not sent", INVALID, shown, [issuing], [issuing], "", words)
+    crl, words = revocation_list(root, [issuing]), "revoked authority"
+    yield Setup("a revoked issuer is not sent", INVALID, [leaf(issuing)], [issuing], crl, "", words)
+    own = leaf(issuing := ca(root))
+    crl = revocation_list(root, [own])
+    yield Setup("a random serial in the root's list", INVALID, [own, issuing], [root], crl)
+
+
+def _shared_serials() -> Iterator[Setup]:
+    differs = {"difference": "serial number of another issuer"}
+    issuing = ca(root := ca(), serial=FIRST_SERIAL)
+    first, second = (leaf(issuing, serial=FIRST_SERIAL + number) for number in range(2))
+    crl = revocation_list(issuing, [first])
+    yield Setup("a revoked leaf has its issuer's serial", INVALID, [first], [issuing, root], crl)
+    yield Setup("the issuer has a revoked serial", ACCEPTED, [second], [issuing, root], crl)
+    yield Setup(
+        "a sent issuer has a revoked serial", ACCEPTED, [second, issuing], [root], crl, **differs
+    )
+    shown = [leaf(root := ca(), serial=FIRST_SERIAL)]
+    yield Setup("another issuer revokes the serial", ACCEPTED, shown, [root], crl, **differs)
+    root = ca(serial=FIRST_SERIAL)
+    crl = revocation_list(root, [leaf(root, serial=FIRST_SERIAL)])
+    yield Setup("the root has a revoked serial", ACCEPTED, [leaf(root)], [root], crl)

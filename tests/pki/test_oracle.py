@@ -28,8 +28,12 @@ from tests.pki.sides import Visitor, etcdctl, is_accepted_by, kvstore_client, li
 
 COMPATIBILITY = Path(__file__).parents[2] / "docs/kvstore/COMPATIBILITY.md"
 TLS_1_2, TLS_1_3 = ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3
-GRPC_DIFFERS = ("an issuer before its renewal", "kvstore_client", True)
-"""gRPC takes the first issuer that a server sends, also if it has expired."""
+GRPC_DIFFERS = {
+    ("an issuer before its renewal", "kvstore_client", True),
+    ("a key that only encrypts", "kvstore_client", False),
+}
+"""gRPC takes the first issuer that a server sends, also if it has expired. It demands
+``digitalSignature`` also of a server."""
 LIVES_S = (35, 120, 360)
 """How far ahead the table's time is. A host that is too slow for one value uses the next."""
 
@@ -42,14 +46,22 @@ class Table:
         self.root = ca()
         directory.mkdir(exist_ok=True)
         self.crl = directory / "revoked.crl"
-        revoked = [each for setup in self.setups for each in setup.revoked]
-        self.crl.write_bytes(revocation_list(self.root, revoked))
+        """The servers' list, which they read for each connection."""
+        self.publish(b"")
         self.files, self.members = {}, {}
         for number, setup in enumerate(self.setups):
             files = write_files(directory / str(number), setup.shown, setup.trusted)
-            if setup.revoked:
-                files = attrs.evolve(files, check=Restrictions("peer", (), (), self.crl))
+            if setup.crl:
+                crl = files.cert.with_name("revoked.crl")
+                crl.write_bytes(setup.crl)
+                check = Restrictions("peer", (), (), crl, files.trusted_ca)
+                files = attrs.evolve(files, check=check)
             self.files[setup.name] = files
+
+    def publish(self, crl: bytes) -> None:
+        written = self.crl.with_suffix(".new")
+        written.write_bytes(crl or revocation_list(self.root, []))
+        written.replace(self.crl)
 
     def wrong_statuses(self, setups, *, after: bool) -> list[str]:
         wrong = []
@@ -116,7 +128,8 @@ class Comparison:
     async def check(self, setups, *, after: bool) -> None:
         self.wrong += self.table.wrong_statuses(setups, after=after)
         for setup in setups:
-            clients = [] if setup.revoked else [library_client, kvstore_client]
+            self.table.publish(setup.crl)
+            clients = [] if setup.crl else [library_client, kvstore_client]
             if clients and (setup.only_for or setup.difference):
                 clients.append(etcdctl)  # it starts slowly, and Go verifies both roles alike
             visitors = self._visitors_of(setup).items()
@@ -140,9 +153,9 @@ class Comparison:
             return self._visitors[setup.name]
         visitors = self._visitors[setup.name] = {}
         for port, (address, path) in self.servers.ports.items():
-            if setup.revoked and not port.startswith(("etcd", "revoking")):
+            if setup.crl and not port.startswith(("etcd", "revoking")):
                 continue
-            if port.startswith("revoking") and not (setup.revoked or setup.result is ENDS):
+            if port.startswith("revoking") and not (setup.crl or setup.result is ENDS):
                 continue
             arguments = (address, path, self.table.files[setup.name])
             visitors[port, "TLS 1.3"] = Visitor(*arguments, TLS_1_3)
@@ -153,9 +166,9 @@ class Comparison:
 
     def _note(self, setup, role: str, side: str, is_accepted: bool, after: bool) -> None:
         expected = setup.accepts(role, after=after)
-        if setup.difference and side.startswith("etcd"):
+        if setup.difference and side.startswith("etcd") and role != setup.only_for:
             expected = not expected
-        if (setup.name, side, after) == GRPC_DIFFERS:
+        if (setup.name, side, after) in GRPC_DIFFERS:
             return
         if is_accepted != expected:
             verb = "accepts" if is_accepted else "refuses"
@@ -207,8 +220,11 @@ def test_handshakes_and_the_status_have_the_results_of_the_table(tmp_path, first
         for role, contexts in sides.items():
             try:
                 is_accepted = bool(handshake(*contexts))
-            except ssl.SSLCertVerificationError:
+            except ssl.SSLCertVerificationError as error:
                 is_accepted = False
+                assert setup.advice.format(role=role) in error.verify_message, setup.name
+                names_serial = "former serial number" in error.verify_message
+                assert names_serial == ("serial number" in setup.advice), setup.name
             assert is_accepted == setup.accepts(role, after=False), (setup.name, role)
 
 

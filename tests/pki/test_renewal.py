@@ -1,5 +1,6 @@
 """Renewed files that cannot work, and sessions that outlive their certificates."""
 
+import asyncio
 import ssl
 import time
 from datetime import UTC, datetime
@@ -8,16 +9,19 @@ from types import SimpleNamespace
 import attrs
 import pytest
 from cryptography import x509
+from cryptography.hazmat.primitives import hashes
 
 from consensus import Replica
 from consensus.launcher.ports import free_addresses
 from consensus.runtime.security.certificates import Certificates
 from consensus.runtime.security.renewal import RenewingContext
 from consensus.runtime.security.tls import TlsFiles, client_context, server_context
+from consensus.runtime.security.validity import certificates_in
+from kvstore.client import AsyncClient, EndpointsUnavailable, Tls
 from kvstore.server.tls.restrictions import Restrictions
 from statemachines import Counter
 from tests.certificates import DAY, handshake
-from tests.pki.issuing import authority, leaf, pem_of, revocation_list, write_files
+from tests.pki.issuing import PEM, authority, key_usage, leaf, pem_of, revocation_list, write_files
 from tests.pki.sides import Visitor
 
 ROOT, OTHER = authority("root"), authority("other")
@@ -87,6 +91,45 @@ def test_a_revoked_authority_above_the_trusted_issuer_counts_although_it_is_not_
     crl.write_bytes(revocation_list(ROOT, [policy]))
     with pytest.raises(ssl.SSLCertVerificationError, match="CN=policy"):
         handshake(server, client)
+
+
+def test_an_indirect_list_revokes_for_the_issuer_that_an_entry_names(tmp_path):
+    named = x509.CertificateIssuer([x509.DirectoryName(ROOT.certificate.subject)])
+    entries = [x509.RevokedCertificateBuilder(serial, YESTERDAY) for serial in (1, 2, 3)]
+    entries[1] = entries[1].add_extension(named, critical=True)
+    times = (YESTERDAY, YESTERDAY + 2 * DAY)
+    built = [entry.build() for entry in entries]
+    builder = x509.CertificateRevocationListBuilder(OTHER.certificate.subject, *times, [], built)
+    crl = tmp_path / "revoked.crl"
+    crl.write_bytes(builder.sign(OTHER.key, hashes.SHA256()).public_bytes(PEM))
+    check = Restrictions("client", (), (), crl)
+    for issuer, revoked in ((OTHER, {1}), (ROOT, {2, 3})):
+        chains = {n: certificates_in(pem_of(leaf(issuer, serial=n))) for n in (1, 2, 3)}
+        assert {serial for serial, chain in chains.items() if check(chain)} == revoked
+
+
+@pytest.mark.parametrize("trusted", [[], [OTHER]], ids=["no CA file", "the clients' authority"])
+def test_an_expired_copy_of_the_root_in_the_own_file_is_only_a_warning(tmp_path, trusted):
+    former = authority("company", end=YESTERDAY)
+    files = write_files(tmp_path, [leaf(former), former], trusted)
+    member = Certificates(peers=TlsFiles(), clients=files)
+    renewed = authority("company", key=former.key)
+    client = client_context(write_files(tmp_path / "client", [leaf(OTHER)], [renewed]))
+    assert handshake(member.clients, client)
+    (problem,) = member.problems()
+    assert problem.is_warning and "certificate 2 of --cert-file expired" in problem.text
+
+
+@pytest.mark.slow
+async def test_kvstores_client_names_the_key_usage_that_a_server_lacks(tmp_path):
+    files = write_files(tmp_path, [leaf(ROOT, key_usage("key_agreement"))], [ROOT])
+    context = server_context(attrs.evolve(files, trusted_ca=None), ["h2"])
+    loop = asyncio.get_running_loop()
+    async with await loop.create_server(asyncio.Protocol, "127.0.0.1", 0, ssl=context) as server:
+        url = f"https://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+        async with AsyncClient(url, tls=Tls(files.trusted_ca), dial_timeout_s=30) as client:
+            with pytest.raises(EndpointsUnavailable, match="must include digitalSignature"):
+                await client.put("key", "value")
 
 
 def test_a_client_takes_a_certificate_of_any_authority_but_no_expired_one(tmp_path):

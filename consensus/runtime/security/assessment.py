@@ -5,7 +5,8 @@ handshake in memory, and OpenSSL builds the chain:
 
 1. The verifying side trusts the member's CA file. The other side usually has the same authorities.
 2. If those have not signed the certificate, the verifying side trusts the certificate's own file.
-   That chain ends at the direct issuer, which every other side needs.
+   That chain ends at the direct issuer, which every other side needs. A root is omitted, because
+   the other side uses its own copy, which may be a renewal.
 
 New connections depend on that chain, and on at least one valid certificate of the CA file. All
 other certificates of the files may be unused.
@@ -23,6 +24,7 @@ from typing import Any, Final, NamedTuple, cast
 import attrs
 
 from consensus.runtime.security.authorities import load_authorities
+from consensus.runtime.security.der import fields_of
 from consensus.runtime.security.tls import TlsFiles, presenting_context
 from consensus.runtime.security.validity import Validity, certificates_in, utc_text, validity_of
 from consensus.runtime.security.verification import (
@@ -89,8 +91,8 @@ class Assessment:
         own, authorities: the contents of the certificate's file, and of the CA file.
         chain: the certificates that the other side needs, the member's own first.
         names: the subject alternative names of the member's certificate.
-        defect: why no authority could accept the chain, apart from its times.
-        distrust: why the CA file does not accept the certificate.
+        chain_error: why no authority could accept the chain, apart from its times.
+        ca_error: why the CA file does not accept the certificate.
     """
 
     files: TlsFiles
@@ -99,12 +101,12 @@ class Assessment:
     authorities: tuple[Listed, ...]
     chain: tuple[Listed, ...]
     names: frozenset[str]
-    defect: str
-    distrust: str
+    chain_error: str
+    ca_error: str
 
     @property
     def _name(self) -> str:
-        return f"the certificate of {self.files.flags[0]}"
+        return f"the certificate of {self.files.cert_flag}"
 
     def needed(self, now_s: float) -> list[Listed]:
         """Return the certificates without which new connections fail."""
@@ -122,21 +124,21 @@ class Assessment:
                 yield Error(flag, f"{name} expired at {utc_text(validity.end_s)}", is_expiry=True)
             elif now_s < validity.begin_s:
                 yield Error(flag, f"{name} is not valid before {utc_text(validity.begin_s)}")
-        if self.defect:
-            yield Error(self.files.flags[0], f"{self._name} is refused: {self.defect}")
+        if self.chain_error:
+            yield Error(self.files.cert_flag, f"{self._name} is refused: {self.chain_error}")
         if self.files.check is not None:
             shown = [each.der for each in (*self.chain, *self.own) if self.use.is_mutual]
-            if obstacle := self.files.check.obstacle(shown):
-                yield Error(self.files.flags[0], obstacle)
+            if reason := self.files.check.connection_error(shown):
+                yield Error(self.files.cert_flag, reason)
 
-    def doubt(self) -> str:
+    def peer_warning(self) -> str:
         """Return why a side with the same settings would refuse the certificate, or ""."""
-        reason = self.distrust
+        reason = self.ca_error
         if not reason and self.use.is_mutual and self.files.check is not None and self.chain:
             reason = self.files.check([each.der for each in self.chain])
         return reason and f"this member would not accept {self._name}: {reason}"
 
-    def objection(self, former: Assessment, now_s: float) -> str:
+    def renewal_error(self, former: Assessment, now_s: float) -> str:
         """Return why these files must not replace those of ``former``, or ""."""
         if any(former.errors(now_s)):
             return ""
@@ -151,25 +153,25 @@ class Assessment:
         if self.use.serves and _is_for_other_hosts(self.names, former.names):
             hosts = ", ".join(sorted(former.names))
             return f"{self._name} is valid for none of the former hosts ({hosts})"
-        return "" if former.doubt() else self.doubt()
+        return "" if former.peer_warning() else self.peer_warning()
 
 
 def assess(files: TlsFiles, use: Use) -> Assessment:
     """Assess the present contents of files. Raises ``ConfigError`` or ``OSError``."""
-    own = _listed(files.cert, files.flags[0])
-    authorities = _listed(files.trusted_ca, files.flags[2])
-    verdict, distrust = _Verdict(), ""
+    own = _listed(files.cert, files.cert_flag)
+    authorities = _listed(files.trusted_ca, files.ca_flag)
+    verdict, ca_error = _Verdict(), ""
     if files.cert is not None:
         if files.trusted_ca is not None:
             verdict = _verify(files, use, files.trusted_ca)
         if verdict.code in UNTRUSTED:
-            distrust = verdict.reason
-        if distrust or files.trusted_ca is None:
-            verdict = _verify(files, use, files.cert)
+            ca_error = verdict.reason
+        if ca_error or files.trusted_ca is None:
+            verdict = _without_root(_verify(files, use, files.cert))
     places = {each.der: each for each in (*own, *authorities, *own[:1])}
     chain = tuple(places[der] for der in verdict.chain if der in places)
     is_demanded = use.serves or files.trusted_ca or files.require_client_cert or files.check
-    is_defective = is_demanded and verdict.code not in {0, *OUT_OF_DATE, *UNTRUSTED}
+    is_refused = is_demanded and verdict.code not in {0, *OUT_OF_DATE, *UNTRUSTED}
     return Assessment(
         files=files,
         use=use,
@@ -177,8 +179,8 @@ def assess(files: TlsFiles, use: Use) -> Assessment:
         authorities=authorities,
         chain=chain or own[:1],
         names=verdict.names,
-        defect=verdict.reason if is_defective else "",
-        distrust=distrust,
+        chain_error=verdict.reason if is_refused else "",
+        ca_error=ca_error,
     )
 
 
@@ -199,12 +201,21 @@ def _verify(files: TlsFiles, use: Use, trusted: Path) -> _Verdict:
     return verdict
 
 
+def _without_root(verdict: _Verdict) -> _Verdict:
+    if len(verdict.chain) > 1:
+        with contextlib.suppress(ValueError):
+            last = fields_of(verdict.chain[-1])
+            if last.subject == last.issuer:
+                return verdict._replace(chain=verdict.chain[:-1])
+    return verdict
+
+
 def _handshake(files: TlsFiles, use: Use, trusted: Path, *, only_valid: bool) -> _Verdict:
     server = presenting_context(ssl.PROTOCOL_TLS_SERVER, files)
     client = presenting_context(ssl.PROTOCOL_TLS_CLIENT, TlsFiles() if use.serves else files)
     verifier: VerifyingContext = client if use.serves else server
     verifier.verify_mode = ssl.CERT_REQUIRED
-    verifier.authorities = f"{files.flags[2]} {trusted}"
+    verifier.authorities = f"{files.ca_flag} {trusted}"
     load_authorities(verifier, trusted, only_valid=only_valid)
     to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
     dialling = client.wrap_bio(to_client, to_server)

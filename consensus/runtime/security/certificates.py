@@ -107,7 +107,7 @@ class Certificates:
         for context in self._contexts:
             assessment = context.assessment
             if context.files.cert in self._unverified:
-                assessment = attrs.evolve(assessment, own=(), chain=(), defect="", distrust="")
+                assessment = attrs.evolve(assessment, own=(), chain=(), chain_error="", ca_error="")
             if context.files.trusted_ca in self._unverified:
                 assessment = attrs.evolve(assessment, authorities=())
             yield assessment
@@ -118,8 +118,8 @@ def _problems_of(assessment: Assessment, now_s: float) -> Iterator[Problem]:
     for flag, reason, is_expiry in errors:
         code = Code.CERTIFICATE_EXPIRED if is_expiry else Code.CERTIFICATE_UNUSABLE
         yield Problem(code, f"{reason}, so new connections fail", [flag], Severity.ERROR)
-    if not errors and assessment.use.is_mutual and (doubt := assessment.doubt()):
-        yield Problem(Code.CERTIFICATE_UNUSABLE, doubt, [assessment.files.flags[0]])
+    if not errors and assessment.use.is_mutual and (warning := assessment.peer_warning()):
+        yield Problem(Code.CERTIFICATE_UNUSABLE, warning, [assessment.files.cert_flag])
     needed = assessment.needed(now_s)
     needed_ders = {each.der for each in needed}
     others = (*assessment.own, *assessment.authorities)

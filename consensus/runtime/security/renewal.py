@@ -120,7 +120,7 @@ class RenewingContext(VerifyingContext):
             return
         if _read(self._paths) != version:  # the assessment may be of other files than the context
             return
-        if is_changed and (reason := loaded.assessment.objection(former.assessment, now_s)):
+        if is_changed and (reason := loaded.assessment.renewal_error(former.assessment, now_s)):
             self._refusal = _Refusal(version, reason, min(now_s + RETRY_S, loaded.until_s))
             self._fail(reason)
             return

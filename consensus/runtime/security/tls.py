@@ -85,6 +85,18 @@ class TlsFiles:
         )
 
     @property
+    def cert_flag(self) -> str:
+        return self.flags[0]
+
+    @property
+    def key_flag(self) -> str:
+        return self.flags[1]
+
+    @property
+    def ca_flag(self) -> str:
+        return self.flags[2]
+
+    @property
     def empty(self) -> bool:
         return not (self.cert or self.key or self.trusted_ca or self.require_client_cert)
 
@@ -124,7 +136,7 @@ def check_peer_urls(files: TlsFiles, urls: Sequence[str]) -> None:
 def server_context(files: TlsFiles, protocols: Sequence[str] = ()) -> ssl.SSLContext:
     """Return the context of a server; ``protocols`` (ALPN) are in order of preference."""
     if files.cert is None:
-        raise ConfigError(f"{files.flags[0]} and {files.flags[1]} are needed for https://")
+        raise ConfigError(f"{files.cert_flag} and {files.key_flag} are needed for https://")
     return _context(ssl.PROTOCOL_TLS_SERVER, files, protocols)
 
 
@@ -151,9 +163,9 @@ def _new_context(kind: int, files: TlsFiles) -> ssl.SSLContext:
     context = VerifyingContext(kind)
     context.check, context.server_name = files.check, files.server_name
     context.authorities = (
-        f"{files.flags[2]} {files.trusted_ca}"
+        f"{files.ca_flag} {files.trusted_ca}"
         if files.trusted_ca
-        else f"the system's authorities, because {files.flags[2]} is not set"
+        else f"the system's authorities, because {files.ca_flag} is not set"
     )
     return context
 
@@ -200,20 +212,22 @@ def _load_pair(context: ssl.SSLContext, files: TlsFiles) -> None:
             raise ConfigError(
                 f"{key_flag}: {files.key} is not the key of the certificate in {files.cert}"
             ) from None
-        raise _unusable_pair(files.cert, files.key, files.flags, error) from None
+        raise _unusable_pair(files, error) from None
     except OSError as error:  # it was removed in the meantime
         raise ConfigError(f"{cert_flag}, {key_flag}: {error.strerror}") from None
 
 
-def _unusable_pair(cert: Path, key: Path, flags: Sequence[str], error: ssl.SSLError) -> ConfigError:
+def _unusable_pair(files: TlsFiles, error: ssl.SSLError) -> ConfigError:
     """Return an error that names the wrong one of two files; OpenSSL's error does not."""
     try:
-        StandardContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(cert)
+        StandardContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(files.cert)
     except OSError:
-        return ConfigError(f"{flags[0]}: {cert} has no valid certificate in PEM format")
+        return ConfigError(
+            f"{files.cert_flag}: {files.cert} has no valid certificate in PEM format"
+        )
     if error.reason in ("EE_KEY_TOO_SMALL", "CA_KEY_TOO_SMALL", "CA_MD_TOO_WEAK"):
-        return ConfigError(f"{flags[0]}: {cert} is too weak: {_reason(error)}")
-    return ConfigError(f"{flags[1]}: {key} has no valid private key in PEM format")
+        return ConfigError(f"{files.cert_flag}: {files.cert} is too weak: {_reason(error)}")
+    return ConfigError(f"{files.key_flag}: {files.key} has no valid private key in PEM format")
 
 
 def _load_trusted(context: ssl.SSLContext, files: TlsFiles, purpose: ssl.Purpose) -> None:
@@ -222,7 +236,7 @@ def _load_trusted(context: ssl.SSLContext, files: TlsFiles, purpose: ssl.Purpose
     if files.trusted_ca is None:
         context.load_default_certs(purpose)
         return
-    flag = files.flags[2]
+    flag = files.ca_flag
     _check_readable(files.trusted_ca, flag)
     try:
         load_authorities(context, files.trusted_ca)

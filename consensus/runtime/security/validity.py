@@ -1,8 +1,4 @@
-"""Reads when certificates are valid.
-
-``ssl`` decodes only some certificates of a file, and the package cryptography is optional. So this
-module skips to the two times itself. OpenSSL verifies everything else.
-"""
+"""Reads the certificates of a file, and when they are valid."""
 
 from __future__ import annotations
 
@@ -14,12 +10,12 @@ import time
 from datetime import UTC, datetime
 from typing import Final, NamedTuple
 
+from consensus.runtime.security.der import elements, fields_of, first_element
+
 _PEM: Final = re.compile(
     rb"^(?:\xef\xbb\xbf)?-----BEGIN (?:TRUSTED |X509 )?CERTIFICATE-----([^-]+)-----END [^-]+-----",
     re.MULTILINE,
 )
-_VERSION_TAG: Final = b"\xa0"
-_LONG_LENGTH: Final = 0x80
 _SHORT_TIME: Final = len("YYMMDDhhmmssZ")
 
 
@@ -43,7 +39,7 @@ def certificates_in(pem: bytes) -> list[bytes]:
     for text in _PEM.findall(pem):
         with contextlib.suppress(ValueError):
             der = binascii.a2b_base64(text)
-            _, trust_settings = _split(der)
+            trust_settings = first_element(der).rest
             found.append(der.removesuffix(trust_settings))
     return found
 
@@ -62,28 +58,10 @@ def without_invalid(pem: bytes, now_s: float) -> bytes:
 def validity_of(der: bytes) -> Validity:
     """Return the life of a certificate (RFC 5280, section 4.1), or ``UNKNOWN``."""
     try:
-        certificate, _ = _split(der)
-        fields, _ = _split(certificate)
-        if fields.startswith(_VERSION_TAG):
-            _, fields = _split(fields)
-        for _field in ("serial number", "algorithm", "issuer"):
-            _, fields = _split(fields)
-        times, _ = _split(fields)
-        begin, times = _split(times)
-        end, _ = _split(times)
-        return Validity(_seconds(begin), _seconds(end))
+        begin, end = elements(fields_of(der).validity)
+        return Validity(_seconds(begin.content), _seconds(end.content))
     except ValueError:  # OpenSSL loads some malformed certificates
         return UNKNOWN
-
-
-def _split(data: bytes) -> tuple[bytes, bytes]:
-    """Return the content of the first DER element, and what follows that element."""
-    _tag, length = data[:2]
-    start = 2
-    if length & _LONG_LENGTH:
-        start += length - _LONG_LENGTH
-        length = int.from_bytes(data[2:start])
-    return data[start : start + length], data[start + length :]
 
 
 def _seconds(text: bytes) -> float:

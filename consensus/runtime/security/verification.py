@@ -13,6 +13,7 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Any, Final, Protocol, cast
 
+from consensus.runtime.security.advice import CLIENT, SERVER, former_serial_number, missing_usages
 from consensus.runtime.security.trust import StandardContext
 
 UNTRUSTED: Final = frozenset({2, 7, 18, 19, 20, 21})
@@ -29,7 +30,7 @@ class ChainCheck(Protocol):
     def __call__(self, chain: Sequence[bytes], /) -> str:
         """Return why the other side's certificates are refused, or ""."""
 
-    def obstacle(self, own: Sequence[bytes], /) -> str:
+    def connection_error(self, own: Sequence[bytes], /) -> str:
         """Return why all connections fail, also because of this member's certificates, or ""."""
 
 
@@ -43,8 +44,9 @@ class _VerifyingSession(ssl.SSLObject):
                 raise refused
         except ssl.SSLCertVerificationError as error:
             context = cast(VerifyingContext, self.context)
-            advice = self._advice(error.verify_code, context.authorities)
-            error.verify_message = error.verify_message.rstrip(".") + advice
+            error.verify_message = error.verify_message.rstrip(".")
+            if advice := self._advice(error.verify_code, context):
+                error.verify_message += f" ({advice})"
             if context.on_refusal is not None:
                 context.on_refusal(f"its certificate is not accepted: {error.verify_message}")
             raise
@@ -64,16 +66,18 @@ class _VerifyingSession(ssl.SSLObject):
         sent = _encoded(cast(Any, self)._sslobj.get_unverified_chain())
         return list(dict.fromkeys([*verified_chain(self), *sent]))
 
-    def _advice(self, code: int, authorities: str) -> str:
+    def _advice(self, code: int, context: VerifyingContext) -> str:
+        checked = f"checked against {context.authorities}"
         if code == WRONG_SIGNATURE:
-            return f" (checked against {authorities}; two CAs with one name need key identifiers)"
+            return f"{checked}; two CAs with one name need key identifiers"
         if code in UNTRUSTED:
-            return f" (checked against {authorities})"
+            trusted = context.get_ca_certs(binary_form=True)
+            remedy = former_serial_number(verified_chain(self), trusted)
+            return f"{checked}; {remedy}" if remedy else checked
         if code == WRONG_PURPOSE:
-            usage = "clientAuth" if self.server_side else "serverAuth"
-            return f" (its extended key usage must include {usage})"
+            return missing_usages(verified_chain(self), CLIENT if self.server_side else SERVER)
         if code in WRONG_NAME:
-            return " (add that to its subject alternative names, or use one of them in the URL)"
+            return "add that to its subject alternative names, or use one of them in the URL"
         return ""
 
 

@@ -15,10 +15,10 @@ from cryptography import x509
 from consensus.errors import ConfigError
 from consensus.runtime.security.validity import certificates_in
 from kvstore.server.tls.names import alternative_names, is_valid_for
+from kvstore.server.tls.revocations import Entry, is_revoked, read_entries
 
 CRL_BYTES_MAX: Final = 16 * 1024**2
 _MALFORMED: Final = ValueError, x509.InvalidVersion, x509.DuplicateExtension
-PEM_START: Final = b"-----BEGIN X509 CRL-----"
 
 
 @attrs.frozen(slots=True)
@@ -40,7 +40,7 @@ class Restrictions:
             return "there is none"
         return self._refusal(chain, checks_names=True)
 
-    def obstacle(self, own: Sequence[bytes]) -> str:
+    def connection_error(self, own: Sequence[bytes]) -> str:
         """Return that the revocation list is unreadable or has one of the certificates, or ""."""
         try:
             self._revoked()
@@ -76,16 +76,17 @@ class Restrictions:
     def _check_revocation(self, certificates: Sequence[x509.Certificate]) -> str:
         revoked = self._revoked()
         trusted = self.trusted_ca.read_bytes() if revoked and self.trusted_ca else b""
-        for certificate in _with_issuers(certificates, _authorities_in(trusted), revoked):
-            if certificate.serial_number in revoked:
+        chain = _with_issuers(certificates, _authorities_in(trusted), revoked)
+        for certificate in chain:
+            if is_revoked(certificate, revoked, is_own=certificate == chain[0]):
                 return (
                     f"{certificate.subject.rfc4514_string()} with serial number "
                     f"{certificate.serial_number:x} is revoked in --{self.port}-crl-file {self.crl}"
                 )
         return ""
 
-    def _revoked(self) -> frozenset[int]:
-        """Return the serial numbers that the file contains now."""
+    def _revoked(self) -> frozenset[Entry]:
+        """Return the entries that the file contains now."""
         if self.crl is None:
             return frozenset()
         flag = f"--{self.port}-crl-file"
@@ -93,7 +94,7 @@ class Restrictions:
             with self.crl.open("rb") as file:
                 data = file.read(CRL_BYTES_MAX + 1)
             if len(data) <= CRL_BYTES_MAX:
-                return _serial_numbers(data)
+                return read_entries(data)
         except OSError as error:
             raise ConfigError(f"{flag}: cannot read {self.crl}: {error.strerror}") from None
         except (ValueError, x509.InvalidVersion):
@@ -104,14 +105,14 @@ class Restrictions:
 def _with_issuers(
     chain: Sequence[x509.Certificate],
     authorities: Sequence[x509.Certificate],
-    revoked: frozenset[int],
+    revoked: frozenset[Entry],
 ) -> list[x509.Certificate]:
     """Continue a chain in the CA file, because OpenSSL ends it at the first trusted certificate."""
     found = list(chain)
     for certificate in found:  # grows with the issuers
         issuers = [each for each in authorities if each.subject == certificate.issuer]
         if issuers and all(each.subject != certificate.issuer for each in found):
-            found.append(min(issuers, key=lambda each: each.serial_number in revoked))
+            found.append(min(issuers, key=lambda each: is_revoked(each, revoked, is_own=False)))
     return found
 
 
@@ -125,12 +126,3 @@ def _authorities_in(pem: bytes) -> list[x509.Certificate]:
             if certificate.subject:
                 found.append(certificate)
     return found
-
-
-@functools.lru_cache(maxsize=2)
-def _serial_numbers(data: bytes) -> frozenset[int]:
-    """Return the entries of one list in DER format, or of any number of lists in PEM format."""
-    lists = [x509.load_pem_x509_crl(PEM_START + part) for part in data.split(PEM_START)[1:]]
-    return frozenset(
-        entry.serial_number for each in lists or [x509.load_der_x509_crl(data)] for entry in each
-    )

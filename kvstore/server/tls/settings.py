@@ -72,7 +72,7 @@ def read_port(
             "prove who this member is"
         )
     elif settings[f"{prefix}auto-tls"]:
-        warnings.append(f"--{prefix}auto-tls has no effect: {files.flags[0]} is given")
+        warnings.append(f"--{prefix}auto-tls has no effect: {files.cert_flag} is given")
     _check_urls(settings, port, files, urls, warnings)
     # Without a TLS port, the files are still needed to connect to peers that have one.
     is_used = any(url.secure for url in urls) or (port == "peer" and files.cert is not None)
@@ -123,7 +123,7 @@ def read_dialling(settings: Settings, peers: TlsFiles) -> TlsFiles | None:
             files,
             cert=Path(cert) if cert else None,
             key=Path(key) if key else None,
-            flags=("--peer-client-cert-file", "--peer-client-key-file", peers.flags[2]),
+            flags=("--peer-client-cert-file", "--peer-client-key-file", peers.ca_flag),
         )
     if settings["discovery-srv"] and not files.empty and files.trusted_ca is None:
         # As in etcd: a forged SRV record could name any host that has a public certificate.

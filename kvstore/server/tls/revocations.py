@@ -1,0 +1,79 @@
+"""The entries of revocation lists. An entry names an issuer and a serial number.
+
+``openssl ca`` counts from the same number for each authority, so a short serial number is unique
+only for its issuer. A long serial number is random, and counts in the list of any issuer: etcd
+compares only the numbers, so its users can sign one list for several authorities.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import warnings
+from collections.abc import Iterator
+from typing import Final, NamedTuple
+
+from cryptography import x509
+
+PEM_START: Final = b"-----BEGIN X509 CRL-----"
+RANDOM_SERIAL_MIN: Final = 2**56
+ANY_ISSUER: Final = ""
+
+
+class Entry(NamedTuple):
+    """Identifies a certificate."""
+
+    issuer: str
+    serial_number: int
+
+    @classmethod
+    def of(cls, issuer: x509.Name, serial_number: int) -> Entry:
+        """Return the entry for a certificate of an issuer."""
+        if serial_number >= RANDOM_SERIAL_MIN:
+            return cls(ANY_ISSUER, serial_number)
+        return cls(_comparable(issuer), serial_number)
+
+
+@functools.lru_cache(maxsize=64)
+def _comparable(name: x509.Name) -> str:
+    """Return a name without the differences of case and spaces that RFC 5280 ignores."""
+    return "".join(name.rfc4514_string().casefold().split())
+
+
+def is_revoked(certificate: x509.Certificate, entries: frozenset[Entry], *, is_own: bool) -> bool:
+    """Return whether a certificate of a chain is listed. ``is_own``: it begins the chain."""
+    entry = Entry.of(certificate.issuer, certificate.serial_number)
+    if entry not in entries:
+        return False
+    # A root can share its chosen number with a certificate that it has issued.
+    is_root = not is_own and certificate.subject == certificate.issuer
+    return entry.issuer == ANY_ISSUER or not is_root
+
+
+@functools.lru_cache(maxsize=2)
+def read_entries(data: bytes) -> frozenset[Entry]:
+    """Return the entries of one list in DER format, or of any number of lists in PEM format.
+
+    Raises:
+        ValueError, x509.InvalidVersion: the data are no such lists.
+    """
+    with warnings.catch_warnings(action="ignore"):  # about harmless mistakes in names
+        lists = [x509.load_pem_x509_crl(PEM_START + part) for part in data.split(PEM_START)[1:]]
+        lists = lists or [x509.load_der_x509_crl(data)]
+        return frozenset(entry for each in lists for entry in _entries_of(each))
+
+
+def _entries_of(revocations: x509.CertificateRevocationList) -> Iterator[Entry]:
+    """In an indirect list, an entry may name the issuer for itself and the following entries."""
+    issuer = revocations.issuer
+    for revoked in revocations:
+        issuer = _named_issuer(revoked) or issuer
+        yield Entry.of(issuer, revoked.serial_number)
+
+
+def _named_issuer(revoked: x509.RevokedCertificate) -> x509.Name | None:
+    with contextlib.suppress(ValueError, x509.DuplicateExtension, x509.UnsupportedGeneralNameType):
+        for extension in revoked.extensions:
+            if isinstance(extension.value, x509.CertificateIssuer):
+                return next(iter(extension.value.get_values_for_type(x509.DirectoryName)), None)
+    return None
