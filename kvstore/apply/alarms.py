@@ -15,7 +15,7 @@ log = get_logger(__name__)
 _NAME: Final = struct.Struct(">iQ")
 _ADVICE: Final = {
     pb.NOSPACE: "writes that need space are refused: free some (kvctl compaction, defrag), then "
-    "kvctl alarm disarm",
+    "kvctl alarm disarm. --auto-compaction-retention limits the history",
     pb.CORRUPT: "writes are refused: replace the member whose data differ, then kvctl alarm disarm",
 }
 

@@ -61,6 +61,7 @@ class LeaseExpiry:
     Args:
         propose, confirm: ``Node.propose`` and ``Node.read_index``.
         unapplied: ``Node.unapplied``.
+        before_revoke: gets the IDs of expired leases. If it raises, they expire again later.
         election_timeout_s: the shortest interruption of this process that extends deadlines.
     """
 
@@ -72,12 +73,14 @@ class LeaseExpiry:
         confirm: Callable[[], Awaitable[object]],
         election_timeout_s: float,
         unapplied: Callable[[], Sequence[Committed]] = tuple,
+        before_revoke: Callable[[Sequence[int]], Awaitable[None]] | None = None,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self._lessor = lessor
         self._propose = propose
         self._confirm = confirm
         self._revocations = PendingRevocations(unapplied)
+        self._before_revoke = before_revoke
         self._election_timeout_s = election_timeout_s
         self._clock = clock
         self._term = 0
@@ -254,6 +257,8 @@ class LeaseExpiry:
             return
         for lease_id in ids:
             self._leases[lease_id].is_expiring = True
+        if self._before_revoke is not None:
+            await self._before_revoke(ids)
         command = Command(lease_expire=LeaseExpire(ids=ids, term=term))
         applied = await self._propose(command.SerializeToString())
         if isinstance(applied.result, Status):

@@ -33,6 +33,7 @@ from kvstore.server.config import ServerConfig
 from kvstore.server.loopmonitor import LoopMonitor
 from kvstore.server.scrubber import scrub_forever
 from kvstore.server.services import Services
+from kvstore.v2http.expiry import remove_directories
 from kvstore.version import CLUSTER_VERSION
 
 log = get_logger(__name__)
@@ -83,10 +84,12 @@ class Server:
         self._started = False
         self.tasks = TaskSupervisor(self._stop_node)
         self.monitor = LoopMonitor()
+        # Without a leader this member must not wait: the next leader expires the leases.
+        propose_expiry = partial(self.node.propose, leader_timeout_s=0)
         self.leases = LeaseExpiry(
             machine.lessor,
-            # Without a leader this member must not wait: the next leader expires the leases.
-            propose=partial(self.node.propose, leader_timeout_s=0),
+            propose=propose_expiry,
+            before_revoke=partial(remove_directories, machine, propose_expiry),
             confirm=self.node.read_index,
             unapplied=self.node.unapplied,
             election_timeout_s=config.election_timeout_ms / 1000,

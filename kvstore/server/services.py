@@ -74,7 +74,10 @@ class Services:
         self._gateway = (
             Gateway(registry, config.max_request_bytes, self._status_of) if config.gateway else None
         )
-        self._v2 = V2App(context, registry, hub, self._status_of) if config.enable_v2 else None
+        self._v2: V2App | None = None
+        if config.enable_v2:
+            compacts = config.auto_compaction.enabled
+            self._v2 = V2App(context, registry, hub, self._status_of, compacts=compacts)
         self.metrics = MetricsPage(context, registry, self.grpc.traffic, monitor, hub, tasks)
         http = HttpEndpoints(context, self.metrics.render, tasks)
         self.metrics_app = RequestRouter(None, None, http, cors=config.cors)

@@ -17,6 +17,7 @@ from kvstore.errors import EtcdError
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.v2 import errors
 from kvstore.v2.errors import ErrorCode, V2Error
+from kvstore.v2.leases import new_directory_lease
 from kvstore.v2.nodes import Event, TreeNode
 from kvstore.v2.paths import ROOT, ancestors, marker, range_end, to_text
 
@@ -102,7 +103,7 @@ class Tree:
     async def set(self, key: bytes, value: bytes | None, ttl_s: int = 0) -> Event:
         """Write a file, or a directory for the value None; error 102 if it is of the other kind."""
         await self._refuse_root(key)
-        async with self._lease(ttl_s) as lease:
+        async with self._lease(ttl_s, is_directory=value is None) as lease:
             put = _put(key, value, lease)
             other_kind = _absent(key) if value is None else _no_directory(key)
             create = pb.TxnRequest(compare=[other_kind, *_no_files_above(key)], success=[put])
@@ -117,7 +118,7 @@ class Tree:
     async def create(self, key: bytes, value: bytes | None, ttl_s: int = 0) -> Event:
         """Write a new file, or a directory for the value None; error 105 if the name exists."""
         await self._refuse_root(key)
-        async with self._lease(ttl_s) as lease:
+        async with self._lease(ttl_s, is_directory=value is None) as lease:
             put = _put(key, value, lease)
             done = await self._txn(_unused(key), [put])
             if not done.succeeded:
@@ -126,7 +127,7 @@ class Tree:
 
     async def create_in_order(self, directory: bytes, value: bytes | None, ttl_s: int = 0) -> Event:
         """Like ``create``, with a number as the name that is higher than those created before."""
-        async with self._lease(ttl_s) as lease:
+        async with self._lease(ttl_s, is_directory=value is None) as lease:
             number = index = await self._index(directory)
             while True:
                 number = max(number, index) + 1
@@ -148,7 +149,7 @@ class Tree:
     ) -> Event:
         """Write an existing file; the value None changes only its time to live."""
         await self._refuse_root(key)
-        async with self._lease(ttl_s) as lease:
+        async with self._lease(ttl_s, is_directory=False) as lease:
             put = _put(key, value or b"", lease)
             put.request_put.ignore_value = value is None
             done = await self._change_file(key, expected, put)
@@ -158,6 +159,15 @@ class Tree:
         """Set the time to live of a directory; error 100 if it is missing."""
         previous = (await self.get(key)).node
         return attrs.evolve(await self.set(key, None, ttl_s), action="update", previous=previous)
+
+    async def confirm_refresh(self, directory: TreeNode) -> Event | None:
+        """Write a marker again with its renewed lease; None if it no longer has that lease."""
+        put = _put(directory.key, None, directory.lease)
+        has_lease = pb.Compare(
+            key=marker(directory.key), target=pb.Compare.LEASE, lease=directory.lease
+        )
+        done = await self._txn([has_lease], [put])
+        return _written("update", put, done, done.header.revision) if done.succeeded else None
 
     async def remove(self, key: bytes, expected: Expected = ANY) -> Event:
         """Remove a file; error 100 if it is missing, 102 if it is a directory."""
@@ -202,9 +212,10 @@ class Tree:
         return V2Error(code, to_text(key), done.header.revision)
 
     @contextlib.asynccontextmanager
-    async def _lease(self, ttl_s: int) -> AsyncIterator[int]:
+    async def _lease(self, ttl_s: int, *, is_directory: bool) -> AsyncIterator[int]:
         """Yield a new lease, or 0 for no time to live; revoke it if the change is refused."""
-        lease = (await self._invoke(pb.LeaseGrantRequest(TTL=ttl_s))).ID if ttl_s else 0
+        grant = pb.LeaseGrantRequest(TTL=ttl_s, ID=new_directory_lease() if is_directory else 0)
+        lease = (await self._invoke(grant)).ID if ttl_s else 0
         try:
             yield lease
         except V2Error:

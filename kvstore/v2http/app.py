@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Mapping
 from typing import Any, Final
 
+from consensus.runtime.logs import get_logger
 from kvstore import errors as v3
 from kvstore.errors import Code, EtcdError, Status
 from kvstore.rpc.context import ServerContext
@@ -24,15 +25,32 @@ from kvstore.v2http.options import PREFIX
 from kvstore.v2http.request import HttpError, Request
 from kvstore.watch import WatchHub
 
+log = get_logger(__name__)
+
 NO_ACCESS: Final = (v3.USER_EMPTY, v3.AUTH_FAILED, v3.INVALID_AUTH_TOKEN, v3.PERMISSION_DENIED)
 CLIENT_ERRORS: Final = (Code.INVALID_ARGUMENT, Code.OUT_OF_RANGE, Code.RESOURCE_EXHAUSTED)
+WRITE_METHODS: Final = ("PUT", "POST", "DELETE")
+HISTORY_GROWS: Final = (
+    "each v2 write stays in the history, which fills the quota unless a v3 client compacts it: "
+    "start each member with --auto-compaction-retention, for example 24h"
+)
 
 
 class V2App:
-    """Serves the v2 API with the v3 methods of ``registry``."""
+    """Serves the v2 API with the v3 methods of ``registry``.
+
+    Args:
+        compacts: whether this member compacts automatically. The v2 API has no call for that.
+    """
 
     def __init__(
-        self, context: ServerContext, registry: Registry, hub: WatchHub, status_of: StatusOf
+        self,
+        context: ServerContext,
+        registry: Registry,
+        hub: WatchHub,
+        status_of: StatusOf,
+        *,
+        compacts: bool,
     ) -> None:
         self._context = context
         self._handlers: Mapping[type, Handler] = {
@@ -42,6 +60,8 @@ class V2App:
         }
         self._hub = hub
         self._status_of = status_of
+        self._compacts = compacts
+        self._has_warned = False
         self._basic_auth = BasicAuth()
         self._tasks: set[asyncio.Task[Any]] = set()
         self._closing = False
@@ -73,7 +93,8 @@ class V2App:
                 raise
             await _send_status(request, v3.SERVER_STOPPED)
         except Exception as error:
-            await _send_status(request, handler_status(error, "/v2", self._status_of))
+            status = handler_status(error, "/v2", self._status_of)
+            await _send_status(request, self._with_remedy(status))
         finally:
             self._tasks.discard(task)
 
@@ -84,6 +105,8 @@ class V2App:
         section, _, name = to_text(request.path).removeprefix("/v2/").partition("/")
         match section:
             case "keys":
+                if request.method in WRITE_METHODS:
+                    self._warn_of_history()
                 await serve_keys(request, self._hub)
             case "members":
                 await serve_members(request, name)
@@ -95,6 +118,17 @@ class V2App:
                 raise HttpError(404, "users and roles are those of the v3 API: use ETCDCTL_API=3")
             case _:
                 raise HttpError(404, "Not found")
+
+    def _warn_of_history(self) -> None:
+        if not (self._compacts or self._has_warned):
+            self._has_warned = True
+            log.warning(HISTORY_GROWS)
+
+    def _with_remedy(self, status: Status) -> Status:
+        if status != v3.NO_SPACE or self._compacts:
+            return status
+        remedy = f"{HISTORY_GROWS}. Run kvctl compaction and kvctl alarm disarm now"
+        return Status(status.code, f"{status.message}; {remedy}")
 
 
 async def _send_status(request: Request, status: Status) -> None:

@@ -8,6 +8,7 @@ from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.rpc.lease import LeaseService
 from kvstore.v2 import errors
 from kvstore.v2.errors import V2Error
+from kvstore.v2.leases import is_directory_lease
 from kvstore.v2.nodes import Event
 from kvstore.v2.tree import Tree
 from kvstore.v2http.encoding import encode_event
@@ -78,9 +79,13 @@ async def _refresh(request: Request, tree: Tree, options: Options) -> Event:
     found = await tree.get(options.key)
     if options.expected:
         options.expected.check(found)
-    if await _renew(request, found.node.lease, options.ttl_s):
-        return Event(action, found.index, found.node, found.node)
-    return attrs.evolve(await _update(tree, options, None), action=action)
+    node, event = found.node, None
+    if not node.is_directory:
+        if await _renew(request, node.lease, options.ttl_s):
+            event = Event(action, found.index, node, node)
+    elif is_directory_lease(node.lease) and await _renew(request, node.lease, options.ttl_s):
+        event = await tree.confirm_refresh(node)
+    return attrs.evolve(event or await _update(tree, options, None), action=action)
 
 
 async def _renew(request: Request, lease: int, ttl_s: int) -> bool:

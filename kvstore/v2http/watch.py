@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import itertools
 from collections.abc import Sequence
 
+from consensus.errors import ConsensusError
 from consensus.runtime.prefixes import common_prefix
 from consensus.types import Consistency
+from kvstore.errors import EtcdError
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.pb import mvccpb_pb2 as mvcc
 from kvstore.v2.errors import INDEX_CLEARED, V2Error
+from kvstore.v2.leases import is_directory_lease
 from kvstore.v2.nodes import Event, TreeNode
 from kvstore.v2.paths import is_hidden, marker, range_end
 from kvstore.v2http.encoding import encode_event
@@ -51,7 +55,7 @@ async def _send_events(request: Request, options: Options, stream: WatchStream) 
         for response in map(pb.WatchResponse.FromString, responses):
             if response.canceled:
                 return  # The client asks again, and then gets the error.
-            changes = (each for each in response.events if _is_watched(each.kv.key, options.key))
+            changes = (each for each in response.events if _is_watched(each, options.key))
             for _, revision in itertools.groupby(changes, lambda each: each.kv.mod_revision):
                 for event in await _events_of(request, list(revision)):
                     await request.send_line(await encode_event(request, event))
@@ -59,7 +63,10 @@ async def _send_events(request: Request, options: Options, stream: WatchStream) 
                         return
 
 
-def _is_watched(changed: bytes, key: bytes) -> bool:
+def _is_watched(change: mvcc.Event, key: bytes) -> bool:
+    changed, lease = change.kv.key, change.kv.lease
+    if is_directory_lease(lease) and change.prev_kv.lease == lease:  # a refresh
+        return False
     return changed == key or (changed.startswith(marker(key)) and not is_hidden(changed, key))
 
 
@@ -74,15 +81,29 @@ async def _events_of(request: Request, changes: Sequence[mvcc.Event]) -> list[Ev
         )
         if not (await request.context.read(rest, Consistency.SERIALIZABLE, request)).count:
             previous = TreeNode.directory(directory or b"/", changes[0].prev_kv)
-            return [Event.deletion("delete", index, previous)]
-    return [_event_of(request, change) for change in changes]
+            return [await _deletion(request, index, previous)]
+    return [await _event_of(request, change) for change in changes]
 
 
-def _event_of(request: Request, change: mvcc.Event) -> Event:
+async def _event_of(request: Request, change: mvcc.Event) -> Event:
     node, index = TreeNode.of(change.kv), change.kv.mod_revision
     previous = TreeNode.of(change.prev_kv) if change.HasField("prev_kv") else None
     if change.type == change.PUT:
         return Event("set", index, node, previous)
-    lease = change.prev_kv.lease
-    expired = lease and not request.context.machine.lessor.exists(lease)
-    return Event.deletion("expire" if expired else "delete", index, previous or node)
+    return await _deletion(request, index, previous or node)
+
+
+async def _deletion(request: Request, index: int, previous: TreeNode) -> Event:
+    has_expired = previous.lease and await _has_expired(request, previous.lease)
+    return Event.deletion("expire" if has_expired else "delete", index, previous)
+
+
+async def _has_expired(request: Request, lease: int) -> bool:
+    context = request.context
+    if not context.machine.lessor.exists(lease):
+        return True
+    # The leader removes a directory before it revokes the lease.
+    if is_directory_lease(lease) and context.node.status().engine.leader is not None:
+        with contextlib.suppress(ConsensusError, EtcdError):
+            return bool((await request.invoke(pb.LeaseTimeToLiveRequest(ID=lease))).TTL <= 0)
+    return False

@@ -34,7 +34,8 @@ PUT /x refresh=true&ttl=5, PUT /t value=2&ttl=&prevExist=true, PUT /d dir=true, 
 PUT /d dir=true&prevExist=false, PUT /d value=1, PUT /d?prevValue=1, PUT /d?prevExist=true value=1
 GET /d, PUT /d/e/f value=1, PUT /d/e-f value=1, PUT /d/_hidden value=1, PUT /d/%C3%A4%20 value=1
 GET /d/_hidden, GET /d?sorted=true, GET /?recursive=True&sorted=true&quorum=true, DELETE /d
-PUT /d dir=true&prevExist=true&ttl=500, DELETE /d?dir=true, DELETE /d?prevValue=1
+PUT /d dir=true&prevExist=true&ttl=500, PUT /d refresh=true&ttl=500&prevExist=true
+DELETE /d?dir=true, DELETE /d?prevValue=1
 DELETE /d/e?recursive=true, DELETE /d?recursive=true, POST /q value=1, POST /q dir=true
 GET /q?sorted=true
 """

@@ -1,6 +1,6 @@
 """``mkdir``, ``setdir``, ``updatedir`` and ``rmdir`` of etcdctl v2.
 
-A directory's time to live applies to its marker: an empty directory expires, keys in it remain.
+kvstore removes the keys of an expired directory. etcd's v3 store removes only its marker.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from kvstore.cli.kvctl.kv import Bytes
 from kvstore.cli.kvctl.v2.commands import key_of, show_removed, with_tree
 
 _ttl = click.option(
-    "--ttl", default=0, help="Time to live of the empty directory in seconds [unlimited]."
+    "--ttl", default=0, help="Time to live of the directory in seconds [unlimited]."
 )
 
 

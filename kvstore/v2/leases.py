@@ -1,0 +1,24 @@
+"""The IDs of the leases that are the time to live of a directory.
+
+The expiry of such a lease removes the directory's keys. A v3 client may also attach a key such as
+``/a/`` to a lease, which must not remove ``/a/b``. So the IDs begin with bits that a random ID has
+once in eight million times.
+"""
+
+from __future__ import annotations
+
+import secrets
+from typing import Final
+
+_RANDOM_BITS: Final = 40
+_PREFIX: Final = int.from_bytes(b"dir")
+
+
+def new_directory_lease() -> int:
+    """Return a random ID for the lease of a directory."""
+    return _PREFIX << _RANDOM_BITS | secrets.randbits(_RANDOM_BITS)
+
+
+def is_directory_lease(lease: int) -> bool:
+    """Return whether ``new_directory_lease`` could have returned this ID."""
+    return lease >> _RANDOM_BITS == _PREFIX
