@@ -6,9 +6,11 @@ Such a name may be defined further down, or be imported only for type checkers. 
 
 from __future__ import annotations
 
+import ast
 import contextlib
 import enum
 import functools
+import importlib.util
 import inspect
 import pkgutil
 import re
@@ -19,6 +21,8 @@ from collections import ChainMap
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, Final
 
+from consensus.runtime import hiding
+from consensus.runtime.hiding import is_type_form as is_type_form
 from consensus.runtime.imports import resolve_lazy
 
 if sys.version_info >= (3, 14):
@@ -71,18 +75,17 @@ def members_of(kind: type) -> dict[str, Any]:
 def written_annotations(owner: Any) -> dict[str, Any]:
     """Return the own annotations of a function or class. Any of them may be a text."""
     if sys.version_info >= (3, 14):
-        for form in annotationlib.Format.VALUE, annotationlib.Format.STRING:
-            with contextlib.suppress(Exception):
-                return annotationlib.get_annotations(owner, format=form)
-        return {}
+        with contextlib.suppress(Exception):
+            return annotationlib.get_annotations(owner, format=annotationlib.Format.VALUE)
+        return _annotation_texts(owner)
     return inspect.get_annotations(owner)
 
 
 def complete_hints_of(owner: Any) -> dict[str, Any]:
-    """Return the annotations of a function or class if all can be resolved, and otherwise none.
+    """Return the annotations of a function or class if Python resolves all, and otherwise none.
 
-    Members of all releases must refuse the same calls and describe a program alike, so they use
-    this rule. Everything else uses ``hints_of``.
+    Members of all releases must apply the same logged calls, name classes alike and describe a
+    program alike, so they use this rule. Everything else uses ``hints_of``.
     """
     try:
         return typing.get_type_hints(owner)
@@ -90,28 +93,137 @@ def complete_hints_of(owner: Any) -> dict[str, Any]:
         return {}
 
 
+def uncovered_hints_of(function: Callable[..., Any]) -> dict[str, Any]:
+    """Return what ``complete_hints_of`` would return if no member of the class hid a type."""
+    uncovered = _uncovered_annotations(function)
+    if not uncovered:
+        return complete_hints_of(function)
+    annotations = written_annotations(function) | uncovered
+    hints = _evaluated_each(annotations, function, _globals_of(function))
+    return hints if len(hints) == len(annotations) else {}
+
+
 def hints_of(owner: Any) -> dict[str, Any]:
     """Return those annotations of a function or class that can be resolved.
 
-    A name that is imported under ``TYPE_CHECKING`` does not exist when the program runs. It stands
-    for the standard type of that name if there is one, and otherwise affects only its annotation.
+    A method or property never hides a type of the same name. A name that is imported under
+    ``TYPE_CHECKING`` does not exist when the program runs. It is resolved if it is a usual type of
+    the standard library, and otherwise affects only its annotation.
     """
-    if hints := complete_hints_of(owner):
-        return hints
-    for base in reversed(owner.__mro__) if isinstance(owner, type) else [owner]:
-        namespace = standard_types() | _globals_of(base)
-        for name, annotation in written_annotations(base).items():
-            hints |= evaluated(name, annotation, namespace)
+    complete = complete_hints_of(owner)
+    hints = dict(complete)
+    for base in reversed(owner.__mro__[:-1]) if isinstance(owner, type) else [owner]:
+        written, pending = written_annotations(base), _uncovered_annotations(base)
+        hints |= {name: complete[name] for name in written if name in complete}  # an override
+        if pending := pending if complete else written | pending:
+            resolved = _evaluated_each(pending, base, _standard_types_in(base) | _globals_of(base))
+            hints |= resolved
+            for name in pending.keys() - resolved.keys():
+                hints.pop(name, None)
     return hints
 
 
-def evaluated(name: str, annotation: Any, namespace: dict[str, Any]) -> dict[str, Any]:
+def _uncovered_annotations(owner: Any) -> dict[str, Any]:
+    """Return replacements for the own annotations in which a member of a class may hide a type."""
+    members, outer = hiding.members_seen_by(owner), _globals_of(owner)
+
+    def hidden(names: Iterable[str]) -> set[str]:
+        return {name for name in names if hiding.hides_type(name, members, outer)}
+
+    if names := hidden(hiding.deferred_names(owner)):
+        try:
+            if (values := hiding.deferred_without(owner, names)) is not None:
+                return values
+        except Exception:  # such as a name under ``TYPE_CHECKING``
+            return _annotation_texts(owner)
+    uncovered = {}
+    for name, hint in written_annotations(owner).items():
+        text = hint.__forward_arg__ if isinstance(hint, typing.ForwardRef) else hint
+        if type(text) is str:
+            if members and hidden(each.partition(".")[0] for each in _DOTTED_NAME.findall(text)):
+                uncovered[name] = text
+        elif (named := hiding.with_member_names(hint)) is not hint:
+            uncovered[name] = named
+        elif hint is members.get(name, ...) and hidden([name]):  # as in ``date: date = None``
+            uncovered[name] = name
+    return uncovered
+
+
+def _annotation_texts(owner: Any) -> dict[str, Any]:
+    if sys.version_info >= (3, 14):
+        with contextlib.suppress(Exception):
+            return annotationlib.get_annotations(owner, format=annotationlib.Format.STRING)
+    return {}
+
+
+def _evaluated_each(
+    annotations: Mapping[str, Any], owner: Any, namespace: dict[str, Any]
+) -> dict[str, Any]:
+    """Return the annotations that can be resolved, also with the types inside their class."""
+    members = hiding.members_seen_by(owner)
+    outer = _globals_of(owner)
+    inner = {
+        name: member
+        for name, member in members.items()
+        if name not in outer and not hiding.hides_type(name, members, namespace)
+    }
+    hints: dict[str, Any] = {}
+    for name, annotation in annotations.items():
+        hints |= evaluated(name, annotation, namespace, inner)
+    return hints
+
+
+def evaluated(
+    name: str, annotation: Any, namespace: dict[str, Any], inner: dict[str, Any] | None = None
+) -> dict[str, Any]:
     """Return one annotation by its name; nothing if it cannot be resolved."""
     single = types.SimpleNamespace(__annotations__={name: annotation})
     try:
-        return typing.get_type_hints(single, namespace)
+        return typing.get_type_hints(single, namespace, inner)
     except Exception:
         return {}
+
+
+def _standard_types_in(owner: Any) -> dict[str, Any]:
+    """Return ``standard_types``, without the names that the owner's module gives to other types."""
+    standard = standard_types()
+    module = sys.modules.get(_globals_of(owner).get("__name__", ""))
+    origins = _origins_of_standard_names(module) if module else {}
+    return {
+        name: kind
+        for name, kind in standard.items()
+        if name not in origins or _look_up_loaded(origins[name]) is kind
+    }
+
+
+@functools.lru_cache(maxsize=256)
+def _origins_of_standard_names(module: types.ModuleType) -> dict[str, str]:
+    """Return "module:name" for each such name that a source defines, or takes from a package."""
+    try:
+        tree = ast.parse(inspect.getsource(module))
+    except (OSError, SyntaxError, TypeError, ValueError):
+        return {}
+    origins: dict[str, str] = {}
+    statements: list[ast.AST] = [*tree.body]
+    for statement in statements:  # grows with the blocks
+        match statement:
+            case ast.If() | ast.Try():
+                statements += statement.body
+            case ast.ClassDef(name) | ast.Assign([ast.Name(name)]):
+                origins[name] = f"{module.__name__}:{name}"
+            case ast.ImportFrom(source, aliases, level):
+                if level or (source or "").partition(".")[0] not in sys.stdlib_module_names:
+                    path = "." * level + (source or "")
+                    with contextlib.suppress(ImportError):
+                        path = importlib.util.resolve_name(path, module.__package__)
+                    origins |= {it.asname or it.name: f"{path}:{it.name}" for it in aliases}
+    return {name: origin for name, origin in origins.items() if name in standard_types()}
+
+
+def _look_up_loaded(origin: str) -> Any:
+    """Return the value of "module:name" without an import; None if it is not there."""
+    module, _, name = origin.partition(":")
+    return getattr(sys.modules.get(module), "__dict__", {}).get(name)
 
 
 def _globals_of(owner: Any) -> dict[str, Any]:
@@ -124,13 +236,6 @@ def _globals_of(owner: Any) -> dict[str, Any]:
 def is_alias(hint: Any) -> bool:
     """Return whether a ``type`` statement, or its backport, has created a value."""
     return type(hint).__name__ == "TypeAliasType" and type(hint).__module__ in _TYPING_MODULES
-
-
-def is_type_form(value: Any) -> bool:
-    """Return whether a value is an annotation that stands for other classes, such as ``A | B``."""
-    # Not isinstance, which would evaluate lazy objects such as the request of a web framework.
-    kind = type(value)
-    return kind in (types.GenericAlias, types.UnionType) or kind.__module__ in _TYPING_MODULES
 
 
 def is_typed_dict(kind: Any) -> bool:
