@@ -44,6 +44,13 @@ def struct_fields(kind: Any) -> dict[str, tuple[Any, ...]]:
     }
 
 
+def deprecated_fields(kind: Any) -> frozenset[str]:
+    """Return the fields of a model that warn when they are read as attributes."""
+    fields = kind.model_fields if is_model(kind) else {}
+    messages = {name: getattr(it, "deprecation_message", None) for name, it in fields.items()}
+    return frozenset(name for name, message in messages.items() if message is not None)
+
+
 def generic_origin(kind: type) -> type | None:
     """Return ``Page`` for the model ``Page[int]``."""
     return getattr(kind, "__pydantic_generic_metadata__", {}).get("origin")

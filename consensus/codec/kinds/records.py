@@ -17,7 +17,7 @@ from consensus.codec.kinds import models
 from consensus.codec.kinds.defaults import Default, private_attributes_of
 from consensus.codec.kinds.defaults import declared_defaults as declared_defaults
 from consensus.codec.kinds.defaults import fields_of as fields_of
-from consensus.runtime.releases import RELEASE_0_7
+from consensus.runtime.releases import RELEASE_0_7, RELEASE_0_8
 
 UNSET: Final = "__unset__"
 """Key of the fields that have no value, which distinguishes them from fields of a later release."""
@@ -52,6 +52,8 @@ class Layout:
     """The names that a content can have; None if an instance can have any attribute."""
     private: Mapping[str, Callable[[], Any]]
     """The private attributes of a model that have constant defaults."""
+    deprecated: frozenset[str]
+    """The fields of a model whose descriptor only warns, and returns the value in ``__dict__``."""
 
 
 def is_value_class(kind: Any) -> bool:
@@ -171,6 +173,7 @@ def _layout_of(kind: Any) -> Layout:
         present_names=present_names,
         accepted=None if kind.__dictoffset__ else accepted,
         private={name: default for name, default in private_attributes_of(kind).items() if default},
+        deprecated=models.deprecated_fields(kind),
     )
 
 
@@ -181,10 +184,14 @@ layout_of: Final[Callable[[type], Layout]] = functools.cache(_layout_of)
 def content_of(record: Any, *, for_hash: bool = False) -> dict[str, Any]:
     """Return the fields of a record, and other attributes such as those of ``__post_init__``."""
     layout = layout_of(type(record))
+    read = _read_without_warning if layout.deprecated else getattr
     try:
-        content = {name: getattr(record, name) for name in layout.fields}
+        content = {name: read(record, name) for name in layout.fields}
     except AttributeError:
-        content = {name: getattr(record, name) for name in layout.fields if hasattr(record, name)}
+        content = {}
+        for name in layout.fields:
+            with contextlib.suppress(AttributeError):
+                content[name] = read(record, name)
         content[UNSET] = [name for name in layout.fields if name not in content]
     attributes = getattr(record, "__dict__", {})
     content.update(attributes)
@@ -203,6 +210,10 @@ def content_of(record: Any, *, for_hash: bool = False) -> dict[str, Any]:
         if deleted and not for_hash and are_models_completed():
             content[UNSET] = [*content.get(UNSET, ()), *deleted]
     return _renamed(content, layout.stored_names) if layout.stored_names else content
+
+
+def _read_without_warning(model: Any, name: str) -> Any:
+    return vars(model)[name] if name in vars(model) else getattr(model, name)
 
 
 def _is_bookkeeping(name: str) -> bool:
@@ -332,10 +343,15 @@ def fill(record: Any, content: dict[str, Any]) -> Any:
         if name not in content and name not in unset:
             if default is None:
                 raise _no_default(kind, name)
-            object.__setattr__(record, name, default())
+            if name in layout.deprecated and release_of_values() >= RELEASE_0_8:
+                vars(record)[name] = default()  # the descriptor refuses an assignment
+            else:
+                object.__setattr__(record, name, default())
     if layout.managed:
         for name in content:
-            if name in layout.managed:
+            if name in layout.deprecated:
+                vars(record)[name] = content[name]
+            elif name in layout.managed:
                 _fill_managed(record, name, content[name], name in layout.fields)
         if kind.__dictoffset__ and release_of_values() >= RELEASE_0_7:
             _put_in_order(vars(record), content)

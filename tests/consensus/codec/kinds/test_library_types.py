@@ -10,8 +10,9 @@ import pytest
 
 from consensus.codec import ClassTable, ValueCodec
 from consensus.codec.corrections import as_release
+from consensus.codec.kinds.records import instance_of
 from consensus.codec.state.copying import Copier
-from consensus.runtime.releases import RELEASE_0_6
+from consensus.runtime.releases import RELEASE_0_6, RELEASE_0_7
 from tests.upgrade.releases import ROOT
 
 
@@ -48,7 +49,7 @@ def restored(value, for_rows=False):
     return codec.loads(codec.dumps(value))
 
 
-@pytest.mark.filterwarnings("ignore:use email")
+@pytest.mark.filterwarnings("error:use email")
 @pytest.mark.parametrize("record", [Customer(email="a"), Pair(1)], ids=["model", "dataclass"])
 def test_a_field_with_a_descriptor_keeps_its_place(record):
     expected = list(vars(copy.copy(record)).items())
@@ -56,6 +57,12 @@ def test_a_field_with_a_descriptor_keeps_its_place(record):
     assert [list(vars(each).items()) for each in copies] == [expected] * 3
     with as_release(RELEASE_0_6):  # a command has the same result as on members of that release
         assert list(vars(restored(record)).items()) == expected[::-1]
+
+
+def test_a_new_deprecated_field_gets_its_default_from_the_activation_on():
+    assert vars(instance_of(Customer, {"email": "a"})) == {"email": "a", "fax": ""}
+    with as_release(RELEASE_0_7), pytest.raises(AttributeError):
+        instance_of(Customer, {"email": "a"})
 
 
 @pytest.mark.parametrize("for_rows", [False, True])
