@@ -1,8 +1,9 @@
 """Notices when a program reads a clock, random numbers or other facts of its host.
 
 A profile function sees the calls of one thread. It sees neither the arguments of a built-in
-function nor the calls that compiled code makes, so two cases have rules of their own: functions
-such as ``time.gmtime``, and the default factories of pydantic.
+function nor the calls that compiled code makes, so three cases have rules of their own: functions
+such as ``time.gmtime``, default factories, and a ``partial`` in a global variable. The last needs a
+trace function, so it is not found under a debugger or a measurement of coverage.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ from __future__ import annotations
 import contextlib
 import datetime
 import dis
-import enum
+import functools
 import itertools
 import math
 import os
@@ -20,12 +21,12 @@ import socket
 import sys
 import time
 import uuid
-from collections.abc import Iterable, Iterator
-from types import FrameType
+from collections.abc import Callable, Container, Iterator
+from types import CodeType, FrameType
 from typing import Any, Final
 
-from consensus.codec.kinds.models import is_model
 from consensus.codec.kinds.modules import has_stable_commands, package_of
+from consensus.group.checks.factories import CREATORS, assigned_factories, validated_factories
 from consensus.machines.source.code import is_own_code
 
 _NOW: Final = "use context.now() or context.time()"
@@ -64,11 +65,11 @@ _PASSING_PACKAGES: Final = frozenset(
     {"email", "gzip", "http", "mailbox", "random", "tarfile", "uuid", "xmlrpc", "zipfile"}
 )
 """They put such results into their own, unlike ``logging`` or ``threading``."""
-_MODEL_CREATORS: Final = frozenset(
-    {"__init__", "model_construct", "model_validate", "model_validate_json"}
-    | {"model_validate_strings", "validate_python", "validate_json", "validate_strings"}
+_LOGGING_MODULES: Final = (
+    *("logging.", "structlog.", "loguru._handler."),
+    *("sentry_sdk.client.", "sentry_sdk.scope."),
 )
-_SEARCHED_VALUES_MAX: Final = 1000
+"""They call the program's handlers, formatters and filters, whose results no command gets."""
 _GLOBAL_GENERATOR: Final = random.random.__self__  # type: ignore[attr-defined]
 
 
@@ -82,16 +83,34 @@ def watch_calls(machine: type, events_max: float = math.inf) -> Iterator[list[st
     """
     mistakes: list[str] = []
     places: set[str] = set()
+    without_partials: set[CodeType] = set()
     events = itertools.count()
 
     def note(caller: FrameType | None, name: str, advice: str) -> None:
         while caller and _package(caller) in _PASSING_PACKAGES and not _is_own(caller, machine):
             name = caller.f_code.co_name
             caller = caller.f_back
+        if caller is None or not _is_own(caller, machine) or _is_logging(caller):
+            return
         # One call can match twice, as ``uuid4`` does with the ``urandom`` inside it.
-        if caller and _is_own(caller, machine) and (place := _place(caller, machine)) not in places:
+        if (place := _place(caller, machine)) not in places:
             places.add(place)
             mistakes.append(f"is not deterministic: it called {name}() at {place}; {advice}")
+
+    def note_function(caller: FrameType | None, function: Any) -> None:
+        if advice := _advice_for(function):
+            note(caller, function.__name__, advice)
+
+    def watch_partials(frame: FrameType) -> None:
+        if frame.f_code.co_name == "__init__":
+            for factory in assigned_factories(frame):
+                note_function(frame.f_back, _function_of(factory))
+        if frame.f_code in without_partials:
+            return
+        if not (clocks := _partial_clocks(frame)):
+            without_partials.add(frame.f_code)
+        elif sys.gettrace() in (None, _trace_nothing):
+            _trace_loads(frame, clocks, lambda name: note_function(frame, clocks[name]))
 
     def watch(frame: FrameType, event: str, value: Any) -> None:
         code = frame.f_code
@@ -103,13 +122,14 @@ def watch_calls(machine: type, events_max: float = math.inf) -> Iterator[list[st
         elif event == "call":
             if advice := _RANDOM if _uses_global_generator(frame) else _ADVICE.get(code):
                 note(frame.f_back, code.co_name, advice)
-        elif event == "return" and code.co_name in _MODEL_CREATORS:
-            for factory in _used_factories(frame, value):
-                if advice := _advice_for(factory):
-                    note(frame.f_back, factory.__name__, advice)
+            watch_partials(frame)
+        elif event == "return" and code.co_name in CREATORS and _package(frame) == "pydantic":
+            for factory in validated_factories(frame, value):
+                note_function(frame.f_back, _function_of(factory))
 
     with contextlib.ExitStack() as stack:
         if sys.getprofile() is None:
+            stack.callback(_end_tracing)
             stack.callback(sys.setprofile, None)
             sys.setprofile(watch)
         yield mistakes
@@ -121,6 +141,15 @@ def _package(frame: FrameType) -> str:
 
 def _is_own(frame: FrameType, machine: type) -> bool:
     return is_own_code(frame.f_globals, machine) and not has_stable_commands(_package(frame))
+
+
+def _is_logging(frame: FrameType | None) -> bool:
+    """Return whether a library for logging is between a frame and the start of the command."""
+    while frame is not None and _package(frame) != "consensus":
+        if f"{frame.f_globals.get('__name__')}.".startswith(_LOGGING_MODULES):
+            return True
+        frame = frame.f_back
+    return False
 
 
 def _place(frame: FrameType, machine: type) -> str:
@@ -144,50 +173,53 @@ def _is_given_a_time(caller: FrameType, function: Any) -> bool:
     return dis.opname[operation] not in ("CALL", "PRECALL") or count > _TIME_POSITIONS[function]
 
 
-def _advice_for(factory: Any) -> str | None:
+def _function_of(factory: Any) -> Any:
+    """Return the function that a ``partial`` calls, unless that passes it a time."""
+    if type(factory) is not functools.partial:
+        return factory
     with contextlib.suppress(TypeError):  # it cannot be hashed
-        return _ADVICE.get(getattr(factory, "__code__", factory))
+        if len(factory.args) > _TIME_POSITIONS.get(factory.func, math.inf):
+            return None
+    return factory.func
+
+
+def _advice_for(function: Any) -> str | None:
+    with contextlib.suppress(TypeError):  # it cannot be hashed
+        return _ADVICE.get(getattr(function, "__code__", function))
     return None
 
 
-def _used_factories(frame: FrameType, result: Any) -> Iterator[Any]:
-    """Yield the default factories that a function of pydantic has called for its result."""
-    if _package(frame) != "pydantic":
-        return
-    for model in _created_models(dict(frame.f_locals), result):
-        fields_set = getattr(model, "__pydantic_fields_set__", None)  # unset after an error
-        if fields_set is None:
-            continue
-        for name, field in type(model).model_fields.items():
-            if name not in fields_set and field.default_factory:
-                yield getattr(field.default_factory, "func", field.default_factory)
+def _partial_clocks(frame: FrameType) -> dict[str, Any]:
+    """Return the global ``partial`` objects of clocks that a function names, with their clocks."""
+    values = {name: frame.f_globals.get(name) for name in frame.f_code.co_names}
+    partials = {name: it for name, it in values.items() if type(it) is functools.partial}
+    functions = {name: _function_of(each) for name, each in partials.items()}
+    # With further arguments, a function of ``_TIME_POSITIONS`` may read no clock.
+    return {k: it for k, it in functions.items() if _advice_for(it) and it not in _TIME_POSITIONS}
 
 
-def _created_models(variables: dict[str, Any], result: Any) -> list[Any]:
-    """Return the models that are certainly new. One that was passed in got its defaults earlier."""
-    own = variables.get("self")
-    inputs = _values_in(map(variables.get, ("data", "obj", "object", "root", "values")))
-    if len(inputs) > _SEARCHED_VALUES_MAX or any(map(_may_hide_models, inputs)):
-        return [own] if is_model(type(own)) else []
-    given = set(map(type, inputs))
-    found = _values_in([result, own])
-    return [each for each in found if is_model(type(each)) and type(each) not in given]
+def _trace_loads(frame: FrameType, names: Container[str], loaded: Callable[[str], None]) -> None:
+    """Call ``loaded`` when a running function loads one of these global variables."""
+    places = {
+        each.offset: each.argval
+        for each in dis.get_instructions(frame.f_code)
+        if each.opname == "LOAD_GLOBAL" and each.argval in names
+    }
+
+    def trace(frame: FrameType, event: str, _: Any) -> Any:
+        if event == "opcode" and frame.f_lasti in places:
+            loaded(places[frame.f_lasti])
+        return trace
+
+    sys.settrace(_trace_nothing)
+    frame.f_trace = trace
+    frame.f_trace_opcodes = True
 
 
-def _may_hide_models(value: Any) -> bool:
-    if type(value) in (dict, list, tuple, str, bytes) or is_model(type(value)):
-        return False
-    has_parts = isinstance(value, Iterable) or hasattr(value, "__dict__")
-    return has_parts and not isinstance(value, enum.Enum)
+def _trace_nothing(*_: object) -> None:
+    """Enable the trace functions of single frames."""
 
 
-def _values_in(values: Iterable[Any]) -> list[Any]:
-    """Return some values, and those in their models, dictionaries and sequences, up to a limit."""
-    found = list(values)
-    for value in itertools.islice(found, _SEARCHED_VALUES_MAX):  # grows with the inner values
-        parts = vars(value) if is_model(type(value)) else value
-        if type(parts) is dict:
-            found += itertools.islice(parts.values(), _SEARCHED_VALUES_MAX)
-        elif type(parts) in (list, tuple):
-            found += parts[:_SEARCHED_VALUES_MAX]
-    return found
+def _end_tracing() -> None:
+    if sys.gettrace() is _trace_nothing:
+        sys.settrace(None)

@@ -10,6 +10,7 @@ from __future__ import annotations
 import contextlib
 import enum
 import itertools
+import logging
 import random
 import sys
 import zlib
@@ -37,6 +38,8 @@ from consensus.statemachine import StateMachine
 
 _OBJECTS_MAX: Final = 200
 _END_BYTES: Final = 4096
+_LOGGING_CLASSES: Final = logging.Filterer, logging.Filter, logging.Formatter, logging.LoggerAdapter
+"""What loggers and handlers keep, such as a cache or a count, is no part of a command."""
 _ALL_ATTRIBUTES: Final = frozenset({"vars", "__dict__", "super", "getattr", "asdict", "fields"})
 """A function with one of these names may use attributes that it does not name."""
 
@@ -104,6 +107,7 @@ def _is_own_class(kind: type, machine: type) -> bool:
         module is not None
         and is_own_code(vars(module), machine)
         and not issubclass(kind, type | enum.Enum | StateMachine)
+        and not issubclass(kind, _LOGGING_CLASSES)
     )
 
 

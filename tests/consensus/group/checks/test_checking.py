@@ -1,15 +1,19 @@
 """The checking mode names the call that breaks a rule."""
 
 import collections
+import dataclasses
 import datetime
 import email.utils
 import gzip
 import itertools
 import logging
 import random
+import sys
 import time
 import uuid
+from functools import partial
 
+import attrs
 import pydantic
 import pytest
 
@@ -27,6 +31,39 @@ class Folder(pydantic.BaseModel):
     invoices: list[Invoice]
 
 
+class Draft(pydantic.BaseModel):
+    _day: datetime.date = pydantic.PrivateAttr(default_factory=datetime.date.today)
+
+
+@dataclasses.dataclass
+class Line:
+    day: datetime.date = dataclasses.field(default_factory=datetime.date.today)
+
+
+@pydantic.dataclasses.dataclass
+class CheckedLine:
+    day: datetime.date = pydantic.Field(default_factory=datetime.date.today)
+
+
+class Bill(pydantic.BaseModel):
+    lines: list[Line] = []
+    first: Line = Line(datetime.date.min)
+
+
+NOW = partial(datetime.datetime.now, datetime.UTC)
+
+
+@dataclasses.dataclass
+class Stamp:
+    at: datetime.datetime = dataclasses.field(default_factory=NOW)
+    epoch: str = dataclasses.field(default_factory=partial(time.ctime, 0))
+
+
+@attrs.define
+class Mark:
+    _at: datetime.datetime = attrs.Factory(NOW)
+
+
 DAY = datetime.date(2020, 1, 1)
 EARLIER = Invoice()
 READERS = [
@@ -42,6 +79,12 @@ READERS = [
     ("today", lambda: Invoice.model_validate_json("{}")),
     ("today", lambda: Folder(invoices=[{}])),
     ("today", lambda: pydantic.TypeAdapter(list[Invoice]).validate_python([{}])),
+    ("today", lambda: Draft()),
+    ("today", lambda: Bill(lines=[{}])),
+    ("today", lambda: Bill.model_validate_json('{"lines": [{}]}')),
+    ("today", lambda: CheckedLine()),
+    ("now", lambda: Stamp()),
+    ("now", lambda: Mark()),
 ]
 CONVERTERS = [
     lambda: time.strftime("%Y", time.gmtime(0)),
@@ -53,6 +96,13 @@ CONVERTERS = [
     lambda: Folder(invoices=iter([EARLIER])),
     lambda: Invoice.model_validate(EARLIER),
     lambda: EARLIER.model_copy(),
+    lambda: Bill(),
+    lambda: Bill(lines=[{"day": DAY}]),
+    lambda: Bill(lines=[Line(DAY)]),
+    lambda: Bill.model_validate_json('{"lines": [{"day": "2020-01-01"}]}'),
+    lambda: (CheckedLine(DAY), CheckedLine(day=DAY)),
+    lambda: (Stamp(DAY), Mark(DAY)),
+    lambda: DAY or NOW(),
 ]
 NUMBERS = itertools.count()
 SOURCES = {
@@ -174,6 +224,16 @@ async def test_an_argument_that_cannot_be_printed_is_applied():
         assert await proxy(node, Sums).total.aio([10**5000, 1, -(10**5000)]) == 1
 
 
+def test_a_clock_in_a_filter_of_logging_is_no_mistake():
+    logger, times = logging.Logger("shop"), []
+    logger.addFilter(lambda record: times.append(time.time()))
+    with watch_calls(Orders) as mistakes:
+        logger.error("sold")
+        assert times and not mistakes
+        logger.error("sold at %s", time.time())
+    assert len(mistakes) == 1
+
+
 def test_a_call_that_matches_twice_is_one_mistake():
     class Tickets(MethodMachine):
         def new(self):
@@ -182,3 +242,24 @@ def test_a_call_that_matches_twice_is_one_mistake():
     with watch_calls(Tickets) as mistakes:
         Tickets().new()
     assert len(mistakes) == 1 and "uuid4()" in mistakes[0]
+
+
+@pytest.fixture
+def without_coverage():
+    tracer = sys.gettrace()
+    sys.settrace(None)
+    yield
+    sys.settrace(tracer)
+
+
+def test_a_partial_of_a_clock_is_found_where_it_is_used(without_coverage):
+    def year(given=None):
+        return given or NOW().year
+
+    with watch_calls(Orders) as mistakes:
+        year(2020)
+        assert not mistakes
+        year()
+    assert len(mistakes) == 1
+    assert f"now() at {__file__}:{year.__code__.co_firstlineno + 1};" in mistakes[0]
+    assert sys.gettrace() is None

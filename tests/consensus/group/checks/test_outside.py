@@ -147,3 +147,17 @@ async def test_constants_and_stored_class_attributes_get_no_warning():
             return bool(self.word.match("a"))
 
     assert await warnings_of(act) == ([], [])
+
+
+class CountingLogger(logging.Logger):
+    records = 0
+
+    def handle(self, record):
+        self.records += 1
+
+
+COUNTING_LOG = CountingLogger("shop")
+
+
+async def test_what_a_logger_keeps_gets_no_warning():
+    assert await warnings_of(lambda self: COUNTING_LOG.error("sold")) == ([], [])
