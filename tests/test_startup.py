@@ -86,7 +86,7 @@ def test_commands_of_a_client_load_nothing_of_a_member() -> None:
 
 @pytest.mark.slow
 def test_a_member_loads_rich_only_if_its_program_uses_it() -> None:
-    start = "import consensus.cli.serve as serve; serve.log_to_stdout()"
+    start = "import consensus.cli.serve as serve; serve.ServerLog()"
     assert imported_by("-c", start) & HEAVY == {"uvicorn"}
     draw = "structlog.dev.rich_traceback(sys.stdout, (ValueError, ValueError(), None))"
     assert "rich" in imported_by("-c", f"{start}; import structlog, sys; {draw}")

@@ -27,9 +27,9 @@ from consensus.hosting.provider import create_provider
 from consensus.hosting.runner import Runner
 from consensus.hosting.start.accepted_secret import AcceptedSecret
 from consensus.runtime.logoutput import open_standard_streams
-from consensus.runtime.logs import LEVELS, log_to_stdout
 from consensus.runtime.net import descriptors
 from consensus.runtime.security.credentials import context_of_client_port
+from consensus.runtime.serverlog import LEVELS, ServerLog
 from consensus.runtime.system.loops import run_server
 from consensus.runtime.timeouts import TRIAL_TIMEOUT_S
 from consensus.settings import EngineName, data_directory
@@ -218,7 +218,8 @@ def serve(machine: str, data_dir: Path | None, **options: Any) -> None:
         clients, certificates = client_addresses(flags), load_certificates(flags)
         interval_s = duration_s(flags["backup-interval"], "--backup-interval")
         backups = create_schedule(flags["backup-dir"], interval_s, flags["backup-keep"], directory)
-        loaded = load_machine(machine, directory / "machine")
+        with server_log.loading_program():
+            loaded = load_machine(machine, directory / "machine")
         settings = member_settings(flags, directory, certificates, cluster_token(machine, loaded))
         if flags["engine"] not in get_args(EngineName):
             settings = attrs.evolve(settings, engine=load_engine_factory(flags["engine"]))
@@ -244,7 +245,7 @@ def serve(machine: str, data_dir: Path | None, **options: Any) -> None:
 
     gc.set_threshold(YOUNG_OBJECTS_MAX)  # before the import of the program, which may change it
     open_standard_streams()
-    log_to_stdout(flags["log-level"], flags["log-format"])
+    server_log = ServerLog(flags["log-level"], flags["log-format"])
     descriptors.raise_fd_limit()
     if reason := run_server(run()):
         fail(f"stopped: {reason}")

@@ -23,7 +23,8 @@ from consensus.machines.method_adapter import ATTACH_LISTENERS
 from consensus.machines.outcomes.tracebacks import FAILURE_LISTENERS, traceback_text
 from consensus.machines.running import RUNNING, RunningCommand
 from consensus.machines.state.indexes import MachineIndexes
-from consensus.runtime.logs import FURTHER_HANDLERS, WARNING_LISTENERS
+from consensus.runtime.logs import WARNING_LISTENERS
+from consensus.runtime.serverlog import FURTHER_HANDLERS, has_own_handler
 
 _PROGRAM_LOGGERS: Final = (
     "consensus.codec",
@@ -60,10 +61,10 @@ class _CopyingHandler(logging.Handler):
     def emit(self, record: logging.LogRecord) -> None:
         try:
             text = self.format(record)
-            if (index := _running_index()) is not None:
-                self._journal.add_output(index, f"{text}\n")
-            else:
+            if (index := _running_index()) is None:
                 self._journal.add_record(f"{record.pathname}:{record.lineno}", text)
+            elif not has_own_handler(record):  # ``_CopyingStream`` copies what that handler prints
+                self._journal.add_output(index, f"{text}\n")
         except Exception:
             self.handleError(record)
 

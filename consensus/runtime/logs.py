@@ -1,8 +1,9 @@
 """Loggers for library code, which leave the configuration of logging to the program.
 
 Events go to the logger of the standard ``logging`` module with the module's name, until the program
-configures structlog; then they follow that configuration. A failure to log never reaches the
-caller: a member must not stop because its log cannot be written.
+configures structlog; then they follow that configuration. ``serverlog`` adds the output of
+``raftyard serve``. A failure to log never reaches the caller: a member must not stop because its
+log cannot be written.
 """
 
 from __future__ import annotations
@@ -11,37 +12,33 @@ import asyncio
 import logging
 import os
 import sys
-from collections.abc import Callable
-from typing import Any, Final, TextIO
-
-from consensus.runtime.imports import deferred_modules
-from consensus.runtime.logoutput import stream_output
+from collections.abc import Callable, Container, Coroutine, Mapping
+from typing import Any, ClassVar, Final, Protocol, TextIO
 
 _STANDARD_FRAMES: Final = 3
 """Number of frames between the caller and ``logging``, so that records have the caller's line."""
 _PRIORITIES: Final = {"debug": 7, "info": 6, "warn": 4, "warning": 4, "error": 3, "critical": 2}
 """Those of syslog, by level."""
-
-LEVELS: Final = {
-    "debug": logging.DEBUG,
-    "info": logging.INFO,
-    "warn": logging.WARNING,
-    "warning": logging.WARNING,
-    "error": logging.ERROR,
-    "panic": logging.CRITICAL,
-    "fatal": logging.CRITICAL,
-}
-"""The values of ``--log-level``."""
+PARAMETER_NAMES: Final = frozenset({"event", "method_name", "self"})
+"""The methods of structlog's loggers refuse fields with these names."""
+_RECORD_NAMES: Final = PARAMETER_NAMES.union(
+    vars(logging.LogRecord("", 0, "", 0, "", (), None)), ["asctime", "message"]
+) - {"exc_info", "stack_info"}
+"""``logging`` also refuses the attributes of a record in ``extra``."""
 
 WARNING_LISTENERS: Final[list[Callable[[str, str, dict[str, Any]], None]]] = []
 """They receive the logger's name, the event and the fields of each warning, at any log level."""
-FURTHER_HANDLERS: Final[list[logging.Handler]] = []
-"""``log_to_stdout`` also gives them the records of ``logging``, and their format."""
 
 _structlog_defaults: Final[dict[str, Any]] = {}
 
 
-def _configured_structlog() -> Any:
+def note_structlog_defaults(structlog: Any) -> None:
+    """Note that the present configuration of structlog is not the program's."""
+    defaults = structlog.get_config()
+    _structlog_defaults.update(defaults, processors=[*defaults["processors"]])
+
+
+def configured_structlog() -> Any:
     """Return the module structlog if the program has imported and configured it, or None."""
     structlog = sys.modules.get("structlog")
     if structlog is None:
@@ -50,51 +47,114 @@ def _configured_structlog() -> Any:
         # ``is_configured`` stays true after ``capture_logs``, which restores the defaults.
         return structlog if structlog.get_config() != _structlog_defaults else None
     if not _structlog_defaults:
-        defaults = structlog.get_config()
-        _structlog_defaults.update(defaults, processors=[*defaults["processors"]])
+        note_structlog_defaults(structlog)
     return None
+
+
+def with_free_names(fields: Mapping[str, Any], taken: Container[str]) -> dict[str, Any]:
+    """Return fields with an underscore after each name that is taken."""
+    return {f"{name}_" if name in taken else name: value for name, value in fields.items()}
+
+
+class EventText(str):
+    """The message of a record that a ``Logger`` has created."""
+
+    __slots__ = ()
+
+
+class ServerOutput(Protocol):
+    """The log of a server, which gets the events from ``level`` on."""
+
+    level: int
+
+    def write(self, method: str, event: str, fields: Mapping[str, Any]) -> None:
+        """Write an event; ``method`` is the name of its level."""
 
 
 class Logger:
     """Logs events with fields: ``log.info("became leader", term=3)``."""
 
-    __slots__ = ("_standard", "_structlog")
+    __slots__ = ("_name", "_standard", "_structlog")
+
+    server: ClassVar[ServerOutput | None] = None
 
     def __init__(self, name: str) -> None:
-        self._standard = logging.getLogger(name)
+        self._name = name
+        self._standard: logging.Logger | None = None
+        """Created for the first event, because ``dictConfig`` disables the existing loggers."""
         self._structlog: Any = None
-        _configured_structlog()  # notes its defaults
+        configured_structlog()  # notes its defaults
 
-    def debug(self, event: str, **fields: Any) -> None:
+    def debug(self, event: str, /, **fields: Any) -> None:
         self._log(logging.DEBUG, "debug", event, fields)
 
-    def info(self, event: str, **fields: Any) -> None:
+    def info(self, event: str, /, **fields: Any) -> None:
         self._log(logging.INFO, "info", event, fields)
 
-    def warning(self, event: str, **fields: Any) -> None:
+    def warning(self, event: str, /, **fields: Any) -> None:
         for listener in WARNING_LISTENERS:
-            listener(self._standard.name, event, fields)
+            listener(self._name, event, fields)
         self._log(logging.WARNING, "warning", event, fields)
 
-    def error(self, event: str, **fields: Any) -> None:
+    def error(self, event: str, /, **fields: Any) -> None:
         self._log(logging.ERROR, "error", event, fields)
 
-    def exception(self, event: str, **fields: Any) -> None:
+    def exception(self, event: str, /, **fields: Any) -> None:
         """Log an error with the traceback of the exception that is being handled."""
         self._log(logging.ERROR, "error", event, {"exc_info": True, **fields})
 
     def _log(self, level: int, method: str, event: str, fields: dict[str, Any]) -> None:
         try:
-            if structlog := _configured_structlog():
-                if self._structlog is None:
-                    self._structlog = structlog.get_logger(self._standard.name)
-                getattr(self._structlog, method)(event, **fields)
-            elif self._standard.isEnabledFor(level):
+            server = self.server
+            is_shown = server is None or level >= server.level
+            structlog = configured_structlog()
+            if structlog and (
+                not is_shown or self._try_structlog(structlog, method, event, fields)
+            ):
+                return
+            standard = self._standard = self._standard or logging.getLogger(self._name)
+            if server is not None:
+                if is_shown:
+                    server.write(method, event, fields)
+                if level < logging.WARNING and not _has_own_level(standard):
+                    return  # the program's handlers would repeat the whole log of the server
+            if standard.isEnabledFor(level):
                 exc_info = fields.pop("exc_info", None)
                 text = " ".join([event, *(f"{key}={value!r}" for key, value in fields.items())])
-                self._standard.log(level, text, exc_info=exc_info, stacklevel=_STANDARD_FRAMES)
+                standard.log(level, EventText(text), exc_info=exc_info, stacklevel=_STANDARD_FRAMES)
         except Exception:
             pass
+
+    def _try_structlog(
+        self, structlog: Any, method: str, event: str, fields: dict[str, Any]
+    ) -> bool:
+        """Log with the program's configuration of structlog; return False if that fails."""
+        try:
+            if self._structlog is None:
+                self._structlog = structlog.get_logger(self._name)
+            taken = _RECORD_NAMES if _passes_extra(structlog) else PARAMETER_NAMES
+            result = getattr(self._structlog, method)(event, **with_free_names(fields, taken))
+        except Exception:
+            return False
+        if isinstance(result, Coroutine):  # of an ``AsyncBoundLogger``
+            result.close()
+            return False
+        return True
+
+
+def _passes_extra(structlog: Any) -> bool:
+    """Return whether structlog gives the fields to ``logging`` as ``extra``."""
+    names = (getattr(each, "__name__", "") for each in structlog.get_config()["processors"])
+    return any(name.startswith("render_to_log_") for name in names)
+
+
+def _has_own_level(logger: logging.Logger) -> bool:
+    """Return whether the level of a logger is not inherited from the root logger."""
+    while logger.parent is not None:
+        if logger.level:
+            return True
+        logger = logger.parent
+    return False
 
 
 def get_logger(name: str) -> Logger:
@@ -149,59 +209,3 @@ def with_priority(_: object, level: str, text: Any) -> str:
     """Begin each line with the priority that the journal reads; a last processor for structlog."""
     prefix = f"<{_PRIORITIES.get(level, _PRIORITIES['error'])}>"
     return prefix + str(text).replace("\n", f"\n{prefix}")
-
-
-def log_to_stdout(level: str = "info", form: str = "console") -> None:
-    """Configure structlog for a server that logs to standard output.
-
-    The records of ``logging``, which the program and libraries use, get the same level and form,
-    and the name of their logger. They go to standard error, as by default, but without blocking.
-
-    Args:
-        level: one of ``LEVELS``.
-        form: "console", "json", or "auto" for JSON unless the output is a terminal.
-    """
-    with deferred_modules("rich", "console", "pretty", "traceback"):  # they are slow to import
-        import structlog
-
-    is_json = form == "json" or (form == "auto" and not sys.stdout.isatty())
-    for_records: list[Any] = [
-        structlog.stdlib.add_logger_name,
-        structlog.stdlib.ExtraAdder(),
-        structlog.stdlib.ProcessorFormatter.remove_processors_meta,
-        *_processors(sys.stderr, is_json=is_json),
-    ]
-    output: Any = stream_output(sys.stdout)
-    structlog.configure(
-        _processors(sys.stdout, is_json=is_json),
-        wrapper_class=structlog.make_filtering_bound_logger(LEVELS[level]),
-        logger_factory=structlog.WriteLoggerFactory(output),
-    )
-    errors: Any = stream_output(sys.stderr)
-    handlers = [logging.StreamHandler(errors), *FURTHER_HANDLERS]
-    for handler in handlers:
-        handler.setFormatter(structlog.stdlib.ProcessorFormatter(processors=for_records))
-    logging.basicConfig(level=LEVELS[level], handlers=handlers)
-
-
-def _processors(stream: TextIO, *, is_json: bool) -> list[Any]:
-    """Return structlog's processors. Tracebacks omit local variables, which contain commands."""
-    import structlog
-
-    processors: list[Any]
-    if is_json:
-        processors = [
-            structlog.processors.add_log_level,
-            structlog.processors.TimeStamper(fmt="iso", utc=True, key="ts"),
-            structlog.processors.format_exc_info,
-            structlog.processors.EventRenamer("msg"),
-            structlog.processors.JSONRenderer(),
-        ]
-    else:
-        colors = bool(os.environ.get("FORCE_COLOR") or (stream and stream.isatty()))
-        renderer = structlog.dev.ConsoleRenderer(
-            colors=colors and not os.environ.get("NO_COLOR"),
-            exception_formatter=structlog.dev.plain_traceback,
-        )
-        processors = [*structlog.get_config()["processors"][:-1], renderer]
-    return [*processors, with_priority] if is_journal(stream) else processors

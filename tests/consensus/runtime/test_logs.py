@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import json
 import logging
 import socket
 import ssl
@@ -82,12 +83,40 @@ def test_captured_logs_leave_no_configuration_behind(caplog: pytest.LogCaptureFi
     assert [record.getMessage() for record in caplog.records] == ["outside"]
 
 
-def test_a_failing_output_does_not_reach_the_caller() -> None:
+def test_an_event_that_structlog_fails_to_write_goes_to_logging(caplog) -> None:
     def fail(*_: object) -> str:
         raise BrokenPipeError
 
     structlog.configure(processors=[fail])
-    log.error("lost")
+    log.error("kept", size=1)
+    assert caplog.messages == ["kept size=1"]
+
+
+@pytest.mark.parametrize("name", ["name", "msg", "args", "message", "event", "self", "method_name"])
+def test_no_name_of_a_field_loses_an_event(caplog, name) -> None:
+    structlog.configure(
+        [structlog.stdlib.render_to_log_kwargs],
+        wrapper_class=structlog.stdlib.BoundLogger,
+        logger_factory=structlog.stdlib.LoggerFactory(),
+    )
+    get_logger("consensus.example").warning("a problem", **{name: "b"}, index=7)
+    (record,) = caplog.records
+    assert (record.msg, getattr(record, f"{name}_"), record.index) == ("a problem", "b", 7)
+
+
+@pytest.mark.slow
+def test_a_server_keeps_the_message_and_the_default_level_of_a_program() -> None:
+    server = "from consensus.runtime.serverlog import ServerLog\n"
+    server += "with ServerLog(form='json').loading_program():\n"
+    _, error = run_program(f"{server} logging.warning('sold', extra=dict(event='sale'))")
+    assert json.loads(error).items() >= {"msg": "sold", "event_": "sale"}.items()
+    out, error = run_program(f"{server} logging.basicConfig()\nlogging.info('hidden')")
+    assert [json.loads(line)["msg"] for line in out.splitlines()] == ["a detail", "a problem"]
+    assert error == "WARNING:consensus.example:a problem peer='b' index=7\n"
+    _, error = run_program(
+        f"{server} logging.basicConfig(); logging.getLogger('consensus').setLevel('INFO')"
+    )
+    assert "a detail" in error
 
 
 def test_a_filtered_call_is_cheap() -> None:

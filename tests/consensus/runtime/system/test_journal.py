@@ -8,7 +8,8 @@ import pytest
 
 PROGRAM = """
 import logging
-from consensus.runtime.logs import get_logger, log_to_stdout
+from consensus.runtime.logs import get_logger
+from consensus.runtime.serverlog import ServerLog
 from kvstore.server.logs import configure_logs
 
 {}
@@ -30,7 +31,7 @@ def logged(path, setup, *, is_journal):
 
 @pytest.mark.slow
 def test_each_line_has_its_priority_only_in_the_journal(tmp_path):
-    path, library = tmp_path / "log", "log_to_stdout(); logging.warning('zero')"
+    path, library = tmp_path / "log", "with ServerLog().loading_program(): logging.warning('zero')"
     assert logged(path, library, is_journal=True) == ["<4>", "<6>", "<4>", "<3>", "<3>"]
     assert not any(line.startswith("<") for line in logged(path, library, is_journal=False))
     kvstore = "configure_logs('info', 'json', ['default'])"
