@@ -4,6 +4,7 @@ A random fault rarely causes these cases, because each needs a call within a fra
 
 - A write is applied, but its member gets no answer. The member must send to the others and
   receive nothing, and the write must arrive before the member gives up its leader or its role.
+  The fault must outlast the handler's timeout, and a read must precede the key's next write.
 - The next attempt of such a write is applied too. The fault must end between two timeouts.
 - A replaced leader gets a read. The read must follow newer writes, and precede the news of the
   election.
@@ -14,6 +15,7 @@ Each case needs links that stall, which only toxid has. Without it, the faults a
 from __future__ import annotations
 
 import asyncio
+import functools
 from collections.abc import Iterable, Sequence
 from typing import Final
 
@@ -75,8 +77,12 @@ class _AimAtCalls(Aim):
         await self.injector.cluster.heal(self.injector)
 
 
+@attrs.define
 class AimedIsolation(_AimAtCalls):
     """Makes writes time out: some are applied, some are lost, and some get a further attempt."""
+
+    _timed_out: set[str] = attrs.Factory(set)
+    """The methods of the writes that were passed on, and whose handlers then had to give up."""
 
     @property
     def _isolated(self) -> list[str]:
@@ -85,27 +91,52 @@ class AimedIsolation(_AimAtCalls):
 
     async def prepare(self) -> None:
         if self._can_stall and self.injector.others:
-            await self._lose_answers(self._isolated, DELIVERY_S)
+            self._timed_out.update(await self._lose_answers(self._isolated, DELIVERY_S))
 
     async def hold(self) -> None:
+        await self.paths.wait_for_reads()
         await self.paths.hold_isolation(self._isolated)
 
     async def follow_up(self) -> None:
         # A later fault could restart the member, and so repair what its error paths have left.
         await self._check_recovery(self.injector.fault.label)
-        if not self._can_stall:
-            return
-        for seconds in times_to_lose_answers(self.paths.timeouts_s.values()):
-            # The formerly isolated member is a follower now, so no election delays the attempt.
-            writers = self.paths.writers([*self._isolated, *self.injector.cluster.members])
-            if not writers or not self.paths.has_recovered:
-                return
-            await self._lose_answers(writers[:1], seconds)
-            await self._heal()
-            await self._check_recovery(f"{writers[0]} had lost its answers")
+        timeouts_s = self.paths.timeouts_s.values()
+        if self._can_stall:
+            for seconds in times_to_lose_answers(timeouts_s):
+                await self._repeat(seconds)
+            # On a busy host, the isolation may have begun before the first writes were passed on.
+            if seconds := time_to_outlast(timeouts_s):
+                self._timed_out.update(await self._repeat(seconds))
+        if self.paths.has_recovered:
+            self._note_omissions()
 
-    async def _lose_answers(self, members: Sequence[str], seconds: float) -> None:
-        """Send writes to members that receive nothing. The caller ends or replaces the cut."""
+    async def _repeat(self, seconds: float) -> list[str]:
+        """Let one member lose its answers again; return the methods of its writes."""
+        # The formerly isolated member is a follower now, so no election delays the attempt.
+        writers = self.paths.writers([*self._isolated, *self.injector.cluster.members])
+        if not writers or not self.paths.has_recovered:
+            return []
+        methods = await self._lose_answers(writers[:1], seconds)
+        await self._heal()
+        await self._check_recovery(f"{writers[0]} had lost its answers")
+        return methods
+
+    def _note_omissions(self) -> None:
+        note = functools.partial(self.paths.note_untested, self._isolated)
+        if missing := sorted(self.paths.writing_methods() - self._timed_out):
+            note(f"got no call of {', '.join(missing)} that was applied and then timed out")
+        for method, timeout_s in sorted(self.paths.timeouts_s.items()):
+            if self._can_stall and LAST_ATTEMPT_SHARE * timeout_s > LOST_ANSWERS_MAX_S:
+                note(
+                    f"gave up {method} after {timeout_s:.0f} s. No fault ended during a second "
+                    f"attempt that begins after more than {LOST_ANSWERS_MAX_S:g} s"
+                )
+
+    async def _lose_answers(self, members: Sequence[str], seconds: float) -> list[str]:
+        """Send writes to members that receive nothing; return their methods.
+
+        The caller ends or replaces the cut.
+        """
         record = self.injector.recorder.fault
 
         async def start() -> None:
@@ -118,10 +149,13 @@ class AimedIsolation(_AimAtCalls):
         record(LOST_ANSWERS, "effect", members, evidence, number=self.number)
         await asyncio.sleep(seconds)
         record(LOST_ANSWERS, "end", members, number=self.number)
+        self.paths.unread.delivered()
+        return methods
 
     async def _check_recovery(self, fault: str) -> None:
         cluster = self.injector.cluster
         running = [member for member in cluster.members if cluster.processes[member].running]
+        await self.paths.wait_for_reads()
         await self.paths.check_recovery(running, fault)
 
 
@@ -152,3 +186,9 @@ def times_to_lose_answers(timeouts_s: Iterable[float]) -> list[float]:
         if seconds >= least_s:
             chosen.append(seconds)
     return chosen[:ROUNDS_MAX]
+
+
+def time_to_outlast(timeouts_s: Iterable[float]) -> float:
+    """Return a duration after which the handlers with short timeouts have given up; 0 if none."""
+    short = [each for each in timeouts_s if DELIVERY_S <= each <= LOST_ANSWERS_MAX_S]
+    return max(short) + DELIVERY_S if short else 0.0

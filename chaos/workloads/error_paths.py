@@ -13,6 +13,7 @@ wait               members           what counts
 Meanwhile ``choose_member`` sends each drawn call to a member where its method is still awaited.
 ``check_recovery`` also waits for each key that has failed at a member; see ``failed_keys``.
 ``send_writes`` and ``send_late_reads`` direct calls in the same way, but await no answers.
+The keys of ``send_writes`` then get no writes until they were read; see ``unread_writes``.
 """
 
 from __future__ import annotations
@@ -28,6 +29,7 @@ import attrs
 from chaos.history.format import LOST_ANSWERS, UNANSWERED, UNRECOVERED, Operation, Outcome
 from chaos.history.recorder import Recorder
 from chaos.workloads.failed_keys import FailedKeys
+from chaos.workloads.unread_writes import READ_WITHIN_S, UnreadWrites
 
 ANSWER_WITHIN_S: Final = 45.0
 """How long a request stays open. The library's proxies give up after 30 s."""
@@ -50,6 +52,9 @@ FURTHER_ANSWERS_S: Final = 1.0
 HELD_WRITES_MAX: Final = 4
 HOLDING_S: Final = 3.0
 """How long a fault waits until the workload has drawn a write of each method."""
+
+EARLIER_WRITES_S: Final = 0.5
+"""How long it then waits for open writes of the same keys, which could be applied later."""
 
 PAUSED_WAIT_S: Final = 4.0
 """The limit of each wait during a pause. A system without failover has no writes then."""
@@ -97,6 +102,7 @@ class ErrorPaths:
         self._refuses_writes: dict[str, bool] = {}
         """Whether the last write that a member has decided was a refusal."""
         self._failed_keys = FailedKeys()
+        self.unread = UnreadWrites()
         self.has_recovered = True
         self.timeouts_s: dict[str, float] = {}
         """By method, the longest time that a write has waited at an isolated member."""
@@ -119,9 +125,11 @@ class ErrorPaths:
         self._may_write[operation.method] = operation.may_write
         self._sent_s[request.route] = time.monotonic()
         self._failed_keys.sent(operation)
+        self.unread.sent(operation)
         if request.route in self._to_hold:
             self._to_hold.remove(request.route)
             self._held.add(operation.id)
+            self.unread.add(operation)
 
     async def wait_if_held(self, operation: Operation) -> None:
         if operation.id in self._held:
@@ -136,6 +144,7 @@ class ErrorPaths:
         request = self._open.pop(operation.id)
         route = request.route
         self._failed_keys.ended(operation)
+        self.unread.ended(operation)
         if operation.outcome is Outcome.OK:
             self._ever_succeeded.add(route)
         if operation.may_write and (operation.outcome is Outcome.OK or operation.refused):
@@ -155,6 +164,13 @@ class ErrorPaths:
 
     def methods_without_result(self) -> set[str]:
         return self._may_write.keys() - {route.method for route in self._ever_succeeded}
+
+    def writing_methods(self) -> set[str]:
+        return {method for method, may_write in self._may_write.items() if may_write}
+
+    def would_overwrite(self, member: str, method: str, key: str) -> bool:
+        """Return whether a write must be left out, because its key has an unread write."""
+        return key in self.unread.keys and _Route(member, method) not in self._to_hold
 
     def writers(self, members: Sequence[str]) -> list[str]:
         """Return those of these members that accept writes, as a standby does not."""
@@ -219,16 +235,30 @@ class ErrorPaths:
 
         self._released = asyncio.Event()
         self._to_hold = set(writes)
+        self.unread.begin()
         try:
             await self._wait(missing, HOLDING_S)
             methods = sorted({route.method for route in writes - self._to_hold})
             self._to_hold = set()
+            await _until(lambda: not self._has_earlier_writes(), EARLIER_WRITES_S)
             await start_fault()
         finally:
             self._to_hold = set()
             self._held = set()
             self._released.set()
         return methods
+
+    def _has_earlier_writes(self) -> bool:
+        others = (it.operation for number, it in self._open.items() if number not in self._held)
+        return any(each.may_write and each.key in self.unread.keys for each in others)
+
+    async def wait_for_reads(self) -> None:
+        """Wait until the keys of ``send_writes`` get writes again."""
+        await _until(lambda: not self.unread.keys, READ_WITHIN_S)
+
+    def note_untested(self, members: Sequence[str], text: str) -> None:
+        """Tell the report what the faults have not done to these members."""
+        self._recorder.fault(UNANSWERED, "end", members, text, effective=False)
 
     async def send_late_reads(self, members: Sequence[str]) -> None:
         """Let these paused members miss writes, and then send them a read of each method."""

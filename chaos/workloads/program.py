@@ -202,6 +202,8 @@ class ProgramWorkload(OwnApiWorkload):
             raise WorkloadFailed(f"define {type(self).__name__}.send with async def")
         self._writes_resume_s: dict[tuple[str, str], float] = {}
         self._recent_reads: deque[Call] = deque(maxlen=RECENT_READS_MAX)
+        self._last_reads: dict[str, dict[str, Call]] = {}
+        """By key and method."""
 
     @abc.abstractmethod
     def draw(self, process: Process[Any]) -> Call:
@@ -225,7 +227,11 @@ class ProgramWorkload(OwnApiWorkload):
             raise WorkloadFailed(f"{type(self).__name__}.draw must return a Call, not {call!r}")
         if call.reads:
             self._recent_reads.append(call)
+            self._last_reads.setdefault(str(call.key), {})[call.method] = call
         if not self._direct_call(process, call.method, call.reads, str(call.key)):
+            return
+        paths = self._error_paths
+        if not call.reads and paths.would_overwrite(process.member, call.method, str(call.key)):
             return
         if time.monotonic() < self._writes_resume_s.get((process.member, call.method), 0.0):
             process.switch_member()
@@ -238,10 +244,19 @@ class ProgramWorkload(OwnApiWorkload):
     async def _repeat_reads(self, process: Process[Any]) -> None:
         while not self.stopping.is_set():
             if self._recent_reads:
-                call = process.rng.choice(self._recent_reads)
+                call = process.rng.choice(self._awaited_reads(process.member) or self._recent_reads)
                 if self._error_paths.admits(process.member, call.method, reads=True):
                     await self._make(process, call)
             await asyncio.sleep(READ_INTERVAL_S)
+
+    def _awaited_reads(self, member: str) -> list[Call]:
+        unread = self._error_paths.unread
+        return [
+            call
+            for key in unread.keys
+            for method, call in self._last_reads.get(key, {}).items()
+            if unread.awaits(member, method, key)
+        ]
 
     async def final_read(self, process: Process[Any]) -> None:
         for call in self.last_calls():

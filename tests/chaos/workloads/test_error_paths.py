@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 from collections import Counter
 from random import Random
+from types import SimpleNamespace
 
 import pytest
 
@@ -19,8 +20,9 @@ from chaos.api import (
     read_history,
 )
 from chaos.checkers.assumptions import check_assumptions, check_recovery
+from chaos.history.format import LOST_ANSWERS
 from chaos.history.recorder import Recorder
-from chaos.nemesis.aims import times_to_lose_answers
+from chaos.nemesis.aims import AimedIsolation, time_to_outlast, times_to_lose_answers
 from chaos.workloads.base import Setting, workload_errors
 from chaos.workloads.program import error_paths_of
 from tests.waiting import wait_until
@@ -159,6 +161,57 @@ async def test_a_write_of_each_method_is_kept_back_until_a_fault_has_started(tmp
     earlier = [call for call in history.operations if call.start < history.faults[0].t]
     assert methods == ["add", "pop", "put"]
     assert {call.method for call in earlier if call.output == 0.01} >= set(methods)
+
+
+async def test_a_write_with_a_lost_answer_is_read_before_the_next_write(tmp_path, monkeypatch):
+    monkeypatch.setattr("chaos.workloads.error_paths.HOLDING_S", 60)
+    monkeypatch.setattr("chaos.workloads.error_paths.READ_WITHIN_S", 60)
+    monkeypatch.setattr("chaos.workloads.unread_writes.READ_WITHIN_S", 60)
+    async with running(tmp_path / "history") as workload:
+        paths, recorder = error_paths_of(workload), workload.setting.recorder
+
+        async def start_fault():
+            recorder.fault(LOST_ANSWERS, "start", ["n1"])
+
+        async def wait_for_calls():
+            enough = recorder.outcomes[Outcome.OK] + 20
+            await wait_until(lambda: recorder.outcomes[Outcome.OK] > enough, 60)
+
+        await paths.send_writes(["n1"], start_fault)
+        await wait_for_calls()
+        recorder.fault(LOST_ANSWERS, "end", ["n1"])
+        paths.unread.delivered()
+        await paths.wait_for_reads()
+        writes = recorder.writes
+        await wait_until(lambda: recorder.writes > writes, 60)
+    history = read_history(tmp_path / "history")
+    start, end = (fault.t for fault in history.faults)
+    next_write = min(it.start for it in history.operations if it.may_write and it.start > start)
+    reads = [it for it in history.operations if (it.method, it.node) == ("get", "n2")]
+    assert any(end < read.start and read.end < next_write for read in reads)
+
+
+@pytest.mark.parametrize(
+    ("is_toxid", "timeout_s", "note"),
+    [(True, 30, "gave up put after 30 s"), (False, 3, "add, pop, put that was applied and then")],
+)
+async def test_the_report_names_a_timeout_that_no_fault_has_tested(
+    tmp_path, monkeypatch, is_toxid, timeout_s, note
+):
+    monkeypatch.setattr("chaos.nemesis.aims.ROUNDS_MAX", 0)
+    cluster = SimpleNamespace(is_toxid=is_toxid, hosts=None, members=[])
+    fault = SimpleNamespace(label="the fault")
+    injector = SimpleNamespace(cluster=cluster, fault=fault, targets=["n1"], others=["n2"])
+    async with running(tmp_path / "history") as workload:
+        error_paths_of(workload).timeouts_s["put"] = timeout_s
+        await AimedIsolation(injector, error_paths_of(workload), 1).follow_up()
+    result = check_assumptions(read_history(tmp_path / "history"), LoadFloor(0, 0, 0))
+    assert result.verdict is Verdict.OK
+    assert any(note in finding.text for finding in result.findings)
+
+
+def test_one_loss_of_answers_outlasts_the_short_timeouts():
+    assert [time_to_outlast(each) for each in ([0.01, 30], [2, 3, 30])] == [0, 3.5]
 
 
 @pytest.mark.parametrize(
