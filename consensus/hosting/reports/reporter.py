@@ -281,7 +281,7 @@ class Reporter:
             query_seconds=_histogram(runner.link.stats.queries),
             label=node.group.gate.label,
             trial=node.group.gate.trial.value,
-            trial_omission=node.group.gate.trial_omission,
+            trial_omission=node.group.gate.trials.omission,
             kept_backup=node.group.gate.progress.backup_path,
             log_sync_seconds=_histogram(node.engine.stats().log_syncs),
         )
