@@ -35,7 +35,7 @@ from consensus.machines.running import (
 from consensus.machines.timers import pending
 from consensus.machines.timers.keys import Key, enumerations_of, key_text
 from consensus.machines.timers.local_times import LocalTime
-from consensus.runtime.releases import RELEASE_0_4
+from consensus.runtime.releases import RELEASE_0_4, RELEASE_0_8
 from consensus.types import Entry
 
 __all__ = [
@@ -54,6 +54,7 @@ __all__ = [
     "testing",
     "time",
     "uuid4",
+    "uuid7",
     "version",
     "weekly",
 ]
@@ -274,6 +275,21 @@ def uuid4() -> UUID:
     return UUID(int=running_command("context.uuid4()").random().getrandbits(128), version=4)
 
 
+def uuid7() -> UUID:
+    """Return a new UUID that is greater than all earlier ones, as a key in the order of creation.
+
+    That also holds within one millisecond, and after a correction of the time or a restore. The
+    UUID consists of ``clock_ms``, the command's index and a counter, so it is easy to guess.
+    """
+    running = running_command("context.uuid7()")
+    if running.time.release < RELEASE_0_8:  # the class of the error is that of earlier members
+        raise AttributeError(
+            "context.uuid7() needs Raftyard 0.8 on all members. Upgrade and start them, then call "
+            "again"
+        )
+    return running.uuid7()
+
+
 def version() -> int:
     """Return the machine's active version: in a command, the one at its place in the log.
 
@@ -282,8 +298,7 @@ def version() -> int:
         if context.version() >= 2:
             self.sold += 1
     """
-    adapter = running_call("context.version()").machine._raftyard_adapter
-    return int(adapter.versions.active)
+    return running_call("context.version()").version()
 
 
 def release() -> tuple[int, int]:

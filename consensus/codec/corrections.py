@@ -13,7 +13,7 @@ from contextvars import ContextVar
 from typing import Final, cast
 
 from consensus.codec.current import active_release
-from consensus.runtime.releases import RELEASE_0_4, RELEASE_0_5, Release
+from consensus.runtime.releases import RELEASE_0_5, Release
 from consensus.statemachine import GroupTime, Steps, T
 
 _RELEASE: Final[ContextVar[Release | None]] = ContextVar("release of values", default=None)
@@ -23,11 +23,6 @@ _SNAPSHOT_TIME: Final[ContextVar[GroupTime | None]] = ContextVar("time of snapsh
 def release_of_values() -> Release:
     """Return the release whose rules for values apply now."""
     return _RELEASE.get() or active_release()
-
-
-def are_corrected() -> bool:
-    """Return whether the corrections of release 0.4 apply now."""
-    return (_RELEASE.get() or active_release()) >= RELEASE_0_4
 
 
 @contextlib.contextmanager

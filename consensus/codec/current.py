@@ -19,6 +19,8 @@ class TableUser:
     reads: dict[int, set[Any]] | None = None
     """What a query has read, by the ``id`` of each table."""
     reads_clock = False
+    has_views = False
+    """Whether the call has created a view of a table, which its result may contain."""
     row_opened: Callable[[], None] | None = None
     """Called after a command has opened or assigned a row. It may close other rows."""
 
@@ -32,6 +34,18 @@ class TableUser:
 
     def note_index_build(self, table: Any, fields: Any, cpu_s: float) -> None:
         """Tell the machine that this call had to build an index."""
+        raise NotImplementedError
+
+    def row_type_of(self, table: Any) -> Any:
+        """Return the ``RowType`` that the machine declares for a table, or None."""
+        raise NotImplementedError
+
+    def name_of(self, table: Any) -> str:
+        """Return the stored name of the attribute that has a table, or ""."""
+        raise NotImplementedError
+
+    def version(self) -> int:
+        """Return the active version of the machine."""
         raise NotImplementedError
 
     def check_closed_rows(self, rows: list[Any]) -> None:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, Protocol, TypeVar
 
 from consensus.machines.adapter import adapter_of
 from consensus.machines.calls.signatures import BODY, MethodMark
-from consensus.machines.outcomes.results import copy_result
+from consensus.machines.outcomes.results import copy_result, without_views
 from consensus.machines.overrides import MARK
 from consensus.machines.running import RUNNING, UNIT_TEST, RunningCommand, direct_entry
 from consensus.runtime.annotations import signature_of
@@ -161,10 +161,12 @@ def _call_directly(machine: Any, mark: MethodMark, function: Function, call: Fun
     test = UNIT_TEST.get()
     adapter.versions.active = (test and test.version) or adapter.versions.declared
     if mark.kind == "query":
-        return adapter.queries.run(lambda: call(machine))
+        return adapter.queries.run(lambda: without_views(call(machine)))
     running = RunningCommand(machine, direct_entry(), adapter.time)
     running.is_atomic = atomic
-    result = Context().run(running.run, adapter.commands.run_directly, call, atomic)
+    result = Context().run(
+        running.run, adapter.commands.run_directly, lambda it: without_views(call(it)), atomic
+    )
     if test:
         test.record(running)
     return result

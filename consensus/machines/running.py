@@ -16,6 +16,7 @@ from datetime import UTC, datetime, timedelta
 from functools import partial
 from random import Random
 from typing import Any, Final
+from uuid import UUID
 
 import attrs
 
@@ -31,6 +32,8 @@ from consensus.types import Entry
 
 COMMAND_EVENTS_MAX: Final = 10_000
 COMMAND_EVENT_BYTES_MAX: Final = 8 * 1024 * 1024
+_UUID_COUNTER_BITS: Final = 26
+"""Of the 74 free bits in a UUID of version 7. The others have the index."""
 
 
 class RunningCall(TableUser):
@@ -63,6 +66,15 @@ class RunningCall(TableUser):
     def note_index_build(self, table: Any, fields: Any, cpu_s: float) -> None:
         self.machine._raftyard_adapter.indexes.note_build(table, fields, cpu_s)
 
+    def row_type_of(self, table: Any) -> Any:
+        return self.machine._raftyard_adapter.indexes.row_type_of(table)
+
+    def name_of(self, table: Any) -> str:
+        return str(self.machine._raftyard_adapter.indexes.name_of(table))
+
+    def version(self) -> int:
+        return int(self.machine._raftyard_adapter.versions.active)
+
     def check_closed_rows(self, rows: list[Any]) -> None:
         self.machine._raftyard_adapter.kept_rows.check(self.machine, rows)
 
@@ -82,6 +94,7 @@ class RunningCommand(RunningCall):
     may_change = True
     _random: Random | None = None
     _event_bytes = 0
+    _uuids = 0
 
     def __init__(self, machine: Any, entry: Entry, time: GroupTime) -> None:
         self.machine = machine
@@ -99,10 +112,23 @@ class RunningCommand(RunningCall):
             self._random = Random(f"{term} {index} {clock_ms}")
         return self._random
 
+    def uuid7(self) -> UUID:
+        """Return the next UUID of version 7: the clock, the index, and a counter.
+
+        The layout is part of the log's meaning and must never change.
+        """
+        if self._uuids >> _UUID_COUNTER_BITS:
+            raise ValueError(f"a command can create {self._uuids} keys with context.uuid7()")
+        sequence = self.entry.index << _UUID_COUNTER_BITS | self._uuids
+        self._uuids += 1
+        high, low = divmod(sequence, 2**62)  # the version and the variant lie before these parts
+        return UUID(int=max(0, self.entry.clock_ms) << 80 | 7 << 76 | high << 64 | 2 << 62 | low)
+
     def repetition(self, machine: Any) -> RunningCommand:
         """Return this command, as far as it has run, for a copy of its machine."""
         other = RunningCommand(machine, self.entry, self.time)
         other.events, other._random = list(self.events), copy.copy(self._random)
+        other._uuids = self._uuids
         return other
 
     def undo_timers(self, count: int) -> None:

@@ -1,5 +1,6 @@
 """The shop of the guides. Members run it with ``raftyard serve shop:Shop``."""
 
+from collections.abc import Iterable
 from datetime import datetime
 from uuid import UUID
 
@@ -28,7 +29,7 @@ class Order(BaseModel):
 class Shop(MethodMachine, atomic=True, label=source_label(__name__)):
     def __init__(self) -> None:
         self.stock: Table[str, int] = Table()
-        self.orders: Table[UUID, Order] = Table(indexes=[("customer", "placed")])
+        self.orders: Table[UUID, Order] = Table(indexes=["customer"])
 
     @command
     def restock(self, line: Line) -> None:
@@ -40,7 +41,7 @@ class Shop(MethodMachine, atomic=True, label=source_label(__name__)):
             if self.available(line.item) < line.count:
                 raise OutOfStock(f"{line.item} is out of stock")
             self.stock[line.item] -= line.count
-        order_id = context.uuid4()
+        order_id = context.uuid7()
         self.orders[order_id] = Order(customer=customer, lines=lines, placed=context.now())
         context.schedule(self.expire, order_id, after=PAYMENT_S, key=order_id)
         return order_id
@@ -63,5 +64,10 @@ class Shop(MethodMachine, atomic=True, label=source_label(__name__)):
         return self.stock.get(item, 0)
 
     @query
-    def orders_of(self, customer: str) -> list[Order]:
-        return list(self.orders.where(customer=customer).order_by("placed").values())
+    def orders_of(self, customer: str) -> Iterable[Order]:
+        return self.orders.where(customer=customer).values()
+
+    @query
+    def newest(self, customer: str, after: str | None) -> tuple[Iterable[Order], str | None]:
+        page, cursor = self.orders.where(customer=customer).order_by(reverse=True).page(20, after)
+        return page.values(), cursor

@@ -7,7 +7,7 @@ from uuid import UUID
 
 from fastapi import FastAPI, Header
 from fastapi.responses import JSONResponse
-from shop import Line, Order, Shop
+from shop import Line, Shop
 
 from consensus import OutcomeUnknown, ProposalDropped, ReadFailed, Refused
 from consensus import SyncClient, proxy, with_options
@@ -24,8 +24,12 @@ async def place(customer: str, lines: list[Line], request_id: Annotated[str, Hea
 
 
 @app.get("/orders/{customer}")
-async def orders(customer: str) -> list[Order]:
-    return await shop.orders_of.aio(customer)
+async def orders(customer: str, after: str | None = None):
+    try:
+        page, cursor = await shop.newest.aio(customer, after)
+    except ValueError as error:  # a wrong cursor
+        return JSONResponse({"error": str(error)}, 400)
+    return {"orders": page, "next": cursor}
 
 
 @app.exception_handler(Refused)

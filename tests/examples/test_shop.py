@@ -44,7 +44,7 @@ def test_the_shop_survives_a_kill_and_is_restored_at_other_addresses(reader, tmp
         assert place(keys[0], item="cups").status_code == 409
         assert place("new", count=-1).status_code == 422
         orders = http.get("/orders/ada").json()
-        assert len(orders) == 10
+        assert (len(orders["orders"]), orders["next"]) == (10, None)
 
         reader.follow("BACKUP", "Save a backup")
         shown = json.loads((tmp_path / "shop.json").read_text())["machines"]["Shop"]

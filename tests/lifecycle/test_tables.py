@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -35,7 +35,7 @@ class Shelves(MethodMachine):
     """Makes each change in a table and in a dict."""
 
     def __init__(self) -> None:
-        self.table: Table[int, Shelf] = Table(indexes=["size", ("last", "size")])
+        self.table: Table[int, Shelf] = Table(indexes=["size", ("last", "size"), "items"])
         self.plain: dict[int, Shelf] = {}
 
     @command
@@ -58,8 +58,9 @@ class Shelves(MethodMachine):
             raise Refused("the changes are undone")
 
     @query
-    def smallest(self) -> tuple[Mapping[int, Shelf], str | None]:
-        return self.table.order_by("size").page(2)
+    def smallest(self) -> tuple[Iterable[tuple[int, Shelf]], str | None]:
+        page, cursor = self.table.order_by("size").page(2)
+        return page.items(), cursor
 
     @query
     def compare(self) -> int:
@@ -72,6 +73,13 @@ class Shelves(MethodMachine):
         for last in counts:
             page, _ = self.table.where(last=last).order_by("size").page(2)
             COMPARISONS.append([*page.items()] == [it for it in by_size if it[1].last == last][:2])
+        names = Counter(item for _, row in rows for item in set(row.items))
+        COMPARISONS.append(self.table.count_by("items") == names)
+        largest_first = sorted(rows, key=lambda pair: -pair[1].size)
+        for item in names:
+            view = self.table.where(items=item).order_by("-size")
+            expected = [key for key, row in largest_first if item in row.items]
+            COMPARISONS.append([*view.page(9, view.cursor(expected[0]))[0]] == expected[1:])
         return len(self.table)
 
 

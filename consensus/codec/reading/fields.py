@@ -7,6 +7,8 @@ from __future__ import annotations
 
 import enum
 import functools
+import re
+from collections import Counter
 from collections.abc import Collection, Sequence
 from contextvars import Context
 from datetime import UTC, date, datetime
@@ -18,11 +20,20 @@ from uuid import UUID
 
 from consensus.codec.kinds import records
 from consensus.codec.reading import decoding
+from consensus.codec.reading.machine_classes import MachineClasses
 from consensus.codec.reading.nodes import UTC_TEXT, RecordBatch, is_tagged, node_at, row_node
-from consensus.codec.table.parts import FURTHER_TYPES, Entry, FieldPath, Fields, part_of, value_part
-from consensus.codec.table.probes import Access, access_of, value_in
+from consensus.codec.table.parts import (
+    FURTHER_TYPES,
+    Elements,
+    Entry,
+    FieldPath,
+    Fields,
+    part_of,
+    value_part,
+)
+from consensus.codec.table.probes import Access, access_of, is_former, value_in
 from consensus.codec.table.ranks import Rank
-from consensus.codec.table.rows import SEPARATOR
+from consensus.codec.table.rows import GRAPH_START, SEPARATOR
 from consensus.codec.table.rowtree import Order
 
 SHARED_PARTS_MAX: Final = 4096
@@ -31,6 +42,9 @@ _ORDERED_TAGS: Final = frozenset(
     {"UUID", "date", "datetime", "timedelta", "Decimal", "bytes", "int", "tuple"}
     | {kind.__name__ for kind in FURTHER_TYPES}
 )
+_SET_TAGS: Final = ("set", "frozenset")
+_ROW_START: Final = re.compile(r'\{"\$":"[^"]*","\$":|[{[]')
+"""The beginning of a row that shows its class, unless the row is a graph."""
 _UNORDERED: Final = object()
 _UNKNOWN: Final = object()
 _UTC_NODE: Final = node_at(UTC_TEXT, 0)
@@ -64,6 +78,9 @@ class FieldReader:
 
     def __init__(self, codec: Any) -> None:
         self._codec = codec
+        self.machine_classes = MachineClasses(codec.classes)
+        self._classes: dict[str, type] = {}
+        """By the beginnings of rows."""
         self._shared: dict[Any, Entry] = {}
         """The parts of recent texts and members of enumerations, so that rows share them."""
         self._opened: dict[str, tuple[list[Fields], list[Entry]]] = {}
@@ -144,6 +161,23 @@ class FieldReader:
         node = self._node(row_node(text), path)
         return self._decode(text, path) if node is _UNKNOWN else self._value(node)
 
+    def class_of(self, text: str) -> type:
+        """Return the class of a row, usually without decoding the row."""
+        at = text.index(SEPARATOR) + 1
+        start = _ROW_START.match(text, at)
+        if start and start[0] in self._classes:
+            return self._classes[start[0]]
+        kind = type(Context().run(self._codec.loads, text[at:]))
+        if start and not GRAPH_START.startswith(start[0]) and kind is not NoneType:
+            self._classes[start[0]] = kind
+        return kind
+
+    def count_classes(self, texts: Sequence[str]) -> Counter[type]:
+        """Return the number of rows for each class."""
+        if RecordBatch(texts).tag:
+            return Counter({self.class_of(texts[0]): len(texts)})
+        return Counter(map(self.class_of, texts))
+
     def is_declared(self, name: str) -> bool:
         """Return whether a class of the machine has this field."""
         return name in self._declared_names
@@ -175,19 +209,26 @@ class FieldReader:
 
     def _node(self, node: Any, path: FieldPath) -> Any:
         """Return the node of a field; ``_UNKNOWN`` if only the decoded row can tell its value."""
-        for name in path:
+        if is_former(path):
+            return _UNKNOWN
+        for step, name in enumerate(path):
             if type(node) is not tuple:
-                return None
+                return self._nodes_in(node, path[step:]) if type(node) is list else None
             if not is_tagged(node):
                 node = dict(node).get(name)
                 continue
             (_, tag), (_, content) = node
             if (field := self._stored_field(tag, name)) is None:
-                return _UNKNOWN
+                return self._nodes_in(content, path[step:]) if tag in _SET_TAGS else _UNKNOWN
             node = dict(content).get(field.name, field.if_absent)
             if node is _UNKNOWN:
                 break
         return node
+
+    def _nodes_in(self, elements: list[Any], path: FieldPath) -> Any:
+        """Return the node of a list with the field of each element, or ``_UNKNOWN``."""
+        nodes = [self._node(element, path) for element in elements]
+        return _UNKNOWN if _UNKNOWN in nodes else nodes
 
     def _part(self, node: Any) -> Entry:
         if type(node) is tuple and is_tagged(node):
@@ -206,11 +247,19 @@ class FieldReader:
 
     def _value(self, node: Any) -> Any:
         if type(node) is not tuple:
-            return node
+            return self._elements(node) if type(node) is list else node
         if not is_tagged(node):
             return _UNORDERED
-        (_, tag), _ = node
+        (_, tag), (_, content) = node
+        if tag in _SET_TAGS:
+            return self._elements(content)
         return Context().run(self._decoded, node) if self._may_have_order(tag) else _UNORDERED
+
+    def _elements(self, nodes: list[Any]) -> Elements:
+        found = Elements()
+        for value in map(self._value, nodes):
+            found += value if type(value) is Elements else [value]
+        return found
 
     def _decoded(self, node: Any) -> Any:
         if type(node) is tuple:

@@ -1,7 +1,11 @@
-"""The cursor of a page: the end of its last entry, as text that fits into a URL.
+"""A cursor: the position of a row, as text that fits into a URL.
 
 A cursor comes from outside. Reading one creates only the values that orders consist of, and each
-rank gets its own type, so that the result can be compared with any entry.
+rank gets its own type, so that the result can be compared with any entry. There are two forms:
+
+1. A checksum of the names of the fields in four hexadecimal digits, and then the position.
+2. From release 0.8 on, "v" and then that checksum, an ``Issuer``, the position and a digest. The
+   digest is empty unless the position was too long, and ends with the beginning of a long value.
 """
 
 from __future__ import annotations
@@ -9,6 +13,7 @@ from __future__ import annotations
 import base64
 import binascii
 import contextlib
+import hashlib
 import json
 from collections.abc import Callable
 from datetime import date, datetime, time, timedelta
@@ -18,10 +23,25 @@ from typing import Any, Final, NamedTuple
 
 from consensus.codec.plain import dumps_json
 from consensus.codec.table.keys import order_of
-from consensus.codec.table.parts import Entry, Fields, last_order, part_of, rank_of, split
+from consensus.codec.table.parts import (
+    PART_SIZE,
+    Entry,
+    Fields,
+    last_order,
+    part_of,
+    rank_of,
+    split,
+)
 from consensus.codec.table.ranks import Rank
 from consensus.codec.table.rowtree import Order
 
+NOT_A_CURSOR: Final = "this is not a cursor of these pages. Pass None for the first page"
+CHARACTERS_MAX: Final = 2000
+"""A longer cursor is shortened. Servers and proxies limit a URL to between 4 and 8 kB."""
+_KEPT_CHARACTERS: Final = 128
+_SECOND_FORM: Final = "v"
+_CHECKSUM_DIGITS: Final = 4
+_DIGEST_DIGITS: Final = 16
 _MICROSECOND: Final = timedelta(microseconds=1)
 
 
@@ -60,28 +80,96 @@ _BY_RANK: Final = {
 }
 
 
-def cursor_of(parts: Entry, ordered: Fields) -> str:
-    """Return the text of some parts. It begins with a checksum of the names of their fields."""
-    orders = map(last_order, split(parts))
-    text = dumps_json([_converted(order, reads=False) for order in orders])
+class Issuer(NamedTuple):
+    """The table and the version that have issued a cursor."""
+
+    table: int
+    """The checksum of the attribute's name; 0 for a table that is no attribute of a machine."""
+    version: int
+    """The active version of the machine; 0 outside its calls."""
+
+
+class Cursor(NamedTuple):
+    """The content of a cursor."""
+
+    position: Entry
+    issuer: Issuer | None = None
+    """None in the first form."""
+    digest: str = ""
+    """The ``digest_of`` the whole position, if ``position`` is ``shortened``."""
+
+
+def text_of(cursor: Cursor, ordered: Fields) -> str:
+    """Return the text of a cursor for an order by some fields."""
     checksum = binascii.crc_hqx(dumps_json(ordered).encode(), 0)
-    return f"{checksum:04x}" + base64.urlsafe_b64encode(text.encode()).decode().rstrip("=")
+    orders = _orders_of(cursor.position)
+    if cursor.issuer is None:
+        return f"{checksum:04x}{_encoded(orders)}"
+    return _SECOND_FORM + _encoded([checksum, *cursor.issuer, orders, cursor.digest])
 
 
-def parts_of(cursor: str, ordered: Fields) -> Entry:
-    """Return the parts of these fields and of the key, or raise ``ValueError``."""
+def issue(position: Entry, ordered: Fields, issuer: Issuer | None) -> str:
+    """Return the cursor for a position."""
+    text = text_of(Cursor(position, issuer), ordered)
+    if issuer is None or len(text) <= CHARACTERS_MAX or (start := shortened(position)) is None:
+        return text
+    return text_of(Cursor(start, issuer, digest_of(position)), ordered)
+
+
+def parse(text: str, ordered: Fields, *, knows_second_form: bool) -> Cursor:
+    """Return the content of a cursor for an order by some fields, or raise ``ValueError``."""
     with contextlib.suppress(ValueError, TypeError, ArithmeticError, LookupError, RecursionError):
-        orders = json.loads(base64.urlsafe_b64decode(f"{cursor[4:]}=="))
+        issuer, digest = None, ""
+        if knows_second_form and text[:1] == _SECOND_FORM:
+            _, table, version, orders, digest = _decoded(text[1:])
+            issuer = Issuer(int(table), int(version))
+        else:
+            orders = _decoded(text[_CHECKSUM_DIGITS:])
         found = [part_of(_converted(order, reads=True)) for order in orders]
-        parts = tuple(chain.from_iterable(found))
-        is_canonical = cursor_of(parts, ordered) == cursor
-        if (
-            is_canonical
-            and len(orders) == len(ordered) + 1
-            and min(map(rank_of, found)) >= Rank.NONE
-        ):
-            return parts
-    raise ValueError("this is not a cursor of these pages. Pass None for the first page")
+        cursor = Cursor(tuple(chain.from_iterable(found)), issuer, str(digest))
+        has_size = len(found) == len(ordered) + 1 or (digest and len(found) <= len(ordered))
+        if has_size and min(map(rank_of, found)) >= Rank.NONE and text_of(cursor, ordered) == text:
+            return cursor
+    raise ValueError(NOT_A_CURSOR)
+
+
+def digest_of(position: Entry) -> str:
+    """Return the hash by which a shortened cursor recognizes its row."""
+    return hashlib.sha256(dumps_json(_orders_of(position)).encode()).hexdigest()[:_DIGEST_DIGITS]
+
+
+def shortened(position: Entry) -> Entry | None:
+    """Return a position up to the beginning of its first long value; None if it has none.
+
+    The positions with the same result are adjacent, and none of them is lower than the result.
+    """
+    for number, part in enumerate(split(position)):
+        if start := _shortened_order(last_order(part)):
+            return position[: number * PART_SIZE] + part_of(start)
+    return None
+
+
+def _shortened_order(order: Order) -> Order | None:
+    rank, *rest = order
+    if rank in (Rank.TEXT, Rank.BYTES):
+        (value,) = rest
+        return (rank, value[:_KEPT_CHARACTERS]) if len(value) >= _KEPT_CHARACTERS else None
+    for number, inner in enumerate(rest if rank in (Rank.TUPLE, Rank.ENUM) else ()):
+        if start := _shortened_order(inner):
+            return rank, *rest[:number], start
+    return None
+
+
+def _orders_of(position: Entry) -> list[Order]:
+    return [_converted(last_order(part), reads=False) for part in split(position)]
+
+
+def _encoded(content: Any) -> str:
+    return base64.urlsafe_b64encode(dumps_json(content).encode()).decode().rstrip("=")
+
+
+def _decoded(text: str) -> Any:
+    return json.loads(base64.urlsafe_b64decode(f"{text}=="))
 
 
 def _converted(order: Any, *, reads: bool) -> Order:

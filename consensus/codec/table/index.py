@@ -8,21 +8,25 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from itertools import islice, repeat
+from itertools import chain, islice, repeat
 from operator import itemgetter
 from typing import Any, Final, NamedTuple, Protocol
 
 from consensus.codec.table import rowtree
-from consensus.codec.table.merging import Run, tree_steps
+from consensus.codec.table.merging import Run, tree_of, tree_steps
 from consensus.codec.table.parts import (
     Entry,
     FieldPath,
     Fields,
     Kind,
+    collapsed,
     count_kinds,
+    element_entries,
+    has_elements,
     kinds_in,
     paths_of,
     without_key,
+    without_sign,
 )
 from consensus.codec.table.rowtree import Order, Tree
 from consensus.statemachine import Steps
@@ -34,6 +38,8 @@ _NO_ENTRIES: Final[Iterable[Entry | None]] = repeat(None)
 class TextReader(Protocol):
     """The part of ``FieldReader`` that tables use."""
 
+    machine_classes: Any
+
     def entries(self, indexes: Collection[Fields], order: Order, text: str) -> list[Entry]: ...
     def entries_of(self, indexes: Collection[Fields], order: Order, row: Any) -> list[Entry]: ...
     def entries_of_batch(
@@ -43,6 +49,8 @@ class TextReader(Protocol):
         self, indexes: Collection[Fields], order: Order, text: str, row: Any
     ) -> None: ...
     def value(self, text: str, path: FieldPath) -> Any: ...
+    def class_of(self, text: str) -> type: ...
+    def count_classes(self, texts: Sequence[str]) -> Counter[type]: ...
     def is_declared(self, name: str) -> bool: ...
 
 
@@ -50,9 +58,24 @@ class Index(NamedTuple):
     """One index at one time."""
 
     tree: Tree = rowtree.EMPTY
+    """It has one entry for each row, in which each list or set is a value without an order."""
     kinds: Mapping[tuple[Kind, ...], int] = {}
     """The number of rows for each combination of kinds that their fields have."""
     is_declared: bool = False
+    elements: Mapping[int, Tree] = {}
+    """By the number of each field that has lists or sets: the entries for their elements. A tree
+    for each field avoids an entry for each combination of elements."""
+
+    @classmethod
+    def of_entries(cls, entries: Sequence[Entry]) -> Index:
+        """Return the index of some rows, without ``kinds``."""
+        whole, by_field = _runs_of(entries, any(map(has_elements, entries)))
+        elements = {number: tree_of(run) for number, run in by_field.items()}
+        return cls(tree_of(whole), elements=elements)
+
+    def kinds_at(self, number: int) -> set[Kind]:
+        """Return the kinds that one field has in all rows."""
+        return {each[number] for each in self.kinds}
 
     def emptied(self) -> Index:
         """Return the same index without rows."""
@@ -64,17 +87,29 @@ class Index(NamedTuple):
             return self
         tree, kinds = self.tree, self.kinds
         lost = gained = None
+        has_lists = self.elements or (new and has_elements(new))
         if old:
-            tree, lost = rowtree.with_text(tree, old, None), kinds_in(without_key(old))
+            tree = rowtree.with_text(tree, collapsed(old) if has_lists else old, None)
+            lost = kinds_in(without_key(old))
         if new:
-            tree, gained = rowtree.with_text(tree, new, ""), kinds_in(without_key(new))
+            tree = rowtree.with_text(tree, collapsed(new) if has_lists else new, "")
+            gained = kinds_in(without_key(new))
         if lost != gained:
             kinds = dict(kinds)
             if lost and (count := kinds.pop(lost) - 1):
                 kinds[lost] = count
             if gained:
                 kinds[gained] = kinds.get(gained, 0) + 1
-        return Index(tree, kinds, self.is_declared)
+        elements = self._moved_elements(old or (), new or ()) if has_lists else self.elements
+        return Index(tree, kinds, self.is_declared, elements)
+
+    def _moved_elements(self, old: Entry, new: Entry) -> dict[int, Tree]:
+        trees = dict(self.elements)
+        before, after = set(element_entries(old)), set(element_entries(new))
+        for changes, text in (before - after, None), (after - before, ""):
+            for number, entry in changes:
+                trees[number] = rowtree.with_text(trees.get(number, rowtree.EMPTY), entry, text)
+        return {number: tree for number, tree in trees.items() if any(rowtree.items(tree))}
 
 
 Indexes = dict[Fields, Index]
@@ -87,7 +122,7 @@ def declared(indexes: Any) -> Indexes:
         each and isinstance(each, str | tuple | list) for each in indexes
     ):
         raise TypeError('indexes must be a list, such as ["customer", ("status", "due")]')
-    names = ([each] if isinstance(each, str) else each for each in indexes)
+    names = (map(without_sign, [each] if isinstance(each, str) else each) for each in indexes)
     return dict.fromkeys(map(paths_of, names), Index(is_declared=True))
 
 
@@ -113,17 +148,36 @@ def changed(
 def build_steps(rows: Tree, empty: Indexes, reader: TextReader) -> Steps[Indexes]:
     """Return some indexes for the rows. No step sorts much, as that keeps the interpreter lock."""
     runs: dict[Fields, list[Run]] = {fields: [] for fields in empty}
+    element_runs: dict[Fields, dict[int, list[Run]]] = {fields: {} for fields in empty}
     kinds: dict[Fields, Counter[tuple[Kind, ...]]] = {fields: Counter() for fields in empty}
     written = filter(itemgetter(1), rowtree.items(rows))
     while batch := list(islice(written, STEP_ROWS)):
         orders, texts = zip(*batch, strict=True)
         found = reader.entries_of_batch(empty, orders, texts)
         for fields, entries in zip(empty, found, strict=True):
-            runs[fields].append(tuple(sorted(entries)))
-            kinds[fields].update(count_kinds(entries))
+            kinds[fields].update(counts := count_kinds(entries))
+            has_lists = frozenset in map(type, chain.from_iterable(counts))
+            whole, by_field = _runs_of(entries, has_lists)
+            runs[fields].append(whole)
+            for number, run in by_field.items():
+                element_runs[fields].setdefault(number, []).append(run)
         yield None
     built = {}
     for fields, index in empty.items():
         tree = yield from tree_steps(runs.pop(fields))
-        built[fields] = Index(tree, dict(kinds[fields]), index.is_declared)
+        elements = {}
+        for number, each in element_runs.pop(fields).items():
+            elements[number] = yield from tree_steps(each)
+        built[fields] = Index(tree, dict(kinds[fields]), index.is_declared, elements)
     return built
+
+
+def _runs_of(entries: Sequence[Entry], has_lists: bool) -> tuple[Run, dict[int, Run]]:
+    """Return the sorted entries for ``Index.tree``, and those for ``Index.elements``."""
+    if not has_lists:
+        return tuple(sorted(entries)), {}
+    by_field: dict[int, list[Entry]] = {}
+    for number, entry in chain.from_iterable(map(element_entries, entries)):
+        by_field.setdefault(number, []).append(entry)
+    whole = tuple(sorted(map(collapsed, entries)))
+    return whole, {number: tuple(sorted(each)) for number, each in by_field.items()}

@@ -58,7 +58,7 @@ def _value_order(key: Any, classes: list[str]) -> Order:
     if isinstance(key, enum.Enum):
         if isinstance(key, int | str):  # it is equal to its value
             return _value_order(key.value, [])
-        classes.append(kind.__qualname__.rpartition("<locals>.")[2])
+        classes.append(enumeration_name(kind))
         return Rank.ENUM, _value_order(key.value, [])
     if kind is datetime:
         if key.utcoffset() is None:
@@ -72,6 +72,11 @@ def _value_order(key: Any, classes: list[str]) -> Order:
         "a key of a Table must be text, a number, bytes, a UUID, a date, a datetime, a timedelta, "
         f"a member of an enumeration, None, or a tuple of these; this {kind.__name__} is not"
     )
+
+
+def enumeration_name(kind: type) -> str:
+    """Return the name by which an order refers to an enumeration."""
+    return kind.__qualname__.rpartition("<locals>.")[2]
 
 
 def classes_in(order: Order) -> tuple[str, ...]:

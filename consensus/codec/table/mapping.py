@@ -108,7 +108,7 @@ class Table(MutableMapping[K, V]):
 
     __slots__ = (
         *("_before", "_codec", "_is_replicated", "_open"),
-        *("_overlay", "_rows", "_shares", "_writer"),
+        *("_overlay", "_rows", "_shares", "_usage", "_writer"),
     )
 
     def __init__(
@@ -121,6 +121,8 @@ class Table(MutableMapping[K, V]):
         self._open: dict[Order, tuple[K, V]] = {}
         self._overlay: Overlay | None = None
         """Exists from the first lookup among open rows until these are closed."""
+        self._usage: Any = None
+        """The ``LookupUsage`` of its lookups."""
         self._codec: RowCodec | None = None
         self._writer: TableUser | None = None
         self._is_replicated = False
@@ -292,7 +294,7 @@ class Table(MutableMapping[K, V]):
         note_read(self, EVERYTHING)
         other = copies[id(self)] = object.__new__(type(self))
         other._rows, other._before, other._codec = self._rows, self._rows, self._codec
-        other._shares, other._overlay = self._shares, None
+        other._shares, other._overlay, other._usage = self._shares, None, self._usage
         other._open = copy.deepcopy(self._open, copies) if self._open else {}
         running: TableUser | None = CURRENT.get()
         is_of_command = running is not None and running.may_change

@@ -23,6 +23,11 @@ SLICE_ENTRIES: Final = 128
 """A step sorts at most so many entries of each of ``RUNS_MAX`` runs."""
 
 
+def tree_of(run: Run) -> Tree:
+    """Return the tree with the entries of one run, in one step."""
+    return rowtree.of_nodes(rowtree.nodes_of(0, run, [""] * len(run)))
+
+
 def tree_steps(runs: list[Run]) -> Steps[Tree]:
     """Return the tree with the entries of all runs."""
     while len(runs) > 1:

@@ -23,7 +23,16 @@ from consensus.codec.table import rowtree
 from consensus.codec.table.index import Indexes, TextReader
 from consensus.codec.table.ownership import are_private
 from consensus.codec.table.parts import Entry, FieldPath, part_of, value_part
-from consensus.codec.table.probes import Access, Probe, access_of, probe_of, value_in
+from consensus.codec.table.probes import (
+    COLLECTIONS,
+    Access,
+    Probe,
+    access_of,
+    elements_probe,
+    is_former,
+    probe_of,
+    value_in,
+)
 from consensus.codec.table.rowtree import Order, Tree
 from consensus.runtime.logs import get_logger
 
@@ -50,9 +59,10 @@ class _Watches:
         return len(self._probes)
 
     def add(self, holder: Any, name: str, order: Order) -> None:
+        """Probe a field of a holder. The name "" stands for the elements of a list or set."""
         place = self._places.setdefault((id(holder), name), len(self._probes))
         if place == len(self._probes):
-            probe = probe_of(holder, name)
+            probe = probe_of(holder, name) if name else elements_probe(holder)
             self._probes.append(probe)
             self._seen.append(probe())
             self._orders.append(set())
@@ -147,17 +157,32 @@ class Overlay:
         for fields in self.indexes:
             entry: Entry = ()
             for path in fields:
-                self._watch(order, path)
+                self._watch(order, [self._open[order][1]], path, False, ())
                 entry += value_part(value_in(self._open[order][1], path))
             entries.append(entry + part_of(order))
         return entries
 
-    def _watch(self, order: Order, path: FieldPath) -> None:
-        """Watch the first holder on a path that the command can reach, and all later holders."""
-        holder = [self._open[order][1]]  # a variable for the object would count as a place
-        is_reachable = False
-        for name in path:
+    def _watch(
+        self,
+        order: Order,
+        holder: list[Any],
+        path: FieldPath,
+        is_reachable: bool,
+        outer: tuple[int, ...],
+    ) -> None:
+        """Watch the first holder on a path that the command can reach, and all later holders.
+
+        Args:
+            holder: has the object at which the path begins. A variable would count as a place.
+            outer: the ``id`` of each list that directly contains it. A list can contain itself.
+        """
+        for step, name in enumerate((*path, "")):
             kind: type = type(holder[0])
+            if kind in COLLECTIONS and not (path and is_former(path)):
+                self._watch_elements(order, holder, path[step:], is_reachable, outer)
+                return
+            if not name:
+                return
             if kind in SCALARS or (access := access_of(kind, name)) is Access.NEVER:
                 return
             if kind.__dictoffset__:
@@ -165,4 +190,21 @@ class Overlay:
             is_reachable = is_reachable or access is Access.COMPUTED or not are_private(holder)
             if is_reachable and (kind.__dictoffset__ or not issubclass(kind, tuple)):
                 self._watches.add(holder[0], name, order)
-            holder = [probe_of(holder[0], name)()]
+            holder, outer = [probe_of(holder[0], name)()], ()
+
+    def _watch_elements(
+        self,
+        order: Order,
+        holder: list[Any],
+        path: FieldPath,
+        is_reachable: bool,
+        outer: tuple[int, ...],
+    ) -> None:
+        if id(holder[0]) in outer:
+            return
+        outer += (id(holder[0]),)
+        is_reachable = is_reachable or not are_private(holder)
+        if is_reachable:
+            self._watches.add(holder[0], "", order)
+        for element in [[each] for each in holder[0] if type(each) not in SCALARS]:
+            self._watch(order, element, path, is_reachable, outer)

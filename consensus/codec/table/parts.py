@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import functools
 from collections import Counter
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import time
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
+from itertools import chain
 from operator import itemgetter
 from typing import Any, Final
 
@@ -16,14 +18,21 @@ from consensus.codec.table.rowtree import Order
 FieldPath = tuple[str, ...]
 Fields = tuple[FieldPath, ...]
 Entry = tuple[Any, ...]
-Kind = int | str
-"""A rank, or the name of an enumeration."""
+Kind = int | str | frozenset[Any]
+"""A rank, the name of an enumeration, or the kinds of some elements."""
 
 NONE: Final[Entry] = (Rank.NONE, order_of(None))
 UNORDERED: Final[Entry] = (Rank.UNORDERED, (Rank.UNORDERED,))
 """The part of each value that has no order. It follows all others."""
+HAS_ELEMENTS: Final[Entry] = (Rank.ELEMENTS, ())
+"""Among the entries for the elements of lists, each row has one further entry with this part."""
 PART_SIZE: Final = 2
+_RANKS_WITH_KINDS: Final = frozenset({Rank.ENUM, Rank.ELEMENTS})
 _ranks_of_fields: Final = itemgetter(slice(0, -PART_SIZE, PART_SIZE))
+
+
+class Elements(list[Any]):
+    """The values of a field that is a list or set, or that is inside one."""
 
 
 def _address_part(address: Any) -> Entry:
@@ -47,13 +56,20 @@ FURTHER_TYPES: Final[dict[type, Callable[[Any], Entry]]] = {
 
 def paths_of(names: Iterable[Any]) -> Fields:
     """Return the paths for names such as ``owner.team`` and ``owner__team``."""
-    paths = []
-    for name in names:
-        path = tuple(name.replace("__", ".").split(".")) if isinstance(name, str) else ("",)
-        if not all(path):
-            raise TypeError('name each field by text, such as "status" or "owner.team"')
-        paths.append(path)
-    return tuple(paths)
+    return tuple([_path_of(name if isinstance(name, str) else "") for name in names])
+
+
+@functools.lru_cache(maxsize=1024)
+def _path_of(name: str) -> FieldPath:
+    path = tuple(name.replace("__", ".").split("."))
+    if not all(path):
+        raise TypeError('name each field by text, such as "status" or "owner.team"')
+    return path
+
+
+def without_sign(name: Any) -> Any:
+    """Return the name in an argument of ``order_by``, such as ``-placed``."""
+    return name.removeprefix("-") if isinstance(name, str) else name
 
 
 def part_of(order: Order) -> Entry:
@@ -89,12 +105,50 @@ def rank_of(part: Entry) -> int:
 
 def value_part(value: Any) -> Entry:
     """Return the part for any value, because an index never refuses a row."""
+    if type(value) is str:
+        return Rank.TEXT, value
     if further := FURTHER_TYPES.get(type(value)):
         return further(value)
+    if type(value) is Elements:
+        return elements_part(map(value_part, value))
     try:
         return part_of(order_of(value))
     except TypeError:
         return UNORDERED
+
+
+def elements_part(elements: Iterable[Entry]) -> Entry:
+    """Return the part for the parts of some elements."""
+    return Rank.ELEMENTS, tuple(sorted(set(elements)))
+
+
+def has_elements(entry: Entry) -> bool:
+    """Return whether a field of an entry has a list or set."""
+    return Rank.ELEMENTS in entry[::PART_SIZE]
+
+
+def collapsed(entry: Entry) -> Entry:
+    """Return an entry as it is sorted: each list or set is a value without an order."""
+    if not has_elements(entry):
+        return entry
+    parts = (UNORDERED if has_elements(part) else part for part in split(entry))
+    return tuple(chain.from_iterable(parts))
+
+
+def element_entries(entry: Entry) -> Iterator[tuple[int, Entry]]:
+    """Yield an entry for each element of each list, and the number of the list's field."""
+    whole = collapsed(entry)
+    for number, (rank, elements) in enumerate(split(entry)):
+        if rank == Rank.ELEMENTS:
+            before, after = whole[: number * PART_SIZE], whole[(number + 1) * PART_SIZE :]
+            for part in *elements, HAS_ELEMENTS:
+                yield number, before + part + after
+
+
+def matches(part: Entry, wanted: Entry) -> bool:
+    """Return whether a field has a value, or has it as an element."""
+    rank, value = part
+    return wanted in value if rank == Rank.ELEMENTS else part == wanted
 
 
 def wanted_part(value: Any) -> Entry:
@@ -110,28 +164,33 @@ def wanted_part(value: Any) -> Entry:
 def kinds_in(parts: Entry) -> tuple[Kind, ...]:
     """Return the kind of each part."""
     ranks = parts[::PART_SIZE]
-    if Rank.ENUM not in ranks:
-        return ranks
-    pairs = zip(ranks, parts[1::PART_SIZE], strict=True)
-    return tuple([classes_in(order)[0] if rank == Rank.ENUM else rank for rank, order in pairs])
+    return ranks if _RANKS_WITH_KINDS.isdisjoint(ranks) else tuple(map(kind_of, split(parts)))
 
 
 def count_kinds(entries: Sequence[Entry]) -> Counter[tuple[Kind, ...]]:
     """Return the number of entries for each combination of kinds that their fields have."""
     counts = Counter(map(_ranks_of_fields, entries))
-    if any(Rank.ENUM in ranks for ranks in counts):
+    if not all(map(_RANKS_WITH_KINDS.isdisjoint, counts)):
         return Counter(map(kinds_in, map(without_key, entries)))
     return counts
 
 
 def kind_of(part: Entry) -> Kind:
     """Return the kind of one part."""
-    (kind,) = kinds_in(part)
-    return kind
+    rank: int
+    rank, value = part
+    if rank == Rank.ELEMENTS:
+        return frozenset(map(kind_of, value))
+    return classes_in(value)[0] if rank == Rank.ENUM else rank
+
+
+def flattened(kinds: Iterable[Kind]) -> set[Kind]:
+    """Return the kinds of single values and of elements."""
+    return {each for kind in kinds for each in (kind if isinstance(kind, frozenset) else [kind])}
 
 
 def describe_kind(kind: Kind) -> str:
     """Return the words for a kind in a message."""
     if isinstance(kind, str):
         return f"a member of {kind}"
-    return DESCRIPTIONS[kind]
+    return DESCRIPTIONS[kind if isinstance(kind, int) else Rank.UNORDERED]

@@ -1,7 +1,11 @@
 """Reads the fields of a row that is an object. ``FieldReader`` reads the same values from its text.
 
 A field is what is stored under a name: an item of a dictionary, or an attribute that an instance
-has itself. Whatever lacks the field has None.
+has itself. For an ordinary class, a default in its body counts too. Whatever lacks the field has
+None. A path continues in each element of a list or set.
+
+A *former path* reads as commands do before release 0.8 is active: without such defaults, and with a
+list as one value. Its names have a mark, so that its index is a separate index.
 """
 
 from __future__ import annotations
@@ -12,15 +16,26 @@ import functools
 import inspect
 from collections.abc import Callable
 from functools import partial
+from operator import is_
 from types import MemberDescriptorType
 from typing import Any, Final
 
-from consensus.codec.table.parts import FieldPath
+from consensus.codec.table.parts import Elements, FieldPath
 
 Probe = Callable[[], Any]
 
 _DECLARATIONS: Final = ("__dataclass_fields__", "_fields", "__struct_fields__")
 _MISSING: Final = object()
+_FORMER_MARK: Final = "."
+_STANDARD_PACKAGES: Final = frozenset(
+    {"builtins", "collections", "datetime", "decimal", "enum", "fractions", "ipaddress"}
+    | {"pathlib", "random", "re", "uuid", "zoneinfo"}
+)
+"""Those with storable classes. ``sys.stdlib_module_names`` differs between versions of Python."""
+
+COLLECTIONS: Final = frozenset({list, set, frozenset})
+NAMES_WITH_DEFAULTS: Final[set[str]] = set()
+"""The names for which this process may have read a default in a class."""
 
 
 class Access(enum.Enum):
@@ -33,7 +48,24 @@ class Access(enum.Enum):
     """It is in ``__dict__`` if anywhere, and ``getattr`` could return something else."""
     COMPUTED = enum.auto()
     """It is declared as a field, and has a descriptor of the program."""
+    DEFAULT = enum.auto()
+    """It is in ``__dict__``, or else in the body of an ordinary class."""
     NEVER = enum.auto()
+
+
+def former_path(path: FieldPath) -> FieldPath:
+    """Return the path that reads the same field as releases before 0.8 do."""
+    return tuple(_FORMER_MARK + name for name in path)
+
+
+def is_former(path: FieldPath) -> bool:
+    """Return whether a path is a result of ``former_path``."""
+    return path[0].startswith(_FORMER_MARK)
+
+
+def is_standard(kind: type) -> bool:
+    """Return whether a class is of the standard library, whose attributes depend on its version."""
+    return kind.__module__.partition(".")[0] in _STANDARD_PACKAGES
 
 
 def declares(kind: Any, name: str) -> bool:
@@ -57,6 +89,8 @@ def access_of(kind: type, name: str) -> Access:
     """Return how the instances of a class have a field."""
     if issubclass(kind, dict):
         return Access.ITEM
+    has_mark = name.startswith(_FORMER_MARK)
+    name = name.removeprefix(_FORMER_MARK)
     member = inspect.getattr_static(kind, name, _MISSING)
     is_slot = type(member) is MemberDescriptorType
     if declares(kind, name):
@@ -64,17 +98,41 @@ def access_of(kind: type, name: str) -> Access:
         return Access.COMPUTED if has_descriptor and not is_slot else Access.ATTRIBUTE
     if is_slot:
         return Access.NEVER if hasattr(kind, "__getattr__") else Access.ATTRIBUTE  # a cache
+    if not has_mark and _has_default(kind, name):
+        NAMES_WITH_DEFAULTS.add(name)
+        return Access.DEFAULT
     if not kind.__dictoffset__ or isinstance(member, functools.cached_property):
         return Access.NEVER
     is_plain = member is _MISSING and not hasattr(kind, "__getattr__")
     return Access.ATTRIBUTE if is_plain else Access.OWN
 
 
+def _has_default(kind: type, name: str) -> bool:
+    owner = next((base for base in kind.__mro__ if name in vars(base)), None)
+    if owner is None or is_standard(owner) or has_declarations(kind) or issubclass(kind, enum.Enum):
+        return False
+    return not hasattr(type(vars(owner)[name]), "__get__")
+
+
+def elements_probe(collection: Any) -> Probe:
+    """Return a function whose result is the same object until a list or set changes."""
+    seen = [*collection]
+
+    def probe() -> list[Any]:
+        nonlocal seen
+        if len(seen) != len(collection) or not all(map(is_, seen, collection)):
+            seen = [*collection]
+        return seen
+
+    return probe
+
+
 def probe_of(holder: Any, name: str) -> Probe:
     """Return a function that returns the present value of a field, usually in compiled code."""
     kind: type = type(holder)
     access = access_of(kind, name)
-    if access is Access.ATTRIBUTE:
+    name = name.removeprefix(_FORMER_MARK)
+    if access is Access.ATTRIBUTE or access is Access.DEFAULT:
         return partial(getattr, holder, name, None)
     if access is Access.ITEM:
         return partial(dict.get, holder, name)
@@ -86,7 +144,26 @@ def probe_of(holder: Any, name: str) -> Probe:
 
 
 def value_in(row: Any, path: FieldPath) -> Any:
-    """Return the value of a field."""
-    for name in path:
+    """Return the value of a field; ``Elements`` if the path meets a list or set."""
+    for step, name in enumerate(path):
+        if type(row) in COLLECTIONS and not is_former(path):
+            return _elements_in(row, path[step:])
         row = probe_of(row, name)()
-    return row
+    return _elements_in(row, ()) if type(row) in COLLECTIONS and not is_former(path) else row
+
+
+def _elements_in(collection: Any, path: FieldPath) -> Elements:
+    values = _without_collections([collection])
+    for name in path:
+        values = _without_collections([probe_of(each, name)() for each in values])
+    return Elements(values)
+
+
+def _without_collections(values: list[Any]) -> list[Any]:
+    """Replace each list or set by its elements, at any depth. A list can contain itself."""
+    seen = set()
+    for value in values:  # grows with the elements
+        if type(value) in COLLECTIONS and id(value) not in seen:
+            seen.add(id(value))
+            values += value
+    return [value for value in values if type(value) not in COLLECTIONS]

@@ -15,11 +15,10 @@ from consensus.codec.kinds.conversions import CONVERSIONS
 from consensus.codec.plain import SCALARS
 from consensus.codec.references import References
 from consensus.codec.table.mapping import Table
-from consensus.codec.table.view import TableView
 from consensus.codec.writing import standard
 from consensus.codec.writing.general import write_tagged
 from consensus.codec.writing.templates import record_writer
-from consensus.codec.writing.views import write_view
+from consensus.codec.writing.views import VIEW_WRITERS
 from consensus.codec.writing.walk import Walk, Writer, quote
 
 _BY_EXACT_TYPE: Final[dict[type, Writer]] = {
@@ -32,7 +31,7 @@ _WITHOUT_FORM: Final[dict[type, Writer]] = {
     list: standard.write_list,
     dict: standard.write_dict,
     Table: standard.write_table,
-    TableView: write_view,
+    **VIEW_WRITERS,
 }
 _WITH_FORM: Final[dict[type, Writer]] = {
     tuple: standard.write_tuple,

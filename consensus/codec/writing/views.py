@@ -1,20 +1,34 @@
-"""The writer for views and pages of a table."""
+"""The writers for views and pages of a table."""
 
 from __future__ import annotations
 
+from collections.abc import ItemsView, KeysView
 from typing import Any, Final
 
 from consensus.codec.current import is_in_query
 from consensus.codec.kinds.levels import Level
 from consensus.codec.references import tag_start
 from consensus.codec.table.rows import GRAPH_START, SEPARATOR
-from consensus.codec.table.view import NOT_STORABLE, TableView, stored_texts
+from consensus.codec.table.view import (
+    NOT_STORABLE,
+    VIEW_CLASSES,
+    TableView,
+    content_of,
+    stored_texts,
+    view_of,
+)
+from consensus.codec.writing.general import write_tagged
 from consensus.codec.writing.walk import Walk, Writer
 
 
-def write_view(view: Any, walk: Walk) -> str:
-    """Write a view as a dictionary. In the result of a query, its rows are their stored texts."""
-    codec = walk.codec
+def write_view(value: Any, walk: Walk) -> str:
+    """Write a view as a dictionary, and its keys, values or items as a list.
+
+    In the result of a query, the keys and rows are their stored texts.
+    """
+    codec, view = walk.codec, view_of(value)
+    if view._is_former and value is not view:
+        return write_tagged(value, walk)  # it raises the error of earlier releases
     if codec.canonical or codec.owner or not codec.exact:
         raise TypeError(NOT_STORABLE)
     if is_in_query() and codec.level is Level.NEWEST and (texts := stored_texts(view)):
@@ -22,8 +36,17 @@ def write_view(view: Any, walk: Walk) -> str:
         # Only the codec for rows reads a graph. The search for the word is several times as fast.
         if "graph" not in pairs or GRAPH_START not in pairs:
             items = pairs.split(SEPARATOR)
-            return f"{tag_start('dict')}[[{','.join(items[::2])}],[{','.join(items[1::2])}]]}}"
-    return walk.text(dict(view.items()))
+            return _text_of(value, items[::2], items[1::2])
+    return walk.text(content_of(value))
 
 
-VIEW_WRITERS: Final[dict[type, Writer]] = {TableView: write_view}
+def _text_of(value: Any, keys: list[str], rows: list[str]) -> str:
+    if type(value) is TableView:
+        return f"{tag_start('dict')}[[{','.join(keys)}],[{','.join(rows)}]]}}"
+    if isinstance(value, ItemsView):
+        start = tag_start("tuple")
+        rows = [f"{start}[{key},{row}]}}" for key, row in zip(keys, rows, strict=True)]
+    return f"[{','.join(keys if isinstance(value, KeysView) else rows)}]"
+
+
+VIEW_WRITERS: Final[dict[type, Writer]] = dict.fromkeys(VIEW_CLASSES, write_view)

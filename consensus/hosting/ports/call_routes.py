@@ -4,19 +4,24 @@ from __future__ import annotations
 
 from contextlib import suppress
 from functools import partial
+from http import HTTPStatus
 from time import perf_counter
 from typing import Any, Final
 
 from consensus.calls.member.link import NodeLink
-from consensus.errors import CommandFailed, InvalidCommand, Refused
+from consensus.errors import CommandFailed, ConsensusError, InvalidCommand, Refused
 from consensus.group.calls import headers
 from consensus.hosting.ports.conversion import CallConversion, describe_methods
-from consensus.hosting.ports.routing import Request, Route
+from consensus.hosting.ports.routing import Request, Response, Route, json_response
 from consensus.machines.outcomes.large import is_large, outside_loop
 from consensus.machines.outcomes.results import ErrorResult, raise_error
+from consensus.machines.outcomes.tracebacks import last_own_line
 from consensus.remote import wire
 from consensus.remote.permissions import check_command, check_query
+from consensus.runtime.logs import get_logger
 from consensus.runtime.security.rights import Right, needs
+
+log = get_logger("consensus.methods")
 
 LEADER_TIMEOUT_S: Final = 1.0
 """Seconds that a command waits for a leader. Then the client tries another member."""
@@ -64,7 +69,7 @@ class CallRoutes:
             "result": await _encode(applied.result, request, conversion),
         }
 
-    async def _query(self, request: Request) -> dict[str, Any]:
+    async def _query(self, request: Request) -> dict[str, Any] | Response:
         """Answer a query.
 
         Body: a call, ``consistency``
@@ -75,7 +80,15 @@ class CallRoutes:
         query = await _call_of(request, conversion)
         consistency = wire.decode_consistency(request)
         check_query(self._link.node, query, request.right)
-        result = await self._link.query(query, consistency, wire.decode_timeout_s(request))
+        timeout_s = wire.decode_timeout_s(request)
+        try:
+            result = await self._link.query(query, consistency, timeout_s)
+        except ConsensusError:
+            raise
+        except Exception as error:  # any caller can cause it, as with a malformed cursor
+            kind, place = type(error).__name__, last_own_line(error, type(self._link.node.machine))
+            log.warning("a query raised an exception", error=kind, at=place)
+            return json_response(HTTPStatus.BAD_REQUEST, wire.encode_failure(error))
         if type(result) is ErrorResult and result.is_invalid_call and not _has_client_form(request):
             raise InvalidCommand(result["refused"])
         return {"outcome": wire.ANSWERED, "result": await _encode(result, request, conversion)}

@@ -38,6 +38,7 @@ from consensus.machines.source.sources import ignored_files, source_files
 from consensus.machines.source.whole_code import used_modules
 from consensus.machines.state.attributes import attributes_of
 from consensus.machines.state.machine_record import MachineRecord
+from consensus.machines.state.row_types import row_types_of
 from consensus.problems import cause_of
 from consensus.remote.client import SyncClient
 from consensus.runtime.progress import FETCHING, LOADING, WorkProgress
@@ -111,7 +112,7 @@ def _check_label_covers_commands(machine: StateMachine, findings: Findings) -> N
 
 def _check_indexes(findings: Findings) -> None:
     """Warn of each declared index with which a lookup in the stored rows would raise."""
-    from consensus.codec.table.lookups import check_names  # a member checks them as it builds them
+    from consensus.codec.table.checks import wrong_name  # a member checks them as it builds them
 
     for adapter, state in findings.states.items():
         kind = type(adapter.machine)
@@ -119,10 +120,7 @@ def _check_indexes(findings: Findings) -> None:
         for name, new in attributes_of(adapter.machine).items() if type(state) is dict else ():
             stored = state.get(stored_names.get(name, name))
             for fields in declared_indexes(new) if type(new) is type(stored) is Table else ():
-                try:
-                    for path in fields:
-                        check_names(stored, path)
-                except TypeError as error:
+                if error := wrong_name(stored, fields, row_types_of(kind).by_attribute.get(name)):
                     text = f"no lookup can use an index of {kind.__name__}.{name}: {error}"
                     findings.add(Change(text, "Correct the index and its lookups"), "")
 

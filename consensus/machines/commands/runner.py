@@ -33,6 +33,7 @@ from consensus.machines.outcomes.results import (
     encoded_result,
     error_name,
     refusal_result,
+    without_views,
 )
 from consensus.machines.outcomes.tracebacks import announce_failure, last_own_line
 from consensus.machines.running import RUNNING, RunningCommand
@@ -211,9 +212,11 @@ class CommandRunner:
         try:
             try:
                 if call.atomic or self._adapter.always_atomic:
-                    result = self._state.change_atomically(running.machine, method.body, arguments)
+                    body = functools.partial(_with_views, running, method.body)
+                    result = self._state.change_atomically(running.machine, body, arguments)
                 else:
                     result = method.body(running.machine, **arguments)
+                    result = without_views(result) if running.has_views else result
                 if type(result) not in SCALARS:
                     return self._large.command_result(result, self._table.codec, call.encode_result)
                 return encoded_result(result, self._table.codec) if call.encode_result else result
@@ -252,6 +255,14 @@ class CommandRunner:
     def _publish(self, index: int, events: Sequence[str]) -> None:
         if self._adapter.context is not None:
             self._adapter.context.publish(index, events)
+
+
+def _with_views(
+    running: RunningCommand, body: Callable[..., Any], machine: Any, /, **arguments: Any
+) -> Any:
+    """Call a method and evaluate the views in its result, so that their errors undo it too."""
+    result = body(machine, **arguments)
+    return without_views(result) if running.has_views else result
 
 
 def _call(function: Callable[..., Any], /, *args: Any, **options: Any) -> Any:

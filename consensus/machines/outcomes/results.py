@@ -12,11 +12,11 @@ import re
 from collections.abc import ItemsView, Iterator, KeysView, ValuesView
 from typing import Any, Final
 
-from consensus.codec import SCALARS, InvalidValue, ValueCodec
+from consensus.codec import SCALARS, InvalidValue, TableView, ValueCodec
 from consensus.codec.columnwise import loads_columnwise
 from consensus.codec.kinds.protocol import copy_slots
 from consensus.codec.state.copying import Copier, deep_copy
-from consensus.codec.table.view import check_view
+from consensus.codec.table.view import VIEW_CLASSES, check_view, content_of
 from consensus.errors import CommandFailed, OutcomeUnknown, Refused
 from consensus.machines.calls.signatures import MethodTable
 from consensus.machines.outcomes.errors import EXCEPTION_KEY
@@ -24,6 +24,7 @@ from consensus.machines.outcomes.errors import ErrorResult as ErrorResult
 from consensus.machines.outcomes.errors import portable as portable
 from consensus.machines.outcomes.exceptions import create_exception, describe_exception
 from consensus.machines.outcomes.tracebacks import traceback_text
+from consensus.machines.outcomes.views import DICT_VIEWS, views_in
 
 MESSAGE_CHARACTERS_MAX: Final = 1000
 
@@ -51,13 +52,27 @@ def copy_result(value: Any) -> Any:
     """Return a copy of ``value`` that shares no mutable object with the machine's state."""
     if type(value) in SCALARS:
         return value
-    check_view(value)
+    if type(value) is TableView:
+        check_view(value)
+    copier = Copier(_copy_other, obeys_hooks=True)
+    for view in views_in(value):  # the error of a view is that of the method
+        deep_copy(view, copier.copies)
     try:
-        return Copier(_copy_other, obeys_hooks=True).copy(value)
+        return copier.copy(value)
     except MemoryError:
         raise
     except Exception:  # a record cannot be created, or the value nests very deep
         return _copy_other(value, {})
+
+
+def without_views(result: Any) -> Any:
+    """Return a result with the content of each view in its place, or raise the error of a view."""
+    views = views_in(result, VIEW_CLASSES + DICT_VIEWS)
+    if not views:
+        return result
+    copier = Copier(_copy_other, obeys_hooks=True)
+    copier.copies.update({id(view): content_of(view) for view in views})
+    return copier.copy(result)
 
 
 def _copy_other(value: Any, copies: dict[int, Any]) -> Any:
@@ -179,10 +194,13 @@ def raise_error(result: Any, table: MethodTable | None = None) -> None:
 
 def encoded_result(value: Any, codec: ValueCodec) -> dict[str, Any]:
     """Return a result as ``EncodedResult``, or a failure if it has an unsupported type."""
-    check_view(value)
+    if type(value) is TableView:
+        check_view(value)
     try:
         return EncodedResult.of(codec.dumps(value))
     except (TypeError, ValueError) as error:
+        for view in views_in(value):  # the error of a view is that of the method
+            check_view(view)
         return failure_result(
             TypeError(f"the method ran, but its result is not supported: {error}")
         )

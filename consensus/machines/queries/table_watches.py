@@ -17,7 +17,7 @@ from typing import Any, Final, Self
 from consensus.codec import Table
 from consensus.codec.current import WATCHED, TableUser
 from consensus.codec.pieces import is_large
-from consensus.codec.table import rowtree
+from consensus.codec.table import parts, rowtree
 from consensus.codec.table.mapping import current_rows
 from consensus.codec.table.parts import Entry, Fields
 from consensus.codec.table.reads import Read, ViewRead
@@ -162,13 +162,16 @@ class _Watches:
             if other != table or read is None or read[1] is None:
                 continue
             found = entries(read.fields, read.with_rows) if type(read) is ViewRead else ordered
-            if bisect_left(found, read[0]) < bisect_left(found, read[1]):
+            if found is None or bisect_left(found, read[0]) < bisect_left(found, read[1]):
                 _wake(sleepers)
 
     def _changed_entries(
         self, keys: list[rowtree.Order], old: Rows, new: Rows, fields: Fields, with_rows: bool
-    ) -> list[Entry]:
-        """Return the old and new entries of the changed rows, or only of those that have moved."""
+    ) -> list[Entry] | None:
+        """Return the old and new entries of the changed rows, or only of those that have moved.
+
+        The result is None if an entry has several lists, whose combinations would be too many.
+        """
         reader = type(self._machine)._raftyard_methods.codec.for_rows().fields
 
         def entries_in(rows: Rows) -> set[Entry]:
@@ -176,7 +179,12 @@ class _Watches:
             return {reader.entries([fields], key, text)[0] for key, text in texts if text}
 
         before, after = entries_in(old), entries_in(new)
-        return sorted(before | after if with_rows else before ^ after)
+        found = []
+        for entry in before | after if with_rows else before ^ after:
+            if sum(map(parts.has_elements, parts.split(entry))) > 1:
+                return None
+            found += [parts.collapsed(entry), *(each for _, each in parts.element_entries(entry))]
+        return sorted(found)
 
 
 def _wake(sleepers: _Sleepers) -> None:

@@ -6,10 +6,11 @@ from collections.abc import Mapping
 from typing import Any, ClassVar, Final
 
 from consensus.codec import Table
-from consensus.codec.kinds.records import with_stored_names
+from consensus.codec.kinds.records import stored_attributes, with_stored_names
 from consensus.codec.table.mapping import declared_indexes
 from consensus.codec.table.parts import Fields
 from consensus.machines.state.attributes import attributes_of
+from consensus.machines.state.row_types import row_types_of
 from consensus.runtime.logs import get_logger
 from consensus.statemachine import Steps
 
@@ -29,6 +30,7 @@ class MachineIndexes:
         self._machine = machine
         self.declared: dict[str, list[Fields]] = {}
         """By attribute."""
+        self.row_types = row_types_of(type(machine))
         self.is_of_trial = False
         """A trial builds only the indexes that it uses."""
         self._is_attached = False
@@ -48,19 +50,47 @@ class MachineIndexes:
         for name, value in attributes_of(self._machine).items():
             if type(value) is Table and (indexes := declared_indexes(value)):
                 self.declared[name] = indexes
+        self._warn_of_unused_annotations()
+
+    def _warn_of_unused_annotations(self) -> None:
+        """Name the tables in which a correct lookup raises while no row has its class."""
+        for name, row_type in self.row_types.unused().items():
+            if len(classes := row_type.classes()) < 2:
+                continue
+            known = type(self._machine)._raftyard_methods.codec.for_rows().fields.machine_classes
+            if not all(classes <= known.with_relatives(kind).classes() for kind in classes):
+                log.warning(
+                    "a lookup accepts only the fields of the classes that this Table has at that "
+                    "time. Repeat the annotation of the attribute in the body of the class",
+                    attribute=f"{type(self._machine).__name__}.{name}",
+                )
 
     def steps(self) -> Steps[None]:
         """Build the declared indexes of the tables that commands have assigned to attributes."""
-        for name, indexes in self.declared.items():
+        for name in self.declared:
             if type(table := getattr(self._machine, name, None)) is Table:
-                yield from _declare_steps(table, indexes)
+                yield from self._declare_steps(table, name)
 
     def steps_for(self, state: Any) -> Steps[None]:
         """Build the declared indexes of a decoded snapshot."""
         if isinstance(state, Mapping):
-            for name, indexes in with_stored_names(type(self._machine), self.declared).items():
-                if type(table := state.get(name, None)) is Table:
-                    yield from _declare_steps(table, indexes)
+            names = with_stored_names(type(self._machine), {name: name for name in self.declared})
+            for stored_name, name in names.items():
+                if type(table := state.get(stored_name, None)) is Table:
+                    yield from self._declare_steps(table, name)
+
+    def row_type_of(self, table: object) -> Any:
+        """Return the ``RowType`` of the attribute that has a table; None if it declares none."""
+        for name, row_type in self.row_types.by_attribute.items():
+            if getattr(self._machine, name, None) is table:
+                return row_type
+        return None
+
+    def name_of(self, table: object) -> str:
+        """Return the stored name of the attribute that has a table, or ""."""
+        attributes = stored_attributes(self._machine).items()
+        found = {name: None for name, each in attributes if each is table}
+        return min(with_stored_names(type(self._machine), found), default="")
 
     def note_build(self, table: object, fields: Fields, seconds: float) -> None:
         """Log the declaration that would have saved a call from building an index."""
@@ -86,8 +116,7 @@ class MachineIndexes:
             seconds=round(seconds, 3),
         )
 
+    def _declare_steps(self, table: Table[Any, Any], name: str) -> Steps[None]:
+        from consensus.codec.table.lookups import declare_steps  # a client does not need it
 
-def _declare_steps(table: Table[Any, Any], indexes: list[Fields]) -> Steps[None]:
-    from consensus.codec.table.lookups import declare_steps  # a client does not need it
-
-    return declare_steps(table, indexes)
+        return declare_steps(table, self.declared[name], self.row_types.by_attribute.get(name))

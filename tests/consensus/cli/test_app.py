@@ -61,7 +61,7 @@ def test_the_log_has_no_arguments_of_failed_requests(alone: Served) -> None:
     done = raftyard("query", "find", "text=hunter2", "--endpoints", alone.endpoints[0])
     assert done.exit_code == 1
     log = alone.log("ann").read_text()
-    assert "request failed" in log and "Traceback" in log
+    assert "a query raised an exception" in log and "Traceback" not in log
     assert "hunter2" not in log
 
 

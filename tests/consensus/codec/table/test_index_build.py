@@ -9,6 +9,7 @@ from collections import Counter
 from dataclasses import dataclass
 from datetime import UTC, date, datetime, timedelta, timezone
 from decimal import Decimal
+from itertools import chain
 from typing import Any, NamedTuple
 from uuid import UUID
 
@@ -105,6 +106,7 @@ COLUMNS: list[list[Any]] = [
     [*TIMES, None, NOON.replace(tzinfo=None), NOON.astimezone(timezone(timedelta(hours=2)))],
     [Color.RED, Color.BLUE, UUID(int=1), date(2030, 1, 1), b"\0", (1, "x"), [1], {2}],
     [Inner("x"), Inner(NOON), Inner(None), {"c": 1}, {"c": 1, 2: 3}, None],
+    [[], [Inner(1), [Inner([2, 2])]], [{"c": {3}}, 4], frozenset({1, "x"}), [{"c": 1, 2: 3}]],
 ]
 NOTES = [{"a": 1}, {'x"a': 1}, {"old": 2}, Data("inner", NOON, None), [{"b": NOON}], *TEXTS]
 INDEXES = [["a"], [("b", "a"), "b"], [("a.c", "b")], ["missing", "a"]]
@@ -150,7 +152,15 @@ def test_a_build_agrees_with_decoded_rows(kind: Any, monkeypatch: pytest.MonkeyP
                 for key, row in rows.items()
             }
             expected = sorted(values[key] + parts.part_of(key) for key in rows)
-            assert [entry for entry, _ in rowtree.items(found.tree)] == expected
+            assert [entry for entry, _ in rowtree.items(found.tree)] == sorted(
+                map(parts.collapsed, expected)
+            )
+            elements = [
+                (number, entry)
+                for number, each in sorted(found.elements.items())
+                for entry, _ in rowtree.items(each)
+            ]
+            assert elements == sorted(chain.from_iterable(map(parts.element_entries, expected)))
             assert found.kinds == Counter(map(parts.kinds_in, values.values()))
 
 

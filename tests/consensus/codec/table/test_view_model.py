@@ -1,4 +1,4 @@
-"""The views of a table give the results of a dictionary with a filter and a sort."""
+"""The views of a table give the results of a loop over a dictionary, with a filter and a sort."""
 
 from __future__ import annotations
 
@@ -108,8 +108,12 @@ class Managed:
 
 
 class Ordinary:
+    b = "ann"
+
     def __init__(self, a: Any, b: Any, inner: Any) -> None:
-        self.a, self.b, self.inner = a, b, inner
+        self.a, self.inner = a, inner
+        if b != "ann":
+            self.b = b
 
 
 KEYS = [*range(150), *"abc", (1, "x"), (1, None), (Color.RED, 2), None, Color.BLUE, NOON, 0.5]
@@ -120,16 +124,22 @@ VALID += [IPv4Address(9), IPv4Address(10), IPv6Address(1), IPv4Network("10.0.0.0
 VALID += [NOON.astimezone(timezone(timedelta(hours=2))), NOON + timedelta(microseconds=1)]
 INVALID = [float("nan"), Decimal("NaN"), [1], {"$": "x"}, {1}, (1, [2]), Lacking(1)]
 INVALID += [PurePosixPath("a"), time(8, tzinfo=UTC), {1: 2}]
+LISTS = [[], [1, 1.0, "ann"], [None, [2, Color.RED]], {2, "ann"}, set()]
 FIELDS = ["a", "b", "inner.a", "inner.b"]
 
 
 def new_value(rng: random.Random) -> Any:
-    return copy.deepcopy(rng.choice(INVALID if rng.random() < 0.04 else VALID))
+    return copy.deepcopy(rng.choice(rng.choices([INVALID, LISTS, VALID], [1, 3, 25])[0]))
+
+
+def new_inner(rng: random.Random) -> Any:
+    is_list = rng.random() < 0.15
+    return [new_row(rng, 1) for _ in range(rng.randrange(3))] if is_list else new_row(rng, 1)
 
 
 def new_row(rng: random.Random, depth: int = 0) -> Any:
     values = {"a": new_value(rng), "b": rng.choice([1, 2, "ann", None])}
-    values["inner"] = None if depth else new_row(rng, 1)
+    values["inner"] = None if depth else new_inner(rng)
     kinds: list[Callable[..., Any]] = [Plain, Slots, Model, Renamed, Ordinary, dict]
     kinds += [lambda **it: defaultdict(list, it), lambda a, b, inner: Lacking(b), lambda **_: 7]
     kinds += [lambda a, b, inner: Point(a, b), lambda **it: Plain(**it, others=[it["inner"]])]
@@ -139,11 +149,24 @@ def new_row(rng: random.Random, depth: int = 0) -> Any:
 
 
 def value_at(row: Any, name: str) -> Any:
-    for step in name.split("."):
-        if type(row) is Cached and step == "a":
-            return None
-        row = row.get(step) if isinstance(row, dict) else getattr(row, step, None)
-    return row
+    """Return the value of a field, or a list of the values that lists and sets on its path have."""
+    if isinstance(row, list | set):
+        found = [value_at(element, name) for element in row]
+        return [each for value in found for each in elements(value)]
+    if not name:
+        return row
+    step, _, rest = name.partition(".")
+    if type(row) is Cached and step == "a":
+        return None
+    return value_at(row.get(step) if isinstance(row, dict) else getattr(row, step, None), rest)
+
+
+def elements(value: Any) -> list[Any]:
+    return value if isinstance(value, list) else [value]
+
+
+def inner_of(row: Any) -> Any:
+    return row.get("inner") if isinstance(row, dict) else getattr(row, "inner", None)
 
 
 def rank(value: Any) -> Any:
@@ -166,10 +189,16 @@ def kind_of(value: Any) -> Any:
 def change_in_place(rng: random.Random, row: Any) -> None:
     row = row() if isinstance(row, weakref.ref) else row
     name = rng.choice(["a", "b", "inner"])
-    value = new_row(rng, 1) if name == "inner" else new_value(rng)
-    holder = value_at(row, "inner") if name != "inner" and rng.random() < 0.4 else row
-    if isinstance(holder, dict):
+    value = new_inner(rng) if name == "inner" else new_value(rng)
+    holder = inner_of(row) if name != "inner" and rng.random() < 0.4 else row
+    if isinstance(holder, list) and holder and rng.random() < 0.5:
+        holder = rng.choice(holder)
+    if isinstance(holder, list):
+        holder[:] = [*holder[1:], new_row(rng, 1)]
+    elif isinstance(holder, dict):
         holder[name] = value
+    elif isinstance(getattr(holder, name, None), set) and name != "inner":
+        getattr(holder, name).symmetric_difference_update({rng.choice([2, "ann"])})
     elif hasattr(holder, name) and not isinstance(holder, tuple):
         setattr(holder, name, value)
 
@@ -178,53 +207,61 @@ class Selection:
     """Random arguments of a view, and the results for a table and for a dictionary."""
 
     def __init__(self, rng: random.Random) -> None:
-        names = rng.sample(FIELDS, rng.randrange(3))
-        self.equal = {name: rng.choice([1, "ann", None, *VALID]) for name in names[:-1]}
-        self.order = names[-1:]
-        if rng.random() < 0.3:
-            self.equal, self.order = {k: rng.choice([1, "ann", None]) for k in names}, []
+        names = rng.sample(FIELDS, rng.randrange(4))
+        count = rng.randint(max(0, len(names) - 2), len(names))
+        values = [1, "ann", None, *(VALID if rng.random() < 0.4 else ())]
+        self.equal = {name: rng.choice(values) for name in names[:count]}
+        self.order = {name: rng.random() < 0.4 for name in names[count:]}
+        """Whether each field is descending."""
         limits = [(None, None)] * 4 + [(1, None), (None, 2.5), (0, 99), ("b", None), (None, NOON)]
         limits += [(2, 1), *([((1,), None), (IPv4Address(10), None)] if self.order else [])]
         self.start, self.stop = rng.choice(limits)
         self.reverse, self.limit = rng.random() < 0.5, rng.choice([1, 7, 50])
         self.grouped = rng.choice(FIELDS)
 
-    def view(self, table: Table[Any, Any]) -> Any:
-        found = table.where(**self.equal)
-        return found.order_by(*self.order, start=self.start, stop=self.stop, reverse=self.reverse)
+    def view(self, table: Table[Any, Any], backwards: bool = False) -> Any:
+        names = ["-" * is_descending + name for name, is_descending in self.order.items()]
+        found, reverse = table.where(**self.equal), self.reverse != backwards
+        return found.order_by(*names, start=self.start, stop=self.stop, reverse=reverse)
 
     def equal_keys(self, rows: dict[Any, Any]) -> list[Any]:
-        wanted = [rank(value) for value in self.equal.values()]
-        return [k for k in rows if [rank(value_at(rows[k], f)) for f in self.equal] == wanted]
+        def matches(row: Any, name: str) -> bool:
+            return rank(self.equal[name]) in map(rank, elements(value_at(row, name)))
+
+        return [key for key, row in rows.items() if all(matches(row, name) for name in self.equal)]
 
     def keys(self, rows: dict[Any, Any]) -> list[Any]:
-        def place(key: Any) -> list[Any]:
-            return [*(rank(value_at(rows[key], name)) for name in self.order), rank(key)]
+        def place(name: str, key: Any) -> Any:
+            return rank(value_at(rows[key], name) if name else key)
 
-        found = self.equal_keys(rows)
+        found, first = sorted(self.equal_keys(rows), key=rank), next(iter(self.order), "")
         for limit, is_start in (self.start, True), (self.stop, False):
             if limit is not None:
                 at = rank(limit)
-                found = [k for k in found if place(k)[0][0] == at[0]]
-                found = [k for k in found if (place(k)[0] >= at) == is_start]
-        return sorted(found, key=place, reverse=self.reverse)
+                found = [k for k in found if place(first, k)[0] == at[0]]
+                found = [k for k in found if (place(first, k) >= at) == is_start]
+        for name, is_descending in reversed(self.order.items()):
+            found.sort(key=functools.partial(place, name), reverse=is_descending)
+        return found[::-1] if self.reverse else found
 
-    def has_wrong_kind(self, rows: dict[Any, Any]) -> bool:
-        limit = self.stop if self.start is None else self.start
-        columns = [[value_at(row, name) for row in rows.values()] for name in self.equal]
-        columns.append([value_at(rows[k], self.order[0]) if self.order else k for k in rows])
-        if not self.order and None in rows:  # such a key fits each limit
-            limit = None
-        for wanted, values in zip([*self.equal.values(), limit], columns, strict=True):
-            kinds = {kind_of(value) for value in values if value is not None}
-            if kinds and wanted is not None and kind_of(wanted) not in kinds:
+    def is_mistake(self, rows: dict[Any, Any]) -> bool:
+        columns = {name: [value_at(row, name) for row in rows.values()] for name in FIELDS}
+        if any({*map(kind_of, columns[name])} - {0} == {99} for name in self.order):
+            return True
+        wanted, limit = dict(self.equal), self.stop if self.start is None else self.start
+        if self.order or None not in rows:  # such a key fits each limit
+            wanted[next(iter(self.order), "")] = limit
+        for name, value in wanted.items():
+            column = columns[name] if name else rows
+            kinds = {kind_of(each) for found in column for each in elements(found)} - {0}
+            if kinds and value is not None and kind_of(value) not in kinds:
                 return True
         return False
 
     def check(self, table: Table[Any, Any], rows: dict[Any, Any], rng: random.Random) -> Any:
         view, expected = self.view(table), self.keys(rows)
-        if self.has_wrong_kind(rows):
-            with pytest.raises(TypeError, match="Convert"):
+        if self.is_mistake(rows):
+            with pytest.raises(TypeError, match=r"Convert|have no order"):
                 len(view)
             return "kind"
         size = len(view)
@@ -238,7 +275,12 @@ class Selection:
             paged += page
             assert (cursor is None) == (len(paged) == size)
             cursors.append(cursor)
-        counts = Counter(rank(value_at(rows[k], self.grouped)) for k in self.equal_keys(rows))
+        if expected:
+            at = rng.randrange(size)
+            earlier, _ = self.view(table, backwards=True).page(5, view.cursor(expected[at]))
+            assert list(earlier) == expected[:at][::-1][:5]
+        grouped = (elements(value_at(rows[k], self.grouped)) for k in self.equal_keys(rows))
+        counts = Counter(each for values in grouped for each in {*map(rank, values)})
         try:
             found = table.where(**self.equal).count_by(self.grouped)
         except TypeError:
@@ -250,7 +292,7 @@ class Selection:
 
 def hold(rng: random.Random, table: Any, rows: dict[Any, Any], key: Any, held: list[Any]) -> None:
     """Keep something through which a row can change, or nothing."""
-    ways: list[Callable[[Any], Any]] = [lambda row: row, lambda row: value_at(row, "inner")]
+    ways: list[Callable[[Any], Any]] = [lambda row: row, inner_of]
     ways += [lambda row: None]
     if type(rows[key]) in (Plain, Ordinary):
         ways += [vars, weakref.ref]
@@ -276,7 +318,7 @@ def operate(rng: random.Random, table: Any, rows: dict[Any, Any], held: list[Any
             del held[0]
     elif step < 0.75:  # a loop that changes the fields by which it runs
         selection = Selection(rng)
-        if (expected := selection.keys(rows)) and not selection.has_wrong_kind(rows):
+        if (expected := selection.keys(rows)) and not selection.is_mistake(rows):
             visited = []
             for key, row in selection.view(table).items():
                 visited.append(key)
@@ -284,13 +326,16 @@ def operate(rng: random.Random, table: Any, rows: dict[Any, Any], held: list[Any
                     change_in_place(random.Random(seed + len(visited)), each)
             assert visited == expected
     elif step < 0.7505:
-        table.clear()
-        rows.clear()
+        for each in table, rows:
+            each.clear()
+            each.update(copy.deepcopy(ANY_ROW))
     else:
         return Selection(rng).check(table, rows, rng)
     return None
 
 
+ANY_ROW: dict[Any, Any] = {"z": {}}
+"""A table without an annotation accepts each name while it has a dictionary."""
 MODELS: dict[int, dict[str, dict[Any, Any]]] = {}
 INDEXES: list[Any] = ["a", ("b", "a"), ("inner.a", "b"), ("inner__b", "a", "b")]
 
@@ -298,9 +343,11 @@ INDEXES: list[Any] = ["a", ("b", "a"), ("inner.a", "b"), ("inner__b", "a", "b")]
 class Store(MethodMachine, atomic=True):
     """Has a table as an attribute, and one in a row."""
 
+    rows: Table[Any, Any]
+
     def __init__(self, indexes: list[Any] | None = None) -> None:
-        self.rows: Table[Any, Any] = Table(indexes=indexes)
-        self.outer: Table[str, Table[Any, Any]] = Table({"nested": Table(indexes=indexes)})
+        self.rows = Table(indexes=indexes)
+        self.outer: Table[str, Table[Any, Any]] = Table({"nested": Table(ANY_ROW, indexes=indexes)})
 
     def _table(self, name: str) -> Table[Any, Any]:
         return self.rows if name == "rows" else self.outer[name]
@@ -335,9 +382,11 @@ def test_random_commands(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """One machine keeps its declared indexes. The other has none, and often takes its snapshot."""
     monkeypatch.setattr(rowtree, "CHILDREN_MAX", 4)
     monkeypatch.setattr(index, "STEP_ROWS", 16)
+    monkeypatch.setattr("consensus.codec.table.lookups.FEW_ROWS", 8)
+    monkeypatch.setattr("consensus.codec.table.row_classes.SAMPLE_ROWS", 3)
     rng, stores = random.Random(seed), [Store(INDEXES), Store()]
     for store in stores:
-        monkeypatch.setitem(MODELS, id(store), {"rows": {}, "nested": {}})
+        monkeypatch.setitem(MODELS, id(store), {"rows": {}, "nested": copy.deepcopy(ANY_ROW)})
     for _ in range(50):
         name = "rows" if rng.random() < 0.85 else "nested"
         step, fails = rng.random(), rng.random() < 0.25

@@ -17,7 +17,7 @@ import pytest
 
 from consensus import MethodMachine, Node, Refused, Table, command, migration, proxy, query
 from consensus.codec.reading.fields import FieldReader
-from consensus.codec.table import index, lookups, overlay
+from consensus.codec.table import index, overlay, present
 from consensus.engines.local import LocalEngine
 from consensus.errors import SnapshotFailed
 from consensus.machines.adapter import adapter_of
@@ -26,7 +26,7 @@ from consensus.machines.queries import table_watches
 from consensus.statemachine import run_steps
 from consensus.testing.group import ReplicaGroup
 from consensus.types import Position
-from tests.consensus.codec.tables import saved
+from tests.consensus.codec.tables import built, saved
 from tests.counting import lines_of
 
 DECLARED = {"customer", "paid due"}
@@ -62,9 +62,9 @@ class Shop(MethodMachine, atomic=True, label="1"):
             kept.append(order if keeps_rows else None)
 
     @command
-    def refuse(self, customer: str) -> None:
+    def refuse(self) -> None:
         del self.orders[1]
-        raise Refused(str(len(self.orders.where(due=None, customer=customer))))
+        raise Refused(str(len(self.orders.where(due=None))))
 
     @command
     def pay_all(self, customer: str) -> Mapping[int, Order]:
@@ -105,10 +105,6 @@ def filled(shop: Any) -> Any:
     return shop
 
 
-def built(table: Table[Any, Any]) -> set[str]:
-    return {" ".join(map(".".join, fields)) for fields in table._rows.indexes}
-
-
 def built_on(group: ReplicaGroup, name: str) -> set[str]:
     async def indexes(node: Any) -> set[str]:
         (adapter,) = node.group.router.adapters.values()
@@ -126,7 +122,7 @@ def built_on(group: ReplicaGroup, name: str) -> set[str]:
         ({"customer": 1}, "has a number for customer, .* some have text"),
         ({"customer": "eve", "paid": "yes"}, "has text for paid, .* some have a number"),
         ({"due": datetime(2030, 1, 1, tzinfo=UTC)}, "some have a date"),
-        ({"tags": "red"}, "some have a value without an order"),
+        ({"tags": 1}, "some have text"),
         ({"tags": {"red"}}, "this set has no order"),
         ({"": 1}, "name each field"),
     ],
@@ -150,7 +146,7 @@ def test_wrong_arguments_are_refused() -> None:
     with pytest.raises(TypeError, match="only one value"):
         orders.where(paid=True).where(paid=False)
     with pytest.raises(TypeError, match="no order"):
-        orders.count_by("tags")
+        list(orders.order_by("tags"))
     with pytest.raises(ValueError, match="at least 1"):
         orders.page(0)
 
@@ -160,10 +156,12 @@ def test_a_malformed_cursor_raises_value_error() -> None:
     contents: list[Any] = [[], [[]], [[1]], [[1, "NaN"]], [[-1, "a"]], [[7, 10**40]], [[2, 5]], 7]
     contents += [{"$": "tuple"}, [[9, [5, "x"]]], [[1, "1"], [1, "2"]]]
     texts = [json.dumps(content, separators=(",", ":")).encode() for content in contents]
-    checksum = shop.page("ann")[1][:4]
+    valid = base64.urlsafe_b64decode(shop.page("ann")[1][1:] + "==")
+    start, checksum = valid[: valid.index(b"[[")], json.loads(valid)[0]
     cursors = [
-        checksum + base64.urlsafe_b64encode(text).decode().rstrip("=")
+        form + base64.urlsafe_b64encode(whole).decode().rstrip("=")
         for text in (*texts, b"[" * 9999)
+        for form, whole in ((f"{checksum:04x}", text), ("v", start + text + b',""]'))
     ]
     for cursor in *cursors, "", "x", "é", 3, shop.page("ann")[1] + "!":
         with pytest.raises(ValueError, match="not a cursor"):
@@ -232,20 +230,20 @@ def test_a_declared_index_serves_other_orders_of_where_and_counts_of_its_first_f
     assert built(orders) == DECLARED
 
 
-def test_a_table_keeps_its_declared_indexes_and_the_newest_others() -> None:
+def test_a_table_keeps_its_declared_indexes_and_the_last_used_others() -> None:
     table = Table({1: {"a": 1}}, indexes=["a"])
-    names = [f"n{number}" for number in range(lookups.UNDECLARED_MAX + 2)]
+    names = [f"n{number}" for number in range(present.UNDECLARED_MAX + 2)]
     for name in names:
-        assert table.count_by(name) == {None: 1}
-    assert built(table) == {"a", *names[2:]}
+        assert table.count_by(name) == table.count_by("n0") == {None: 1}
+    assert built(table) == {"a", "n0", *names[3:]}
 
 
 def test_a_refusal_keeps_the_index_that_it_has_built() -> None:
     shop = filled(Shop())
-    with pytest.raises(Refused, match="4"):
-        shop.refuse("ann")
-    assert built(shop.orders) == {*DECLARED, "due customer"}
-    assert len(shop.orders.where(due=None, customer="ann")) == 5
+    with pytest.raises(Refused, match="5"):
+        shop.refuse()
+    assert built(shop.orders) == {*DECLARED, "due"}
+    assert len(shop.orders.where(due=None)) == 6
 
 
 def test_stored_rows_are_found_by_renamed_and_added_fields() -> None:
@@ -374,6 +372,25 @@ def test_views_arrive_as_dictionaries(is_remote: bool, caplog: pytest.LogCapture
             shop.find({"custmer": "ann"})
         assert "not supported" not in str(raised.value)
         assert "indexes=['custmer']" not in caplog.text
+
+
+async def test_the_watch_of_an_element_repeats_only_for_that_element() -> None:
+    async def is_woken(number: int, tags: set[str]) -> bool:
+        with table_watches.WatchedQuery() as watched:
+            await shop.find.aio({"tags": "red"})
+        task = asyncio.create_task(watched.sleep(lambda _: asyncio.Future[int](), 0))
+        await asyncio.sleep(0)
+        await shop.place.aio(number, Order(customer="ann", tags=tags))
+        table_watches._by_machine[id(machine)]._compare()
+        await asyncio.sleep(0)
+        has_ended = not task.cancel()
+        await asyncio.wait([task])
+        return has_ended
+
+    async with Node(machine := Shop(), LocalEngine()) as node:
+        shop = proxy(node, Shop)
+        changes = [(1, {"blue"}), (1, {"blue", "red"}), (2, set()), (1, set[str]())]
+        assert [await is_woken(*each) for each in changes] == [False, True, False, True]
 
 
 async def test_a_watch_repeats_only_for_its_part() -> None:

@@ -1,0 +1,120 @@
+"""What a view asks of its table. It follows the rules that applied when the view was created."""
+
+from __future__ import annotations
+
+import sys
+from itertools import islice
+from typing import Any, Final, NamedTuple
+
+from consensus.codec.table import (
+    checks,
+    continuation,
+    cursors,
+    former,
+    keys,
+    lookups,
+    parts,
+    rowtree,
+)
+from consensus.codec.table.groups import count_groups as count_groups
+from consensus.codec.table.keys import LOWEST
+from consensus.codec.table.lookups import find_among as find_among
+from consensus.codec.table.parts import NONE, Entry
+from consensus.codec.table.ranks import Rank
+from consensus.codec.table.reads import EVERYTHING, note_read
+from consensus.codec.table.rowtree import Order
+from consensus.codec.table.selection import Found, LookupPurpose, Selection
+from consensus.codec.table.source import Source, position_of, value_of
+from consensus.codec.table.source import key_of as key_of
+from consensus.codec.table.source import text_of as text_of
+
+_NO_KEYS: Final = (LOWEST, LOWEST)
+
+
+class PageItems(NamedTuple):
+    """The rows of a page, and where it lies."""
+
+    texts: dict[Order, str]
+    """In the order of the page. A text is "" if it was not at hand."""
+    since: Entry
+    """The position of the cursor that the page continues; empty for the first page."""
+    last: Entry
+    """The position of its last row; empty for the last page."""
+
+
+def find(table: Source, selection: Selection, purpose: str, is_former: bool) -> Found:
+    """Return the rows of a selection, or raise ``TypeError`` if it is a mistake."""
+    table._use(_NO_KEYS, is_range=True)
+    try:
+        if not selection.ordered:
+            if selection.limit is not NONE:
+                _check_key_limit(table, selection.limit)
+                purpose = LookupPurpose.ROWS  # an index with further fields has other positions
+            if not selection.equal:
+                return Found(selection, table._rows.tree, None)
+        if is_former:
+            return former.find(table, selection, only_counts=purpose == LookupPurpose.NUMBER)
+        return lookups.find(table, selection, purpose)
+    except TypeError:
+        note_read(table, EVERYTHING)
+        raise
+
+
+def has_row(table: Source, selection: Selection, order: Order, is_former: bool) -> bool:
+    """Return whether a key has a row that matches a selection."""
+    if rowtree.find(table._rows.tree, order) is None:
+        return False
+    if is_former:
+        selection = former.with_former_paths(selection)
+    else:
+        checks.begin(table, selection, is_grouped=False)
+    for path, wanted in selection.equal.items():
+        if not parts.matches(parts.value_part(value_of(table, order, path)), wanted):
+            return False
+    return selection.first <= position_of(table, order, selection.ordered) < selection.end
+
+
+def page_items(
+    table: Source, found: Found, limit: int, cursor: cursors.Cursor | None, is_former: bool
+) -> PageItems:
+    """Return at most ``limit`` rows after a cursor."""
+    selection, since = found.selection, cursor.position if cursor else ()
+    if cursor and not is_former:
+        try:
+            since = continuation.position_for(table, found, cursor)
+        except ValueError:
+            note_read(table, EVERYTHING)
+            raise
+    items = list(islice(found.entries(since), min(limit, sys.maxsize - 1) + 1))
+    last: Entry = ()
+    following: Entry = ()
+    if len(items) > limit:
+        entry, _ = items.pop()
+        following = found.position_in(entry)
+    texts = dict(found.rows_of(items))
+    if following:
+        last = position_of(table, next(reversed(texts)), selection.ordered)
+    note_read(table, selection.read(since, following, with_rows=False))
+    return PageItems(texts, since, last)
+
+
+def parse_cursor(text: Any, selection: Selection, is_former: bool) -> cursors.Cursor:
+    """Return the content of a cursor, or raise ``ValueError``."""
+    return cursors.parse(text, selection.ordered, knows_second_form=not is_former)
+
+
+def cursor_of(table: Source, selection: Selection, position: Entry) -> str:
+    """Return the cursor of a position."""
+    return continuation.cursor_of(table, position, selection.ordered)
+
+
+def cursor_of_row(table: Source, selection: Selection, order: Order) -> str:
+    """Return the cursor of a row."""
+    return cursor_of(table, selection, position_of(table, order, selection.ordered))
+
+
+def _check_key_limit(table: Source, limit: Entry) -> None:
+    rank = parts.rank_of(limit)
+    if rank > Rank.ENUM:
+        raise TypeError(f"a key of a Table cannot be {parts.describe_kind(rank)}")
+    keys.check_limit(table._rows.tree, parts.last_order(limit))

@@ -1,0 +1,210 @@
+"""What annotations say about the field at a path: whether it exists, and which kinds it can have.
+
+Each step of a path is looked up in the classes that can be at that place. An annotation that names
+no class, such as ``Any``, makes the place *open*: it can have each name and each kind.
+"""
+
+from __future__ import annotations
+
+import enum
+import functools
+import inspect
+import typing
+from collections.abc import Collection, Iterable, Iterator
+from datetime import date, datetime, time, timedelta
+from decimal import Decimal
+from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
+from types import NoneType
+from typing import Any, Final, NamedTuple
+from uuid import UUID
+
+from consensus.codec.table.keys import enumeration_name
+from consensus.codec.table.parts import FieldPath, Fields, Kind
+from consensus.codec.table.probes import (
+    COLLECTIONS,
+    Access,
+    access_of,
+    declares,
+    has_declarations,
+    is_standard,
+)
+from consensus.codec.table.ranks import Rank
+from consensus.runtime.annotations import alternatives_of, hints_of, unaliased
+
+ANY_DATETIME: Final = "a datetime"
+"""The kind of the annotation ``datetime``, which does not say whether a value has a time zone."""
+_PATHS_MAX: Final = 1024
+_NESTING_MAX: Final = 8
+"""Ends the search in an alias that contains itself."""
+_CONSTRUCTORS: Final = ("__new__", "__init__", "__post_init__", "__attrs_post_init__")
+_KINDS: Final[dict[type, Kind]] = {
+    **dict.fromkeys([bool, int, float, Decimal], Rank.NUMBER),
+    **dict.fromkeys([IPv4Address, IPv6Address], Rank.ADDRESS),
+    **dict.fromkeys([IPv4Network, IPv6Network], Rank.NETWORK),
+    str: Rank.TEXT,
+    bytes: Rank.BYTES,
+    UUID: Rank.UUID,
+    date: Rank.DATE,
+    datetime: ANY_DATETIME,
+    timedelta: Rank.TIMEDELTA,
+    time: Rank.TIME,
+}
+
+
+class FieldType(NamedTuple):
+    """The field at one path. Without ``exists`` and ``error``, only None can be at its place."""
+
+    exists: bool = False
+    error: str = ""
+    """Names the step that no class has."""
+    kinds: frozenset[Kind] = frozenset()
+    """Those that the annotations name for the values, or for their elements."""
+    has_order: bool = False
+    """Whether the annotations name a value with an order that is not inside a list."""
+    is_open: bool = False
+
+
+class _Member(NamedTuple):
+    """One class that can be at a place; ``object`` if the place is open."""
+
+    kind: type
+    is_element: bool
+
+
+class RowType:
+    """The rows that some annotations or classes stand for.
+
+    Args:
+        known: the classes among which subclasses are searched.
+    """
+
+    def __init__(self, hints: Iterable[Any], known: Collection[type] = ()) -> None:
+        self.hints = tuple(hints)
+        self._known = known
+        self.field = functools.lru_cache(_PATHS_MAX)(self._field)
+        self.accepts = functools.lru_cache(_PATHS_MAX)(self._accepts)
+
+    def classes(self) -> set[type]:
+        """Return the classes that the annotations name for the rows."""
+        return {each.kind for hint in self.hints for each in self._members(hint, False)}
+
+    def _accepts(
+        self, equal: Fields, kinds: tuple[Kind, ...], ordered: Fields, limit: Kind | None
+    ) -> bool:
+        """Return whether the annotations alone show that a lookup is no mistake."""
+        wanted = [*zip(equal, kinds, strict=True)]
+        if ordered and limit is not None:
+            wanted.append((ordered[0], limit))
+        for path, kind in wanted:
+            field = self.field(path)
+            if not (field.exists if kind == Rank.NONE else kind in field.kinds):
+                return False
+        return all(self.field(path).has_order for path in ordered)
+
+    def _field(self, path: FieldPath) -> FieldType:
+        members = {each for hint in self.hints for each in self._members(hint, False)}
+        for name in path:
+            holders, members, exists = members, set(), False
+            for kind, is_element in holders:
+                if (hint := _hint_of_field(kind, name)) is not None:
+                    members.update(self._members(hint, is_element))
+                    exists = True
+            if not exists:
+                return FieldType(error=_missing(holders, name))
+        kinds = {member: _kind_of(member.kind) for member in members}
+        ordered = {each: kind for each, kind in kinds.items() if kind not in (None, Rank.UNORDERED)}
+        return FieldType(
+            exists=True,
+            kinds=frozenset(kind for kind in ordered.values() if kind is not None),
+            has_order=any(not member.is_element for member in ordered),
+            is_open=not kinds or any(k is None and not m.is_element for m, k in kinds.items()),
+        )
+
+    def _members(self, hint: Any, is_element: bool, depth: int = 0) -> Iterator[_Member]:
+        """Yield the classes of an annotation besides None; for a list, those of its elements."""
+        hint = unaliased(hint)
+        origin, arguments = typing.get_origin(hint) or hint, typing.get_args(hint)
+        if depth > _NESTING_MAX:
+            yield _Member(object, is_element)
+        elif len(alternatives_of(hint)) > 1 or origin is typing.Literal:
+            for each in map(type, arguments) if origin is typing.Literal else arguments:
+                yield from self._members(each, is_element, depth + 1)
+        elif not _is_concrete(origin):
+            yield _Member(object, is_element)
+        elif origin in COLLECTIONS:
+            yield from self._members(arguments[0] if arguments else Any, True, depth + 1)
+        elif origin is not NoneType:
+            origin = without_parameters(origin)
+            known = () if is_standard(origin) else self._known
+            for kind in origin, *(each for each in known if origin in each.__mro__):
+                yield _Member(kind, is_element)
+
+
+@functools.lru_cache(maxsize=1024)
+def type_of_class(kind: type) -> RowType:
+    """Return the type of the rows of one class."""
+    return RowType([kind])
+
+
+def without_parameters(kind: type) -> type:
+    """Return ``Page`` for the model ``Page[int]``, as the text of a row does."""
+    return getattr(kind, "__pydantic_generic_metadata__", {}).get("origin") or kind
+
+
+def _is_concrete(hint: Any) -> bool:
+    """Return whether an annotation is a class, and the values are its instances by inheritance."""
+    if not isinstance(hint, type) or hint is Any or hint is object:
+        return False
+    is_structural = hint.__module__ in ("collections.abc", "numbers", "os")
+    return not (is_structural or vars(hint).get("_is_protocol"))
+
+
+def _hint_of_field(kind: Any, name: str) -> Any:
+    """Return the annotation of a field; None if the instances of a class never have the field."""
+    if kind is object or issubclass(kind, dict):
+        return Any
+    is_model = hasattr(kind, "model_construct")
+    if declares(kind, name):
+        fields = getattr(kind, "model_fields", {}) if is_model else {}
+        hint = fields[name].annotation if name in fields else hints_of(kind).get(name, Any)
+        return hint or NoneType
+    access = access_of(kind, name)
+    is_computed = hasattr(inspect.getattr_static(kind, name, None), "__get__")
+    if is_standard(kind) or access is Access.NEVER or (access is Access.OWN and is_computed):
+        return None
+    if has_declarations(kind) or issubclass(kind, enum.Enum):
+        return Any if not is_model and name in _names_in_constructors(kind) else None
+    return hints_of(kind).get(name, Any)  # an ordinary object can have any attribute
+
+
+def _names_in_constructors(kind: type) -> set[Any]:
+    """Return the names of the attributes that the program's constructors of a class may assign."""
+    names: set[Any] = set()
+    for base in kind.__mro__:
+        for constructor in () if is_standard(base) else _CONSTRUCTORS:
+            code = getattr(inspect.unwrap(vars(base).get(constructor)), "__code__", None)  # type: ignore[arg-type]
+            is_generated = code is None or code.co_filename.startswith(("<string", "<attrs"))
+            if code and not is_generated:
+                names.update(code.co_names, code.co_consts)
+    return names
+
+
+def _kind_of(kind: type) -> Kind | None:
+    """Return the kind of the instances of a class; None if the class does not show it."""
+    if issubclass(kind, enum.Enum):
+        if issubclass(kind, int | str):
+            return Rank.TEXT if issubclass(kind, str) else Rank.NUMBER
+        return None if is_standard(kind) else enumeration_name(kind)
+    if issubclass(kind, tuple):
+        return Rank.TUPLE
+    is_known = kind is not object and (is_standard(kind) or has_declarations(kind))
+    return _KINDS.get(kind, Rank.UNORDERED if is_known else None)
+
+
+def _missing(holders: Iterable[_Member], name: str) -> str:
+    if not (classes := sorted({holder.kind.__name__ for holder in holders})):
+        return ""
+    return (
+        f"{' | '.join(classes)} has no field {name!r}. A property is not a field, and a renamed "
+        "field has only its new name"
+    )

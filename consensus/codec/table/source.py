@@ -1,0 +1,103 @@
+"""A table as its lookups see it, and the values of one row, whether it is open or not."""
+
+from __future__ import annotations
+
+from collections import Counter
+from itertools import chain
+from typing import Any, Protocol
+
+import attrs
+
+from consensus.codec.current import CURRENT
+from consensus.codec.table import rowtree
+from consensus.codec.table.index import TextReader
+from consensus.codec.table.overlay import Overlay
+from consensus.codec.table.parts import Entry, FieldPath, Fields, collapsed, part_of, value_part
+from consensus.codec.table.probes import value_in
+from consensus.codec.table.rows import SEPARATOR, RowCodec, Rows
+from consensus.codec.table.rowtree import Order, Tree
+
+
+@attrs.define(eq=False)
+class LookupUsage:
+    """What the lookups of a table remember. It differs between members, and affects only speed."""
+
+    recent: dict[Fields, None] = attrs.Factory(dict)
+    """The undeclared indexes. The last item was used last."""
+    filtered: Counter[Fields] = attrs.Factory(Counter)
+    """The number of rows that lookups have filtered, because they lacked this index."""
+    counted: Tree = rowtree.EMPTY
+    classes: Counter[type] = attrs.Factory(Counter)
+    """The number of texts in ``counted`` for each class of rows."""
+
+
+class Source(Protocol):
+    """The part of ``Table`` that its views use."""
+
+    _rows: Rows
+    _before: Rows
+    _open: dict[Order, tuple[Any, Any]]
+    _overlay: Overlay | None
+    _codec: RowCodec | None
+    _writer: Any
+    _usage: Any
+
+    def _use(self, what: Any, *, is_range: bool = False) -> bool: ...
+    def _row(self, key: Any, order: Order, text: str, opens: bool) -> Any: ...
+
+
+def usage_of(table: Source) -> LookupUsage:
+    """Return the ``LookupUsage``, which a table gets at its first need."""
+    usage: LookupUsage = table._usage or LookupUsage()
+    table._usage = usage
+    return usage
+
+
+def reader_of(table: Source) -> Any:
+    """Return the ``TextReader``. It is None only for a table that has no texts and no machine."""
+    if table._codec is not None:
+        return table._codec.fields
+    running = CURRENT.get()
+    return running and running.row_codec().fields
+
+
+def text_of(table: Source, order: Order) -> str:
+    """Return the text of a key and its row; "" if the row has none."""
+    return rowtree.find(table._rows.tree, order) or ""
+
+
+def key_of(table: Source, order: Order, text: str) -> Any:
+    """Return a key as the table has it."""
+    codec: Any = table._codec
+    if text:
+        return codec.loads(text.partition(SEPARATOR)[0])
+    key, _ = table._open[order]
+    return key
+
+
+def value_of(table: Source, order: Order, path: FieldPath) -> Any:
+    """Return the value of a field; if it has no order, perhaps another such value."""
+    if opened := table._open.get(order):
+        _, row = opened
+        return value_in(row, path)
+    return reader_of(table).value(text_of(table, order), path)
+
+
+def entry_of(table: Source, order: Order, fields: Fields) -> Entry:
+    """Return the entry that a row would have in an index."""
+    if order in table._open:
+        found = [value_part(value_of(table, order, path)) for path in fields]
+        return (*chain.from_iterable(found), *part_of(order))
+    reader: TextReader = reader_of(table)
+    (entry,) = reader.entries([fields], order, text_of(table, order))
+    return entry
+
+
+def position_of(table: Source, order: Order, ordered: Fields) -> Entry:
+    """Return the position of a row.
+
+    It is read from the row, because an index can have 1 on one member and 1.0 on another.
+    """
+    values = [value_of(table, order, path) for path in ordered]
+    values.append(key_of(table, order, text_of(table, order)))
+    return collapsed(tuple(chain.from_iterable(map(value_part, values))))

@@ -1,0 +1,281 @@
+"""A lookup gives the rows of a plain loop or raises, whichever indexes and source files exist."""
+
+from __future__ import annotations
+
+import enum
+import importlib
+import linecache
+import random
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from datetime import UTC, date, datetime
+from ipaddress import IPv4Network
+from pathlib import PurePosixPath
+from typing import Any, Literal
+
+import attrs
+import pydantic
+import pytest
+
+from consensus import MethodMachine, Table, command, query
+from consensus.codec.table import index
+from consensus.machines.adapter import adapter_of
+from tests.consensus.codec.table.test_view_model import elements, rank
+from tests.consensus.codec.tables import built
+from tests.counting import lines_of
+
+NOON = datetime(2030, 1, 1, 12, tzinfo=UTC)
+CardStatus = enum.Enum("CardStatus", "NEW CAPTURED")
+TransferStatus = enum.Enum("TransferStatus", "NEW RECEIVED")
+
+
+class Line(pydantic.BaseModel):
+    item: str
+    name: int = 0
+
+
+@dataclass
+class Card:
+    name: str
+    status: CardStatus
+    lines: list[Line]
+    at: datetime | None = None
+    network: IPv4Network = field(default=IPv4Network("10.0.0.0/8"))
+
+    def __post_init__(self) -> None:
+        self.size = len(self.lines)
+
+
+@dataclass
+class GiftCard(Card):
+    code: Literal[1, 2] = 1
+
+
+@attrs.define
+class Transfer:
+    name: str
+    status: TransferStatus
+    tags: set[str]
+    path: PurePosixPath = attrs.field(default=PurePosixPath("a"))
+    day: date = attrs.field(default=NOON.date())
+
+
+@dataclass
+class Paid:
+    """An event with the names of rows, and another."""
+
+    name: str
+    hostname: str
+
+
+class Undeclared(MethodMachine):
+    def __init__(self, indexes: Any = None) -> None:
+        self.rows: Table[int, Card | Transfer] = Table(indexes=indexes)
+
+    @command
+    def put(self, key: int, row: Card | Transfer | None, lookup: Any = ()) -> Any:
+        if row is None:
+            self.rows.pop(key, None)
+        else:
+            self.rows[key] = row
+        return self.look(*lookup) if lookup else None
+
+    @query
+    def look(self, equal: dict[str, Any], ordered: Sequence[str] = ()) -> Any:
+        try:
+            return list(self.rows.where(**equal).order_by(*ordered))
+        except TypeError as error:
+            return str(error)
+
+
+class Declared(Undeclared):
+    rows: Table[int, Card | Transfer]
+
+
+RIGHT: dict[str, list[Any]] = {
+    "name": ["a", "b"],
+    "status": [CardStatus.NEW, TransferStatus.NEW, TransferStatus.RECEIVED],
+    "lines.item": ["a", "b"],
+    "lines.name": [0],
+    "at": [NOON, None],
+    "size": [0, 1],
+    "code": [1, None],
+    "tags": ["a", "b"],
+    "day": [NOON.date()],
+}
+WRONG_NAMES = ["hostname", "item", "lines.hostname", "lines.tags", "name.name", "day.year"]
+WRONG_NAMES += ["network.version", "status.name", "tags.item", "Name"]
+VALUES = [None, "a", 1, NOON, NOON.date(), NOON.replace(tzinfo=None), CardStatus.NEW]
+SORTABLE = ["name", "-status", "at", "-size", "day"]
+UNSORTABLE = ["path", "tags", "lines", "-lines.item"]
+
+
+def new_row(rng: random.Random) -> Any:
+    name, items = rng.choice("ab"), rng.choices("abc", k=rng.randrange(3))
+    if rng.random() < 0.5:
+        return Transfer(name, rng.choice([*TransferStatus]), set(items))
+    lines = [Line(item=item) for item in items]
+    kind = rng.choice([Card, GiftCard])
+    return kind(name, rng.choice([*CardStatus]), lines, rng.choice([None, NOON]))
+
+
+def read(value: Any, name: str) -> Any:
+    if isinstance(value, list | set):
+        return [each for element in value for each in elements(read(element, name))]
+    step, _, rest = name.partition(".")
+    return read(getattr(value, step, None), rest) if name else value
+
+
+def loop(rows: dict[int, Any], equal: dict[str, Any], ordered: list[str]) -> list[int]:
+    found = sorted(rows)
+    for name, value in equal.items():
+        found = [key for key in found if value in elements(read(rows[key], name))]
+    for name in reversed(ordered):
+        ranks = {key: rank(read(rows[key], name.lstrip("-"))) for key in found}
+        found.sort(key=ranks.__getitem__, reverse=name.startswith("-"))
+    return found
+
+
+@pytest.mark.slow_variants
+@pytest.mark.parametrize("kind", [Declared, Undeclared])
+def test_a_lookup_gives_the_rows_of_a_loop_or_raises(kind: Any, monkeypatch: Any) -> None:
+    monkeypatch.setattr("consensus.codec.table.row_classes.SAMPLE_ROWS", 1)
+    rng, rows, refusals = random.Random(1), dict[int, Any](), 0
+    machines = [kind(), kind(["name", ("tags", "status"), ("lines.item", "lines.name", "at")])]
+    for _ in range(600):
+        equal = {name: rng.choice(RIGHT[name]) for name in rng.sample([*RIGHT], rng.randrange(3))}
+        ordered = rng.sample(SORTABLE, rng.randrange(3))
+        mistake = rng.choice(["", "", "name", "order", "value"])
+        if mistake == "name":
+            equal[rng.choice(WRONG_NAMES)] = rng.choice(VALUES)
+        elif mistake == "order":
+            ordered.append(rng.choice(UNSORTABLE + WRONG_NAMES))
+        elif mistake == "value":
+            equal[rng.choice([*RIGHT])] = rng.choice(VALUES)
+        key, row = rng.randrange(4), new_row(rng) if rng.random() < 0.6 else None
+        rows[key] = row
+        rows = {key: row for key, row in rows.items() if row is not None}
+        outcomes = [machine.put(key, row, (equal, ordered)) for machine in machines]
+        outcomes += [machine.look(equal, ordered) for machine in machines]
+        found = outcomes[0]
+        assert outcomes == [found] * 4
+        if isinstance(found, str):
+            assert mistake, found
+            refusals += mistake == "value"
+        else:
+            assert mistake in ("", "value") or (kind is Undeclared and not rows)
+            assert found == loop(rows, equal, ordered)
+    assert refusals > 20
+
+
+def test_a_wrong_name_builds_no_index(monkeypatch: pytest.MonkeyPatch) -> None:
+    machine = Undeclared()
+    machine.put(1, Transfer("a", TransferStatus.NEW, set()))
+    monkeypatch.delattr(index, "build_steps")
+    assert "GiftCard | Transfer has no field 'hostname'" in machine.look({"hostname": "a"})
+    assert "path have no order" in machine.look({}, ["path"])
+
+
+def test_the_first_rows_justify_what_the_annotations_lack() -> None:
+    machine, card = Declared(), Card(7, CardStatus.NEW, [])  # type: ignore[arg-type]
+    vars(card)["removed"] = 1
+    machine.put(1, card)
+    assert machine.look({"name": 7, "removed": 1}) == [1]
+
+
+def test_a_row_of_another_class_justifies_a_name_wherever_it_is() -> None:
+    table: Table[int, Any] = Table({n: Paid("a", "b") for n in range(200)})
+    table[1000] = {"other": 1}
+    assert list(table.where(other=1)) == [1000]
+    del table[1000]
+    with pytest.raises(TypeError, match="Paid has no field 'other'"):
+        list(table.where(other=1))
+
+
+def test_dictionaries_are_not_sorted_by_values_without_an_order() -> None:
+    with pytest.raises(TypeError, match="have no order"):
+        list(Table({1: {"path": PurePosixPath("a")}, 2: {}}).order_by("path"))
+    assert list(Table({1: {"year": [1]}, 2: {"year": 1}}).order_by("year")) == [2, 1]
+    with pytest.raises(TypeError, match="reverse is True or False"):
+        Table[int, Any]().order_by("a", "b", reverse=(False, True))  # type: ignore[arg-type]
+
+
+def test_a_declared_index_narrows_a_lookup() -> None:
+    def work(size: int, equal: dict[str, Any]) -> int:
+        machine = Undeclared(["name"])
+        machine.rows.update({n: Card(f"c{n // 5}", CardStatus.NEW, []) for n in range(size)})
+        machine.put(size, None)
+        machine.look(equal)
+        machine.put(0, None)
+        lines: int = lines_of(machine.look, equal)
+        assert built(machine.rows) == {"name"}
+        return lines
+
+    for equal in {"name": "c7", "status": CardStatus.NEW, "size": 0}, {"unknown": 1}:
+        assert work(600, equal) < 1.2 * work(150, equal)
+
+
+def test_lookups_that_filter_many_rows_get_their_index() -> None:
+    table = Table({n: {"a": n % 8, "b": 1} for n in range(1000)}, indexes=["a"])
+    for _ in range(4):
+        assert built(table) == {"a"}
+        assert len(table.where(a=1, b=1)) == 125
+    assert built(table) == {"a", "a b"}
+
+
+PROGRAM = """
+from dataclasses import dataclass
+from consensus import MethodMachine, Table, command, source_label
+
+@dataclass
+class Card:
+    number: int
+
+@dataclass
+class Transfer:
+    iban: str
+
+class Bank(MethodMachine, label=LABEL):
+    def __init__(self):
+        self.payments: Table[int, Card | Transfer] = Table()
+
+    @command
+    def count(self, name):
+        self.payments[1] = Card(1)
+        return len(self.payments.where(**{name: "a"}))
+"""
+
+
+@pytest.fixture
+def bank(tmp_path: Any, monkeypatch: pytest.MonkeyPatch) -> Any:
+    """Return a function that starts the program, and then perhaps removes its source."""
+    monkeypatch.syspath_prepend(tmp_path)
+
+    def start(label: str, has_source: bool) -> Any:
+        path = tmp_path / f"bank_{tmp_path.name}_{has_source}.py"
+        path.write_text(PROGRAM.replace("LABEL", label))
+        importlib.invalidate_caches()
+        module = importlib.import_module(path.stem)
+        machine = module.Bank()
+        if not has_source:
+            path.unlink()
+            linecache.clearcache()
+        adapter: Any = adapter_of(machine)
+        adapter.indexes.attach(is_checked=False)
+        return machine
+
+    return start
+
+
+@pytest.mark.parametrize("has_source", [True, False])
+def test_a_source_label_lets_the_annotation_in_init_count(bank: Any, has_source: bool) -> None:
+    assert bank("source_label(__name__)", has_source).count("iban") == 0
+
+
+@pytest.mark.parametrize("has_source", [True, False])
+def test_with_another_label_the_source_only_causes_a_warning(
+    bank: Any, has_source: bool, caplog: pytest.LogCaptureFixture
+) -> None:
+    with pytest.raises(TypeError, match="Card has no field 'iban'"):
+        bank("'1'", has_source).count("iban")
+    assert ("Repeat the annotation" in caplog.text) == has_source
