@@ -66,8 +66,9 @@ from consensus.machines.state.added_fields import AddedFields
 from consensus.machines.state.attributes import renamed_attributes
 from consensus.machines.state.frames import read_sections
 from consensus.machines.state.progress import with_progress
+from consensus.machines.state.row_sample import RowSample
 from consensus.machines.state.stored_rows import classes_to_decode, replace_groups
-from consensus.runtime.progress import WorkProgress
+from consensus.runtime.progress import LOADING, WorkProgress
 from consensus.runtime.releases import RELEASE_0_3
 from consensus.statemachine import GroupTime, run_steps
 from consensus.storage.program_record import Digests, is_same_program
@@ -91,6 +92,7 @@ class StoredData:
         is_paused: the member stops before some command, so it runs no timer.
         index: the index of the snapshot.
         all_programs: every program that the group has run; empty if some may be unknown.
+        may_sample: nothing uses the checked states, so they need not have all unchanged rows.
     """
 
     snapshot: Iterable[bytes] | None = None
@@ -104,6 +106,7 @@ class StoredData:
     is_paused: bool = False
     index: int = 0
     all_programs: Sequence[Digests] = ()
+    may_sample: bool = False
 
 
 class CompatibilityCheck:
@@ -302,12 +305,15 @@ class CompatibilityCheck:
         self._stored.verify()
         place = self._inspector(name, f"the state of {name}", Impact.FATAL)
         codec = place.values.for_state_of(adapter.machine)
-        count_rows = (self._preview or WorkProgress()).add_rows
+        progress, sample = self._preview or WorkProgress(), RowSample()
         added = AddedFields(classes, described, present, adapter.table.codec)
         chunks = with_progress(chunks, name)
-        chunks = replace_groups(chunks, added.other_classes, added.written_into, count_rows)
+        if is_unchanged and self._stored.may_sample:
+            chunks = sample.of(chunks)
+        chunks = replace_groups(chunks, added.other_classes, added.written_into, progress.add_rows)
         with no_garbage_collection():
             state = run_steps(CountingReader(chunks, codec, self.findings.settle).read())
+        progress.seconds[LOADING] += sample.omitted_s
         place.values.changed_classes |= added.found_classes
         self.findings.states[adapter] = state
         if former and not (adapter.own.dump_state or adapter.own.load_state):

@@ -264,6 +264,7 @@ def _check_directory(
         stored = _with_last_run(_stored_data(machine, history, pause_at), directory)
         if preview is not None:  # at a start, the engine verifies the snapshot that it loads
             stored.verify()
+            stored = attrs.evolve(stored, may_sample=True)  # a directory has no trial
         return _check(machine, directory, MachineRecord(directory), stored, skip_calls, preview)
 
 

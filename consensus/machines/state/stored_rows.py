@@ -22,11 +22,11 @@ ROW_FORMAT_SINCE: Final = RELEASE_0_7
 """All releases from this one on give a row the same text. A release that changes a text, or what
 a text means, must raise it."""
 
-_START: Final = f"{tag_start('rows')}[".encode()
+GROUP_START: Final = f"{tag_start('rows')}[".encode()
 _END: Final = b"]}"
 _GRAPH: Final = tag_start("graph").encode()
 _BETWEEN_PAIRS: Final = b"],["
-_BETWEEN_GROUPS: Final = b"]" + _END + b"," + _START
+BETWEEN_GROUPS: Final = b"]" + _END + b"," + GROUP_START
 _NO_STRUCTURE: Final = bytes(set(range(256)) - set(b'"[]\n'))
 _scan: Final = json.JSONDecoder().scan_once  # type: ignore[attr-defined]
 
@@ -115,10 +115,10 @@ def replace_groups(
             parts.append(next(rest, b""))
             length, has_ended = length + len(parts[-1]), not parts[-1]
         data, wanted = b"".join(parts), 2 * GROUP_CHARACTERS
-        start = data.find(_START)  # not inside a string, in which its quotes would be escaped
+        start = data.find(GROUP_START)  # not inside a string, in which its quotes would be escaped
         if start < 0:
-            end = len(data) if has_ended else len(data) - len(_START)
-        elif group := _find_group(data, start + len(_START)):
+            end = len(data) if has_ended else len(data) - len(GROUP_START)
+        elif group := _find_group(data, start + len(GROUP_START)):
             lines = None if needs_decoding(group.lines) else rewrite(group.lines.decode())
             if lines is not None:
                 kept = KeptGroup(data[start : group.end])
@@ -161,12 +161,12 @@ def _find_group(data: bytes, at: int) -> _Group | None:
     A group is usually followed by another one, and has ``_BETWEEN_PAIRS`` only between its pairs.
     It is then split without parsing it.
     """
-    following = data.find(_START, at)
+    following = data.find(GROUP_START, at)
     if following < 0:
         return _parse_group(data, at)
-    following += len(_START)
-    if data.endswith(_BETWEEN_GROUPS, at, following):
-        last_bracket = following - len(_BETWEEN_GROUPS)
+    following += len(GROUP_START)
+    if data.endswith(BETWEEN_GROUPS, at, following):
+        last_bracket = following - len(BETWEEN_GROUPS)
         lines = data[at + 1 : last_bracket].replace(_BETWEEN_PAIRS, b"\n")
         if _are_whole(lines):
             return _Group(lines, last_bracket + 1 + len(_END))
