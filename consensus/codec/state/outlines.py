@@ -48,7 +48,7 @@ def outline_of(row: Any, codec: ValueCodec) -> Outline | None:
     mutable: dict[int, Any] = {}
     pending = [row]
     for value in pending:  # grows with the objects inside
-        kind = type(value)
+        kind: type = type(value)
         shape.append(kind)
         if kind in _LEAVES:
             leaves.append(value)

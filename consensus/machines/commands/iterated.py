@@ -40,6 +40,8 @@ _ENDS: Final = frozenset(
     | {"JUMP_FORWARD", "JUMP_BACKWARD", "JUMP_BACKWARD_NO_INTERRUPT"}
 )
 """The next instruction does not follow these."""
+_COMPREHENSION: Final = ("LOAD_FAST_AND_CLEAR", "SWAP", "BUILD_", "SWAP", "GET_ITER")
+"""In newer versions of Python, this follows the iterable of a comprehension with one variable."""
 _TRUTH_TESTS: Final = frozenset(
     {"TO_BOOL", "UNARY_NOT"}
     | {f"POP_JUMP_{way}IF_{value}" for way in ("", "FORWARD_") for value in ("TRUE", "FALSE")}
@@ -126,7 +128,7 @@ def _uses_of(function: FunctionType, name: str) -> _Uses | None:
         if callee == "len" or after[0].opname in _TRUTH_TESTS:
             continue
         is_of_mapping = _iterates_view(after)
-        iterates = callee == "enumerate" or is_of_mapping or after[0].opname == "GET_ITER"
+        iterates = callee == "enumerate" or is_of_mapping or _iterates(after)
         if not iterates or _can_repeat(code, step.offset):
             return None
         loops += 1
@@ -163,7 +165,14 @@ def _iterates_view(after: Sequence[dis.Instruction]) -> bool:
     if after[0].opname not in ("LOAD_METHOD", "LOAD_ATTR"):
         return False
     is_called = after[1].opname == "CALL" and after[1].arg == 0
-    return after[0].argval in ("items", "values") and is_called and after[2].opname == "GET_ITER"
+    return after[0].argval in ("items", "values") and is_called and _iterates(after[2:])
+
+
+def _iterates(after: Sequence[dis.Instruction]) -> bool:
+    """Return whether instructions begin a loop over the top of the stack."""
+    names = [step.opname for step in after[: len(_COMPREHENSION)]]
+    is_comprehension = all(map(str.startswith, names, _COMPREHENSION)) and after[1].arg == 2
+    return names[0] == "GET_ITER" or is_comprehension
 
 
 def _can_repeat(code: CodeType, offset: int) -> bool:

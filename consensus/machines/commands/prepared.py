@@ -14,6 +14,7 @@ import attrs
 
 from consensus.machines.outcomes.large import is_large, thread_steps
 from consensus.machines.running import RunningCommand, running_command
+from consensus.machines.state.attribute_state import AttributeState
 from consensus.machines.state.attributes import (
     StateCopy,
     attributes_of,
@@ -47,6 +48,8 @@ def needs_thread(machine: Any) -> bool:
     The answer may differ between members, so it must decide only where a command runs.
     """
     adapter = machine._raftyard_adapter
+    if type(adapter.state) is not AttributeState:  # it may end expired items before each command
+        return False
     if not adapter.has_json_state or adapter.own.dump_state or adapter.own.load_state:
         return False
     # A query may add a key to a defaultdict while the other thread copies it.

@@ -20,11 +20,13 @@ from consensus import (
     query,
     with_options,
 )
+from consensus.codec.pieces import LARGE_OBJECTS
 from consensus.codec.state import idle_rows
 from consensus.codec.table.mapping import open_row_count
 from consensus.machines.adapter import adapter_of
 from consensus.machines.commands import prepared
 from consensus.types import Entry
+from statemachines.lock import Locks
 from tests.consensus.codec.tables import apply, saved
 from tests.waiting import wait_until_sync
 
@@ -186,6 +188,13 @@ def test_closing_idle_rows_changes_no_result(change, closes_rows, monkeypatch):
     found, open_rows = migrated(change)
     assert found == expected
     assert open_rows <= 2 * OPENED_MAX or not closes_rows
+
+
+def test_only_a_large_state_of_plain_attributes_is_migrated_in_a_thread():
+    for machine, needs_thread in [(counters(1)(), True), (Locks(), False)]:
+        assert not prepared.needs_thread(machine)
+        machine.numbers = list(range(LARGE_OBJECTS + 1))
+        assert prepared.needs_thread(machine) is needs_thread
 
 
 MAY_END = threading.Event()
