@@ -192,7 +192,7 @@ def first_state(directory):
 )
 def test_restarts_neither_erase_the_history_nor_let_it_grow(member, tmp_path, kept, snapshots):
     for count in (20, 20, 20, 1, 1, 1):
-        replica, diary = member(Diary(), snapshot_entries=30, history_snapshots=kept)
+        replica, diary = member(Diary(), snapshot_entries=22, history_snapshots=kept)
         with replica:
             for _ in range(count):
                 diary.write("x" * 30_000)
