@@ -15,6 +15,7 @@ from typing import Any, Final
 import attrs
 
 from consensus.codec import ClassTable, InvalidValue, Level, ValueCodec
+from consensus.codec.corrections import release_of_values
 from consensus.codec.state.sharing import is_mutable
 from consensus.errors import InvalidCommand
 from consensus.machines.calls.contradictions import AnnotatedArguments
@@ -25,7 +26,9 @@ from consensus.runtime.annotations import (
     complete_hints_of,
     members_of,
     signature_of,
+    uncovered_hints_of,
 )
+from consensus.runtime.releases import RELEASE_0_8
 
 BODY: Final = "_raftyard_body"
 """Attribute of a decorated method that holds itself and the undecorated function."""
@@ -69,6 +72,11 @@ class Method:
     signature: inspect.Signature
     types: Mapping[str, tuple[type, ...]]
     """Types that are checked, by argument."""
+    hidden_types: Mapping[str, tuple[type, ...]]
+    """Further types, which a member of the class hides from Python, as a method ``list`` does.
+
+    Release 0.7 has not checked them, so a log or a pending timer can contradict them.
+    """
     annotated: AnnotatedArguments = attrs.field(eq=False)
     """For the warning about other types."""
     required: frozenset[str]
@@ -104,8 +112,8 @@ class Method:
                     f"{machine}.{name}: renamed_arguments maps former names to present ones, and "
                     f"{{{former!r}: {current!r}}} does not"
                 )
-        hints = complete_hints_of(function)
-        json_types = {each: _json_types(hints.get(each)) for each in signature.parameters}
+        types = _checked_types(signature, complete_hints_of(function))
+        all_types = _checked_types(signature, uncovered_hints_of(function))
         parameters = list(signature.parameters.values())[1:]
         parts = (each.partition(".") for each in _dropped_names(owner))
         dropped = [
@@ -116,7 +124,8 @@ class Method:
             mark,
             function,
             signature,
-            types={each: kinds for each, kinds in json_types.items() if kinds != _ANY_TYPE},
+            types=types,
+            hidden_types={each: kinds for each, kinds in all_types.items() if each not in types},
             annotated=AnnotatedArguments(function, mark.former_arguments),
             required=frozenset(
                 each.name
@@ -154,7 +163,7 @@ class Method:
         raise InvalidCommand("arguments are logged by name: *args and / are not supported")
 
     def current_arguments(
-        self, arguments: dict[str, Any], unchecked: Collection[str] = ()
+        self, arguments: dict[str, Any], unchecked: Collection[str] = (), *, is_logged: bool = False
     ) -> dict[str, Any]:
         """Return the arguments of a call by their current names.
 
@@ -176,8 +185,11 @@ class Method:
                 self.signature.bind(None, **arguments)
             except TypeError as error:
                 raise InvalidCommand(str(error)) from None
+        types = self.types
+        if self.hidden_types and not is_logged and release_of_values() >= RELEASE_0_8:
+            types = {**types, **self.hidden_types}
         for name, value in arguments.items():
-            expected = self.types.get(name)
+            expected = types.get(name)
             if expected is None or type(value) in expected or name in unchecked:
                 continue
             if type(value) is bool or not isinstance(value, expected):
@@ -349,12 +361,20 @@ class MethodTable:
                 }
             if call.defaults:
                 arguments = method.with_defaults(arguments, call.defaults)
-            arguments = method.current_arguments(arguments, call.defaults or ())
+            defaults = call.defaults or ()
+            arguments = method.current_arguments(arguments, defaults, is_logged=call.checked)
         except InvalidCommand as error:
             raise InvalidCommand(f"{self._machine}.{method.name}: {error}") from None
         if kind is not None and method.mark.kind != kind:
             raise InvalidCommand(f"{call.method!r} is a {method.mark.kind}, not a {kind}")
         return method, arguments
+
+
+def _checked_types(
+    signature: inspect.Signature, hints: Mapping[str, Any]
+) -> dict[str, tuple[type, ...]]:
+    types = {name: _json_types(hints.get(name)) for name in signature.parameters}
+    return {name: kinds for name, kinds in types.items() if kinds != _ANY_TYPE}
 
 
 def _json_types(annotation: Any) -> tuple[type, ...]:
