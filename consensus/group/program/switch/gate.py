@@ -297,11 +297,6 @@ class ProgramGate(Service):
             self._save_error = error
             self._update()
 
-    @property
-    def trial_omission(self) -> str:
-        """See ``Trials.omission``."""
-        return self.trials.omission
-
     def note_time(self) -> None:
         """Date a switch that was open in a snapshot, once the member has that snapshot's time."""
         applier = self._parts.applier
