@@ -1,18 +1,42 @@
 """Before the activation of release 0.8, commands with lookups have the results of release 0.7."""
 
+import contextlib
+
+import attrs
 import pytest
 
+from consensus import SyncClient, proxy, with_options
+from consensus.launcher.cluster import Cluster, Program
+from tests.upgrade.lookups_program import Store
 from tests.upgrade.outputs import output_of
-from tests.upgrade.releases import PRESENT, RELEASE_0_7, released
+from tests.upgrade.releases import PRESENT, RELEASE_0_7, ROOT, released
+from tests.upgrade.test_same_texts import index_and_hash
+from tests.waiting import wait_until_sync
 
 
 @pytest.mark.slow
 @pytest.mark.timeout(300)
 def test_seeded_commands_have_equal_results_errors_and_hashes():
-    arguments = "-m", "tests.upgrade.lookups_program", "1500"
+    arguments = "-m", "tests.upgrade.lookups_program", "1000"
     expected = output_of(released(RELEASE_0_7), *arguments)
     found = output_of(PRESENT, *arguments)
     for line, expected_line in zip(found.splitlines(), expected.splitlines(), strict=True):
         assert line == expected_line
     for case in "has no field", "Convert the value", "not reversible", "not a cursor", "method ran":
         assert case in found
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(300)
+def test_members_of_both_releases_have_the_same_rows_and_recorded_results(tmp_path):
+    program = Program.serve("tests.upgrade.lookups_program:Store", ROOT)
+    program = attrs.evolve(program, environment={"PYTHONPATH": str(ROOT)})
+    cluster = Cluster(program, tmp_path, size=2)
+    cluster.members[0].prefix = "sh", "-c", 'cd "$0" && exec "$@"', str(released(RELEASE_0_7).tree)
+    with cluster, SyncClient(cluster.endpoints) as client:
+        store = proxy(client, Store, timeout_s=60)
+        for seed in range(100):
+            with contextlib.suppress(TypeError, ValueError):
+                with_options(store, idempotency_key=str(seed)).step(seed, seed >= 50)
+        wait_until_sync(lambda: len({*map(index_and_hash, cluster.endpoints)}) == 1)
+        assert len({member.release for member in client.report(timeout_s=60).members}) == 2

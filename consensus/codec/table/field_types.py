@@ -6,6 +6,7 @@ no class, such as ``Any``, makes the place *open*: it can have each name and eac
 
 from __future__ import annotations
 
+import dis
 import enum
 import functools
 import inspect
@@ -14,7 +15,7 @@ from collections.abc import Collection, Iterable, Iterator
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
-from types import NoneType
+from types import CodeType, NoneType
 from typing import Any, Final, NamedTuple
 from uuid import UUID
 
@@ -36,7 +37,8 @@ ANY_DATETIME: Final = "a datetime"
 _PATHS_MAX: Final = 1024
 _NESTING_MAX: Final = 8
 """Ends the search in an alias that contains itself."""
-_CONSTRUCTORS: Final = ("__new__", "__init__", "__post_init__", "__attrs_post_init__")
+_CONSTRUCTORS: Final = {"__new__", "__init__", "__post_init__", "__attrs_post_init__"}
+_INDIRECT_ASSIGNMENTS: Final = frozenset({"__setattr__", "setattr", "__dict__", "vars"})
 _KINDS: Final[dict[type, Kind]] = {
     **dict.fromkeys([bool, int, float, Decimal], Rank.NUMBER),
     **dict.fromkeys([IPv4Address, IPv6Address], Rank.ADDRESS),
@@ -172,21 +174,27 @@ def _hint_of_field(kind: Any, name: str) -> Any:
     is_computed = hasattr(inspect.getattr_static(kind, name, None), "__get__")
     if is_standard(kind) or access is Access.NEVER or (access is Access.OWN and is_computed):
         return None
+    if name in getattr(kind, "__renamed_fields__", ()):
+        return None
     if has_declarations(kind) or issubclass(kind, enum.Enum):
-        return Any if not is_model and name in _names_in_constructors(kind) else None
+        return Any if not is_model and name in _assigned_names(kind) else None
     return hints_of(kind).get(name, Any)  # an ordinary object can have any attribute
 
 
-def _names_in_constructors(kind: type) -> set[Any]:
-    """Return the names of the attributes that the program's constructors of a class may assign."""
-    names: set[Any] = set()
+def _assigned_names(kind: type) -> Iterator[str]:
+    """Yield the names of the attributes that the constructors of a class may assign."""
     for base in kind.__mro__:
-        for constructor in () if is_standard(base) else _CONSTRUCTORS:
-            code = getattr(inspect.unwrap(vars(base).get(constructor)), "__code__", None)  # type: ignore[arg-type]
-            is_generated = code is None or code.co_filename.startswith(("<string", "<attrs"))
-            if code and not is_generated:
-                names.update(code.co_names, code.co_consts)
-    return names
+        for name in () if is_standard(base) else vars(base).keys() & _CONSTRUCTORS:
+            if code := getattr(inspect.unwrap(vars(base)[name]), "__code__", None):
+                yield from _assigned_in(code)
+
+
+def _assigned_in(code: CodeType) -> Iterator[str]:
+    # Other names in the code would depend on whether this Python inlines comprehensions.
+    instructions = dis.get_instructions(code)
+    yield from (each.argval for each in instructions if each.opname == "STORE_ATTR")
+    if not _INDIRECT_ASSIGNMENTS.isdisjoint(code.co_names):
+        yield from (each for each in code.co_consts if type(each) is str)
 
 
 def _kind_of(kind: type) -> Kind | None:

@@ -43,7 +43,7 @@ class Card:
     network: IPv4Network = field(default=IPv4Network("10.0.0.0/8"))
 
     def __post_init__(self) -> None:
-        self.size = len(self.lines)
+        self.size = len([line.item for line in self.lines])
 
 
 @dataclass
@@ -190,6 +190,40 @@ def test_a_row_of_another_class_justifies_a_name_wherever_it_is() -> None:
     del table[1000]
     with pytest.raises(TypeError, match="Paid has no field 'other'"):
         list(table.where(other=1))
+
+
+def test_an_ordinary_class_lacks_its_former_names_and_its_properties() -> None:
+    class Note:
+        __renamed_fields__ = {"body": "text"}  # noqa: RUF012
+        size = property(len)
+
+    assert list(Table({1: Note()}).where(text=None)) == [1]
+    for name in "body", "size":
+        with pytest.raises(TypeError, match="Note has no field"):
+            list(Table({1: Note()}).where(**{name: 1}))
+
+
+def test_an_import_with_a_lookup_in_lists_takes_linear_work() -> None:
+    def add(count: int) -> None:
+        table: Table[int, Card] = Table()
+        for number in range(count):
+            assert not table.where(lines__item=str(number))
+            table[number] = Card("a", CardStatus.NEW, [Line(item=str(number))])
+
+    assert lines_of(add, 200) < 5 * lines_of(add, 50)
+
+
+def test_a_lookup_follows_a_list_that_changes_in_place() -> None:
+    table = Table({1: Card("a", CardStatus.NEW, [])})
+    lines = table[1].lines
+    assert not table.where(lines__item="a")
+    lines.append(line := Line(item="a"))
+    assert table.where(lines__item="a")
+    del lines
+    for _ in range(500):  # the table stops examining what only it refers to
+        assert table.count_by("lines.item") == {"a": 1}
+    line.item = "b"
+    assert table.count_by("lines.item") == {"b": 1}
 
 
 def test_dictionaries_are_not_sorted_by_values_without_an_order() -> None:
