@@ -25,7 +25,7 @@ _KEY_ENCIPHERMENT: Final = 0x20
 _KEY_AGREEMENT: Final = 0x08
 
 
-class Purpose(NamedTuple):
+class CertificatePurpose(NamedTuple):
     """What OpenSSL demands of each extension that a certificate has.
 
     Attributes:
@@ -39,13 +39,13 @@ class Purpose(NamedTuple):
     netscape_type: int
 
 
-CLIENT: Final = Purpose(
+CLIENT: Final = CertificatePurpose(
     name="client",
     identifier=bytes.fromhex("2b06010505070302"),
     key_usages=_DIGITAL_SIGNATURE | _KEY_AGREEMENT,
     netscape_type=0x80,
 )
-SERVER: Final = Purpose(
+SERVER: Final = CertificatePurpose(
     name="server",
     identifier=bytes.fromhex("2b06010505070301"),
     key_usages=_DIGITAL_SIGNATURE | _KEY_ENCIPHERMENT | _KEY_AGREEMENT,
@@ -53,7 +53,7 @@ SERVER: Final = Purpose(
 )
 
 
-def missing_usages(chain: Sequence[bytes], purpose: Purpose) -> str:
+def missing_usages(chain: Sequence[bytes], purpose: CertificatePurpose) -> str:
     """Return the usages that the chain lacks for a purpose."""
     with contextlib.suppress(ValueError):
         own, *issuers = map(fields_of, chain)
@@ -61,7 +61,9 @@ def missing_usages(chain: Sequence[bytes], purpose: Purpose) -> str:
     return ""
 
 
-def _missing_usages(own: Fields, issuers: Sequence[Fields], purpose: Purpose) -> Iterator[str]:
+def _missing_usages(
+    own: Fields, issuers: Sequence[Fields], purpose: CertificatePurpose
+) -> Iterator[str]:
     if _lacks_extended_usage(own, purpose):
         yield f"its extended key usage must include {purpose.name}Auth"
     if _lacks_bits(own, _KEY_USAGE, purpose.key_usages):
@@ -72,7 +74,7 @@ def _missing_usages(own: Fields, issuers: Sequence[Fields], purpose: Purpose) ->
         yield f"the extended key usage of its authority must include {purpose.name}Auth"
 
 
-def _lacks_extended_usage(certificate: Fields, purpose: Purpose) -> bool:
+def _lacks_extended_usage(certificate: Fields, purpose: CertificatePurpose) -> bool:
     usages = certificate.extension(_EXTENDED_KEY_USAGE)
     if usages is None:
         return False
