@@ -128,7 +128,7 @@ def _result_of(findings: Findings, seconds: Mapping[str, float]) -> CheckResult:
 def describe_durations(seconds: Mapping[str, float], *, is_switch: bool) -> str:
     """Return the durations of a check's steps, and the wait on members that are as fast."""
     load_s, migrate_s = seconds[LOADING], seconds.get(MIGRATING)
-    took = f"loading the data took {load_s:.1f} s"
+    took = f"loading the data takes {load_s:.1f} s"
     if migrate_s is not None:
         took += f", and migrating it {migrate_s:.1f} s"
     if is_switch:

@@ -95,7 +95,7 @@ def test_a_terminal_shows_the_rows_of_a_migration(member, release, tmp_path):
             (tmp_path / "seen").touch()
         output = read_all(terminal)
     assert process.returncode == 0, output
-    assert re.search(r"time: loading the data took [\d.]+ s, and migrating it", output)
+    assert re.search(r"time: loading the data takes [\d.]+ s, and migrating it", output)
 
 
 @pytest.mark.parametrize("is_terminal", [True, False])
