@@ -26,7 +26,7 @@ from consensus.group.program.pending_calls import PENDING_TIMERS, PendingCallWat
 from consensus.hosting.backups import BackupSchedule
 from consensus.hosting.leader import POLL_S, LeaderService, transfer_before_stop
 from consensus.hosting.program.compatibility import check_backup, check_start
-from consensus.hosting.program.trial import Trials, check_trial_timeout
+from consensus.hosting.program.trial import TrialRunner, check_trial_timeout
 from consensus.hosting.reports import membership
 from consensus.hosting.reports.reporter import Reporter
 from consensus.hosting.start.accepted_secret import AcceptedSecret
@@ -355,7 +355,7 @@ class Runner:
                 await self._provider.started(node, self._node_tasks)
                 self._node_tasks.start("timers", partial(propose_due_commands, node))
                 if data is not None:
-                    trials = Trials(node, data, gate, node.group.router, self._trial_timeout_s)
+                    trials = TrialRunner(node, data, gate, node.group.router, self._trial_timeout_s)
                     self._node_tasks.start("trials", trials.run)
                 self._node_tasks.start("report", self.reporter.run)
                 if (backups := self.backups) is not None:

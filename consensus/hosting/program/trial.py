@@ -68,7 +68,7 @@ def check_trial_timeout(timeout_s: float) -> None:
         )
 
 
-class Trials:
+class TrialRunner:
     """The trials of a member. A ``timeout_s`` of 0 omits them.
 
     Args:
