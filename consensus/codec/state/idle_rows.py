@@ -27,8 +27,10 @@ from consensus.codec.table.rowtree import Order
 from consensus.codec.values import ValueCodec
 from consensus.runtime.releases import RELEASE_0_4
 
+FIRST_OPENED_MAX: Final = 10_000
+"""Closing rows early costs time, so a migration with fewer rows keeps them open."""
 OPENED_MAX: Final = 1000
-"""After a migration has opened so many rows, the idle rows are closed."""
+"""After that, the idle rows are closed whenever the migration has opened so many further rows."""
 SHAPES_MAX: Final = 4096
 SHAPE_LENGTH_MAX: Final = 300
 
@@ -43,7 +45,7 @@ class IdleRows:
     def __init__(self, running: TableUser) -> None:
         self._running = running
         self._codec: ValueCodec = running.row_codec()
-        self._until_sweep = OPENED_MAX
+        self._until_sweep = FIRST_OPENED_MAX
         self._exact_shapes: set[tuple[Any, ...]] = set()
         self.closed = 0
 

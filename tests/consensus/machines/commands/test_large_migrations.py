@@ -184,6 +184,7 @@ def nest_tables(orders):
 def test_closing_idle_rows_changes_no_result(change, closes_rows, monkeypatch):
     expected, _ = migrated(change)
     assert expected[0] is (change is not fail_late)
+    monkeypatch.setattr(idle_rows, "FIRST_OPENED_MAX", OPENED_MAX)
     monkeypatch.setattr(idle_rows, "OPENED_MAX", OPENED_MAX)
     found, open_rows = migrated(change)
     assert found == expected
