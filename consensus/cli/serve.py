@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import gc
 import ssl
 from pathlib import Path
@@ -247,5 +248,7 @@ def serve(machine: str, data_dir: Path | None, **options: Any) -> None:
     open_standard_streams()
     server_log = ServerLog(flags["log-level"], flags["log-format"])
     descriptors.raise_fd_limit()
-    if reason := run_server(run()):
+    with contextlib.closing(server_log):
+        reason = run_server(run())
+    if reason:
         fail(f"stopped: {reason}")

@@ -73,7 +73,7 @@ def has_own_handler(record: logging.LogRecord) -> bool:
 
 
 class ServerLog:
-    """Writes the events of this process to standard output, from its creation on.
+    """Writes the events of this process to standard output, from its creation until ``close``.
 
     Args:
         level: one of ``LEVELS``.
@@ -100,10 +100,17 @@ class ServerLog:
             *_processors(sys.stderr, is_json=is_json),
         ]
         self._handler = _DefaultHandler(structlog.stdlib.ProcessorFormatter(processors=for_records))
+        self._changes = contextlib.ExitStack()
+        self._changes.callback(setattr, logs.Logger, "server", logs.Logger.server)
         logs.Logger.server = self
 
+    def close(self) -> None:
+        """Undo the server's own settings, because a test can run it in a process that continues."""
+        self._changes.close()
+
     def write(self, method: str, event: str, fields: Mapping[str, Any]) -> None:
-        getattr(self._events, method)(event, **logs.with_free_names(fields, _LINE_NAMES))
+        with contextlib.suppress(Exception):  # the program's handlers must still get the event
+            getattr(self._events, method)(event, **logs.with_free_names(fields, _LINE_NAMES))
 
     @contextlib.contextmanager
     def loading_program(self) -> Iterator[None]:
@@ -111,6 +118,9 @@ class ServerLog:
         import structlog
 
         root = logging.getLogger()
+        self._changes.callback(_restore_level, root.level)
+        self._changes.callback(setattr, logging, "lastResort", logging.lastResort)
+        self._changes.callback(root.removeHandler, self._handler)
         root.setLevel(_DefaultLevel(self.level))
         logging.lastResort = self._handler
         with _without_implicit_handler():
@@ -121,6 +131,13 @@ class ServerLog:
         if logs.configured_structlog() is None:
             structlog.configure(**self._configuration, logger_factory=self._logger_factory)
             logs.note_structlog_defaults(structlog)
+            self._changes.callback(logs.note_structlog_defaults, structlog)
+            self._changes.callback(structlog.reset_defaults)
+
+
+def _restore_level(level: int) -> None:
+    if type(logging.getLogger().level) is _DefaultLevel:
+        logging.getLogger().setLevel(level)
 
 
 @contextlib.contextmanager

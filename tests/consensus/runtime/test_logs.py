@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import gc
 import json
 import logging
@@ -17,6 +18,7 @@ import uvloop
 from structlog.testing import capture_logs
 
 from consensus.runtime.logs import get_logger, log_loop_error, without_message
+from consensus.runtime.serverlog import ServerLog
 from tests.counting import lines_of
 from tests.waiting import wait_until
 
@@ -117,6 +119,18 @@ def test_a_server_keeps_the_message_and_the_default_level_of_a_program() -> None
         f"{server} logging.basicConfig(); logging.getLogger('consensus').setLevel('INFO')"
     )
     assert "a detail" in error
+
+
+def test_a_server_that_has_ended_leaves_no_settings(caplog) -> None:
+    before = [*logging.root.handlers], logging.root.level, logging.lastResort
+    with contextlib.closing(ServerLog()) as server, server.loading_program():
+        pass
+    assert (logging.root.handlers, logging.root.level, logging.lastResort) == before
+    with caplog.at_level(logging.INFO):
+        with capture_logs():
+            log.info("captured")
+        log.info("a detail")
+    assert caplog.messages == ["a detail"]
 
 
 def test_a_filtered_call_is_cheap() -> None:
