@@ -26,7 +26,7 @@ from consensus.group.program.switch.rules import (
     SwitchStep,
     Trial,
 )
-from consensus.group.program.switch.trials import Trials
+from consensus.group.program.switch.trials import LastTrial
 from consensus.group.program.versions.activation import HEADER_KIND
 from consensus.group.reports.table import ReportTable
 from consensus.group.service import Service
@@ -140,7 +140,7 @@ class ProgramGate(Service):
         """The state in the snapshot that was loaded last."""
         self.migrate_index = 0
         """The index of the last Migrate or Adopt since that snapshot, or 0."""
-        self.trials = Trials(self._update)
+        self.trials = LastTrial(self._update)
         self.way_back: Callable[[], WayBack] = WayBack
         """``KeptBackup`` assigns it, and calls ``publish`` when the result changes."""
         self.stall: Problem | None = None

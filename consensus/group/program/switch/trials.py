@@ -7,7 +7,7 @@ from collections.abc import Callable
 from consensus.group.program.switch.rules import SwitchState, Trial
 
 
-class Trials:
+class LastTrial:
     """The outcome of a member's last trial. ``on_change`` is called after each outcome."""
 
     def __init__(self, on_change: Callable[[], None]) -> None:
