@@ -18,7 +18,6 @@ from consensus.codec.errors import (
 from consensus.codec.interface import Codec
 from consensus.codec.kinds import models, records, registry
 from consensus.codec.kinds.conversions import (
-    CONVERSIONS,
     FACTORIES,
     FIRST_FACTORIES,
     SINCE_BY_TAG,
@@ -34,7 +33,7 @@ def split(codec: Codec, value: Any) -> tuple[str, Any]:
     """Return the tag and the content of a value that JSON does not have."""
     kind = codec.stored_type(type(value))
     tag, content = _split(codec, value, kind)
-    if kind not in CONVERSIONS:
+    if not registry.is_converted(kind):
         if codec.classes.indirect:
             check_known_to_all(codec, kind)
         _try_reading(codec, value, tag, content)

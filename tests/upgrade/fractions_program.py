@@ -1,8 +1,10 @@
 """A program with fractions, which release 0.8 has learned. It runs with each release from 0.7 on.
 
-With the variable ``REGISTER`` it registers the class itself. Its arguments are one of:
+With the variable ``REGISTER`` it registers the class itself, with functions unless the value is
+``copy``. Its arguments are one of:
 
 - ``apply MINOR``: print what some commands do in a group whose active release is 0.MINOR;
+- ``constants``: print the snapshots of a machine with fractions in class attributes;
 - ``read FILE``: print the state in a snapshot;
 - ``serve DIRECTORY OWN MEMBERS...``: run a member, and print the value of each line of input.
 """
@@ -19,7 +21,9 @@ from consensus import MethodMachine, Replica, Table, command, context, query, re
 from consensus.machines.calls.encoding import Call
 from consensus.types import Entry
 
-if os.environ.get("REGISTER"):
+if os.environ.get("REGISTER") == "copy":
+    register_type(Fraction)
+elif os.environ.get("REGISTER"):
     register_type(Fraction, str, Fraction)
 
 
@@ -69,6 +73,26 @@ class Shares(MethodMachine, atomic=True):
     @query
     def shares(self):
         return [row.share for row in self.rows.values() if type(row) is Stake]
+
+
+class Rates(MethodMachine):
+    USUAL = Fraction(1, 3)
+    TIERS = [Fraction(1, 2)]  # noqa: RUF012
+
+    def __init__(self):
+        self.resets = 0
+
+    @command
+    def reset(self) -> None:
+        self.resets += 1
+        self.TIERS[0] = Fraction(1, 2)
+
+
+def constants():
+    rates = Rates()
+    print(rates.state_hash().hex(), b"".join(rates.snapshot().chunks()))
+    rates.apply(Entry(1, 1, 0, Rates.encode("reset")))
+    print(rates.state_hash().hex(), b"".join(rates.snapshot().chunks()))
 
 
 def apply(minor):

@@ -45,6 +45,12 @@ def test_a_registration_has_the_same_effect_in_all_releases():
     assert run(PRESENT, "apply", "8", register="yes") == before
 
 
+@pytest.mark.parametrize("register", ["yes", "copy"])
+def test_registered_values_in_class_attributes_have_the_same_hash_in_all_releases(register):
+    before = run(released(RELEASE_0_7), "constants", register=register)
+    assert run(PRESENT, "constants", register=register) == before
+
+
 @pytest.mark.parametrize(
     ("name", "register", "digest"),
     [

@@ -187,6 +187,8 @@ CONVERSIONS: Final[dict[type, Conversion]] = {
         lambda value: [value.numerator, value.denominator], _fraction_of, since=RELEASE_0_8
     ),
 }
+FIXED_TYPES: Final = frozenset(kind for kind, each in CONVERSIONS.items() if not each.since)
+"""The types with a conversion that no program can register."""
 SINCE_BY_TAG: Final[dict[str, Release]] = {
     kind.__name__: each.since for kind, each in CONVERSIONS.items() if each.since
 }

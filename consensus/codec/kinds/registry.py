@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable
 from typing import Any, Final, TypeVar
 
-from consensus.codec.kinds.conversions import CONVERSIONS
+from consensus.codec.kinds.conversions import CONVERSIONS, FIXED_TYPES
 from consensus.codec.kinds.forms import Form, object_form, record_form
 from consensus.codec.kinds.models import is_struct
 from consensus.codec.kinds.records import is_value_class, layout_of
@@ -19,6 +19,15 @@ BY_TYPE: Final[dict[type, Form]] = {}
 BY_NAME: Final[dict[str, type]] = {}
 HISTORY: Final[list[str]] = []
 """The name in each registration, also in a repeated one. Caches of forms watch its length."""
+
+
+def is_converted(kind: type) -> bool:
+    """Return whether a class is stored by its entry in ``CONVERSIONS``.
+
+    A registered class is not. It must also be copied and compared as in the releases without that
+    entry, because copies and comparisons decide which class attributes are hashed.
+    """
+    return kind in CONVERSIONS and kind not in BY_TYPE
 
 
 def _checked(kind: type, name: str, encode: Any, decode: Any) -> Callable[[Any], Any]:
@@ -75,8 +84,7 @@ def register_type(
     if not isinstance(kind, type):
         raise TypeError(f"register_type expects a class, not a {type(kind).__name__}")
     name = name or kind.__name__
-    has_fixed_conversion = kind in CONVERSIONS and CONVERSIONS[kind].since is None
-    if has_fixed_conversion or kind in (bool, float, str, list, type(None), Table):
+    if kind in FIXED_TYPES or kind in (bool, float, str, list, type(None), Table):
         raise TypeError(f"{kind.__name__} is supported without registration")
     if not re.fullmatch(r"[\w.\[\]-]+", name):
         raise TypeError(f"the name {name!r} must consist of letters, digits, '_', '-' and '.'")

@@ -16,8 +16,9 @@ from functools import lru_cache, partial
 from typing import Any, Final
 
 from consensus.codec.kinds import records
-from consensus.codec.kinds.conversions import CONVERSIONS, FIRST_CONVERSIONS
+from consensus.codec.kinds.conversions import FIRST_CONVERSIONS, FIXED_TYPES
 from consensus.codec.kinds.levels import Level
+from consensus.codec.kinds.registry import is_converted
 from consensus.codec.plain import SCALARS
 from consensus.codec.state.children import (
     CONTAINERS,
@@ -33,7 +34,7 @@ CLASSLESS_CODEC: Final = ValueCodec(level=Level.TAGGED_2)
 """Knows the types that are copied and compared here. Ordinary objects are left to the caller."""
 _COMPARING_CODEC: Final = ValueCodec(level=Level.TAGGED_2, canonical=True)
 
-_CONSTANTS: Final = SCALARS | CONVERSIONS.keys() - CONTAINERS - {bytearray}
+_CONSTANTS: Final = SCALARS | FIXED_TYPES - CONTAINERS - {bytearray}
 _are_constants: Final = _CONSTANTS.issuperset
 _MARSHALLED: Final = SCALARS | {bytes, tuple, list, dict, *SETS}
 _MARSHAL_VERSION: Final = 2
@@ -42,7 +43,8 @@ _MARSHAL_VERSION: Final = 2
 
 def is_constant(kind: type) -> bool:
     """Return whether instances of a supported type contain nothing that can change."""
-    return kind in _CONSTANTS or issubclass(kind, enum.Enum)
+    is_added = kind not in FIXED_TYPES and is_converted(kind)
+    return kind in _CONSTANTS or is_added or issubclass(kind, enum.Enum)
 
 
 def frozen_copy(items: Any, types: Set[type], codec: ValueCodec) -> Callable[[], Any] | None:
@@ -188,7 +190,7 @@ def is_same(first: Any, second: Any) -> bool:
                 return False
             continue
         if kind in SETS or not has_children(kind, CLASSLESS_CODEC):
-            if not (kind in SCALARS or kind in CONVERSIONS) or first != second:
+            if not (kind in SCALARS or is_converted(kind)) or first != second:
                 return False
             continue
         groups = Siblings(kind, [first], []), Siblings(kind, [second], [])

@@ -11,7 +11,6 @@ from typing import Any, Final
 from consensus.codec.errors import ITEM
 from consensus.codec.interface import Codec
 from consensus.codec.kinds import models, records, registry
-from consensus.codec.kinds.conversions import CONVERSIONS
 from consensus.codec.plain import SCALARS
 from consensus.codec.references import References
 from consensus.codec.table.mapping import Table
@@ -86,7 +85,7 @@ class Writers:
         if form.is_record:
             return record_writer(kind) if records.is_plain(kind) else write_tagged
         is_registered = form.family == "type" and not models.generic_origin(kind)
-        if is_registered or (kind in CONVERSIONS and codec.step_into(kind) == ITEM):
+        if is_registered or (registry.is_converted(kind) and codec.step_into(kind) == ITEM):
             return standard.conversion_writer(kind, form)
         if form.family == "class" and not issubclass(kind, enum.Flag):
             return standard.enum_writer(kind)
