@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
 from consensus.codec import ClassTable, InvalidValue, Table, ValueCodec
+from consensus.codec.kinds.conversions import SINCE_BY_TAG
 from consensus.codec.kinds.models import PRIVATE
 from consensus.codec.kinds.records import UNSET
 from consensus.codec.reading.decoding import CLASS_FAMILIES
@@ -197,6 +198,12 @@ class Inspector(ValueCodec):
 
     def _undecodable(self, family: str, name: str, content: Any, error: InvalidValue) -> Change:
         present = self._present.get(name)
+        if present is None and (family == "type" or name in SINCE_BY_TAG):
+            return Change(
+                f"the registration of {name} is missing",
+                f"Keep the call of register_type, with name={name!r} after a rename, "
+                f"{or_drop(name)}",
+            )
         if present is None and family in CLASS_FAMILIES:
             return Change(
                 f"the class {name} is missing",

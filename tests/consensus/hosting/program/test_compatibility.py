@@ -1,10 +1,13 @@
 """A member checks at its start that its program can use the stored data."""
 
+from fractions import Fraction
+
 import pytest
 from click.testing import CliRunner
 
-from consensus import MachineSet, Replica, with_options
+from consensus import MachineSet, Replica, register_type, with_options
 from consensus.cli.app import main
+from consensus.codec.kinds import registry
 from consensus.errors import IncompatibleProgram
 from consensus.launcher.ports import free_addresses
 from consensus.machines.adapter import Adapter
@@ -134,6 +137,18 @@ def test_only_unhandled_events_count(member, release):
         break
     shop.emit(first.Person("bob@"))
     assert_refused(member, renamed, "the class Person is missing", "events that wait for 'mailer'")
+
+
+@pytest.mark.parametrize("functions", [(str, Fraction), ()], ids=["functions", "copy"])
+def test_a_registration_is_needed_although_the_class_is_supported(member, release, functions):
+    register_type(Fraction, *functions)
+    try:
+        member(release()).put(1, Fraction(1, 3))
+        member.stop()
+    finally:
+        del registry.BY_TYPE[Fraction], registry.BY_NAME["Fraction"]
+        registry.HISTORY.append("Fraction")  # resets the caches of forms
+    assert_refused(member, release(), "the registration of Fraction", "Keep the call")
 
 
 def test_a_keyed_result_that_cannot_be_decoded_is_a_warning(member, release):
