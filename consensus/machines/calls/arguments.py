@@ -65,7 +65,7 @@ def _decimal(value: str | float) -> Decimal:
 
 
 def _fraction(value: str | float) -> Fraction:
-    if "e" in str(value).lower():  # a large exponent would take hours
+    if type(value) is str and "e" in value.lower():  # a large exponent would take hours
         raise ValueError('write it without an exponent, as "1/3" or "0.25"')
     return Fraction(_decimal(value) if type(value) is float else value)
 

@@ -94,8 +94,8 @@ def test_fractions_are_text_in_json():
     def convert(value):
         return Converter().arguments(Ratios._raftyard_methods.get("add"), {"ratio": value}, {})
 
-    found = [convert(each)["ratio"] for each in ("1/3", 2, 0.1, "0.25")]
-    assert found == [Fraction(1, 3), 2, Fraction(1, 10), Fraction(1, 4)]
+    found = [convert(each)["ratio"] for each in ("1/3", 2, 0.00001, "0.25")]
+    assert found == [Fraction(1, 3), 2, Fraction(1, 100_000), Fraction(1, 4)]
     for wrong in "1e999999999", "1/0", "half", [1, 3]:
         with pytest.raises(InvalidCommand):
             convert(wrong)
