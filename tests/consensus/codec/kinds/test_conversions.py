@@ -10,7 +10,7 @@ from consensus import InvalidCommand, MethodMachine, command, query, register_ty
 from consensus.backup.untagged import loads_untagged
 from consensus.codec import InvalidValue, NeedsUpgrade, ValueCodec
 from consensus.codec.corrections import as_release
-from consensus.codec.kinds.conversions import CONVERSIONS, SINCE_BY_TAG
+from consensus.codec.kinds.conversions import FIXED_TYPES, SINCE_BY_TAG
 from consensus.codec.kinds.levels import unknown_type_in
 from consensus.codec.writing.deep import DeepWalk, write_deep
 from consensus.machines.calls.arguments import Converter
@@ -36,7 +36,7 @@ class Ratios(MethodMachine):
 
 
 def test_each_new_conversion_names_its_release_and_has_a_sample():
-    assert len(CONVERSIONS) - len(SINCE_BY_TAG) == TYPES_OF_0_7
+    assert len(FIXED_TYPES) == TYPES_OF_0_7
     assert {type(each).__name__ for each in SAMPLES} == SINCE_BY_TAG.keys()
 
 
