@@ -5,7 +5,7 @@ import sys
 from pathlib import Path
 
 from chaos.checkers.verdict import Verdict
-from chaos.matrix.cells import CONTROL, REPLICA, WORKERS, MatrixCell, smoke
+from chaos.matrix.cells import CONTROL, REPLICA, SMOKE, WORKERS, MatrixCell, smoke
 from chaos.matrix.page import write_pages
 from chaos.matrix.results import CellStatus
 from chaos.matrix.runner import MatrixOptions, run_matrix
@@ -32,6 +32,13 @@ def cells_of(part, commit):
     return further[QUARTERS.index(part) :: len(QUARTERS)]
 
 
+def missing_cells(records):
+    """Return the names of the cells that could not run. A drawn cell may not suit its target."""
+    listed = {MatrixCell(*names) for names in SMOKE}
+    absent = [record.cell for record in records if record.status is CellStatus.ABSENT]
+    return [cell.name for cell in absent if cell in listed]
+
+
 def show(record):
     print(f"{record.status.value:<9} {record.cell.name:<44} {record.reason}", flush=True)
     if record.status is CellStatus.VIOLATED:
@@ -40,10 +47,13 @@ def show(record):
 
 def main(commit, *parts):
     cells = [cell for part in parts for cell in cells_of(part, commit)]
-    options = MatrixOptions(OUT, seconds=6, seed=1, needed=len(cells) * 2 // 3)
+    options = MatrixOptions(OUT, seconds=6, seed=1)
     result = asyncio.run(run_matrix(cells, options, lambda *_: None, show))
     print(f"verdict {result.verdict.value}; see {write_pages(result, OUT)}")
-    return 0 if result.verdict is Verdict.OK else 1
+    missing = missing_cells(result.cells)
+    for name in missing:
+        print(f"FAILED {name} could not run")
+    return 0 if result.verdict is Verdict.OK and not missing else 1
 
 
 if __name__ == "__main__":

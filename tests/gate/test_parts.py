@@ -8,7 +8,8 @@ import sys
 import pytest
 
 from chaos.matrix.cells import smoke
-from tests.gate.matrix import cells_of
+from chaos.matrix.results import CellRecord, CellStatus
+from tests.gate.matrix import cells_of, missing_cells
 from tests.gate.parts import FIXED, NOT_ROTATING, PARTS, QUARTERS, ROTATING
 from tests.upgrade.releases import PREVIOUS_COMMIT, RELEASE_0_4, ROOT
 
@@ -20,7 +21,7 @@ def collect(*options):
 
 
 def gate(script):
-    command = ["bash", "-c", f"source .ci/run; {script}", "-"]
+    command = ["bash", "-c", f"unset PYTEST_ARGS; source .ci/run; {script}", "-"]
     return subprocess.check_output(command, cwd=ROOT, text=True).strip()
 
 
@@ -49,6 +50,31 @@ def test_the_parts_have_each_cell_of_the_smoke_matrix_once():
     assert sorted(cell for part in PARTS for cell in cells_of(part, "abc")) == sorted(smoke("abc"))
 
 
+def test_only_a_drawn_cell_may_be_absent():
+    *_, drawn = cells = smoke("abc")
+    records = [CellRecord(cell, CellStatus.ABSENT) for cell in (cells[0], drawn)]
+    assert missing_cells(records) == [cells[0].name]
+
+
+@pytest.mark.parametrize("failing", ["a", "b", "c", "none"])
+def test_a_failed_command_fails_the_gate_and_the_other_stages_run(tmp_path, failing):
+    script = f"""
+        LOGS='{tmp_path}' FIXED_STAGES=(a+b) DIVIDED_STAGES=(c)
+        for name in install_tools require_clean_tree require_no_leftovers; do
+          eval "$name() {{ true; }}"
+        done
+        for name in a b c; do
+          eval "stage_$name() {{ [ $name != {failing} ]; echo ran $name; }}"
+        done
+        trap 'echo status $?; exit 0' EXIT
+        main --part fixed
+    """
+    output = gate(script)
+    assert set(re.findall(r"^ran (\w)", output, re.MULTILINE)) == set("abc") - {failing}
+    result, status = ("all green", 0) if failing == "none" else ("FAILED", 1)
+    assert output.endswith(f"{result}: the fixed part\nstatus {status}")
+
+
 def test_a_release_runs_each_stage_once():
     stages = gate("IS_RELEASE=1; choose_parts 0; stages_of_parts").replace("+", " ").split()
     defined = re.findall(r"^stage_(\S+)\(\)", (ROOT / ".ci/run").read_text(), re.MULTILINE)
@@ -66,7 +92,11 @@ def test_a_release_runs_each_stage_once():
         ),
         (
             "IS_RELEASE=1; choose_parts 0; verdict 0",
-            "all green: the fixed part, quarter 1, quarter 2, quarter 3, quarter 4",
+            "all green: the fixed part, quarter 1, quarter 2, quarter 3, quarter 4, with --release",
+        ),
+        (
+            "PARTS=(1); PYTEST_ARGS='-k a'; verdict 0",
+            "all green: quarter 1, with PYTEST_ARGS=-k a",
         ),
     ],
 )
