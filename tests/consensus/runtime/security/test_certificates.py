@@ -198,7 +198,7 @@ async def test_kvstore_reports_an_expiry_until_the_renewal(kvstore, authority, m
         assert 'raftyard_certificate_expiry_timestamp_seconds{flag="--cert-file"}' in metrics
         assert (await http.get("/health")).is_success
 
-        monkeypatch.setattr(Assessment, "renewal_error", lambda *_: "")  # as if it had expired in use
+        monkeypatch.setattr(Assessment, "renewal_error", lambda *_: "")  # as if it expired in use
         authority.sign("server", expired=True)
         verifying = client_context(TlsFiles(trusted_ca=authority.file))
         with pytest.raises(ssl.SSLCertVerificationError, match="expired"):
