@@ -14,11 +14,9 @@ def test_the_default_sizes_are_accepted():
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(240)  # two groups
 def test_it_reports_a_wait_for_each_kind_of_restart():
     command = [sys.executable, "-m", "benchmarks.switch", "--rows=10", "--rounds=1", "--markdown"]
-    output = subprocess.check_output(command, cwd=ROOT, text=True, timeout=220)
+    output = subprocess.check_output([*command, "--timers"], cwd=ROOT, text=True, timeout=110)
     rows, *waits = output.strip().splitlines()[-1].strip("| ").split(" | ")
-    assert "| 10 | " in output
     assert rows == "10 with timers"
     assert [float(wait.removesuffix(" s")) > 0 for wait in waits] == [True] * 3

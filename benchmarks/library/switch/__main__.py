@@ -132,19 +132,14 @@ def measure(
     default="1000,100000,1000000",
     help="Rows of the table.",
 )
-@click.option(
-    "--timers-max",
-    type=click.IntRange(min=0),
-    default=100_000,
-    help="Tables up to this size are also measured with a timer for each row.",
-)
+@click.option("--timers", "has_timers", is_flag=True, help="Give each row a pending timer.")
 @click.option("--rounds", type=click.IntRange(min=1), default=3)
 @click.option("--kind", "kinds", type=click.Choice(KINDS), multiple=True, default=KINDS)
 @against_option
 @click.option("--markdown", is_flag=True, help="Print Markdown.")
 def main(
     rows: Sequence[int],
-    timers_max: int,
+    has_timers: bool,
     rounds: int,
     kinds: Sequence[str],
     trees: Sequence[Path],
@@ -152,13 +147,9 @@ def main(
 ) -> None:
     """Measure how long commands wait during a switch, and during a clean stop and start."""
     end_on_signals()
+    suffix = " with timers" if has_timers else ""
     lines = [
-        (
-            f"{count:,} with timers" if has_timers else f"{count:,}",
-            *measure(trees, kinds, count, rounds, has_timers),
-        )
-        for count in rows
-        for has_timers in ((False, True) if count <= timers_max else (False,))
+        (f"{count:,}{suffix}", *measure(trees, kinds, count, rounds, has_timers)) for count in rows
     ]
     about = f"The longest wait of a command; medians of {rounds} rounds with three members"
     about += RATIO_NOTE if len(trees) > 1 else ""
