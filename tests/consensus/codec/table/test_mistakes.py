@@ -226,6 +226,14 @@ def test_a_lookup_follows_a_list_that_changes_in_place() -> None:
     assert table.count_by("lines.item") == {"b": 1}
 
 
+def test_a_lookup_follows_a_set_that_changes_in_place() -> None:
+    tags: set[str] = set()
+    table = Table({1: Transfer("a", TransferStatus.NEW, tags)})
+    assert not table.where(tags="a")
+    tags.add("a")
+    assert table.where(tags="a")
+
+
 def test_dictionaries_are_not_sorted_by_values_without_an_order() -> None:
     with pytest.raises(TypeError, match="have no order"):
         list(Table({1: {"path": PurePosixPath("a")}, 2: {}}).order_by("path"))
