@@ -157,8 +157,17 @@ class Tree:
 
     async def update_directory(self, key: bytes, ttl_s: int = 0) -> Event:
         """Set the time to live of a directory; error 100 if it is missing."""
-        previous = (await self.get(key)).node
-        return attrs.evolve(await self.set(key, None, ttl_s), action="update", previous=previous)
+        await self._refuse_root(key)
+        found = await self.get(key)
+        if not found.node.is_directory:
+            raise V2Error(errors.NOT_A_FILE, to_text(key), found.index)
+        async with self._lease(ttl_s, is_directory=True) as lease:
+            put = _put(key, None, lease)
+            done = await self._txn([_exists(marker(key), range_end(key))], [put])
+            if not done.succeeded:  # It has expired with its keys, or was removed.
+                raise V2Error(errors.KEY_NOT_FOUND, to_text(key), done.header.revision)
+        event = _written("update", put, done, done.header.revision)
+        return attrs.evolve(event, previous=found.node)
 
     async def confirm_refresh(self, directory: TreeNode) -> Event | None:
         """Write a marker again with its renewed lease; None if it no longer has that lease."""
@@ -253,8 +262,8 @@ def _written(action: str, put: pb.RequestOp, done: pb.TxnResponse, index: int) -
     return Event(action, index, TreeNode.of(kv), previous)
 
 
-def _exists(key: bytes) -> pb.Compare:
-    return pb.Compare(key=key, result=pb.Compare.GREATER, version=0)
+def _exists(key: bytes, end: bytes = b"") -> pb.Compare:
+    return pb.Compare(key=key, range_end=end, result=pb.Compare.GREATER, version=0)
 
 
 def _absent(key: bytes, end: bytes = b"") -> pb.Compare:

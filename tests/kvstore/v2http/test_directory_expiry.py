@@ -13,6 +13,7 @@ from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.pb.command_pb2 import Command
 from kvstore.v2.leases import new_directory_lease
 from kvstore.v2http.expiry import remove_directories
+from kvstore.v2http.request import Request
 from tests.kvstore.auth.member import as_user, member_with_users
 from tests.kvstore.rpc.member import b64, post, running_member
 from tests.waiting import wait_until
@@ -80,6 +81,21 @@ async def test_a_refresh_or_a_new_time_to_live_keeps_the_keys(member, change):
     await member.put(f"d?dir=true&prevExist=true&{change}")
     await pass_time(member.server, LONG * 0.6)
     assert await member.keys() == [b64("/d/"), b64("/d/a")]
+
+
+async def test_a_new_time_to_live_fails_if_the_directory_expires_meanwhile(member, monkeypatch):
+    await member.put(f"d?dir=true&ttl={LONG}", "d/a")
+    invoke = Request.invoke
+
+    async def expire_before_the_grant(self, request):
+        if isinstance(request, pb.LeaseGrantRequest):
+            await pass_time(member.server, LONG)
+        return await invoke(self, request)
+
+    monkeypatch.setattr(Request, "invoke", expire_before_the_grant)
+    response = await member.http.put(f"/v2/keys/d?dir=true&prevExist=true&ttl={2 * LONG}")
+    assert response.json().get("errorCode") == 100
+    assert await member.keys() == []
 
 
 async def test_the_lease_of_a_v3_client_removes_only_its_own_keys(member):
