@@ -125,9 +125,12 @@ class V2App:
             log.warning(HISTORY_GROWS)
 
     def _with_remedy(self, status: Status) -> Status:
-        if status != v3.NO_SPACE or self._compacts:
+        if status != v3.NO_SPACE:
             return status
-        remedy = f"{HISTORY_GROWS}. Run kvctl compaction and kvctl alarm disarm now"
+        revision = self._context.machine.store.current_revision
+        remedy = f"free space (kvctl compaction {revision}), then run kvctl alarm disarm"
+        if not self._compacts:
+            remedy = f"{remedy}; {HISTORY_GROWS}"
         return Status(status.code, f"{status.message}; {remedy}")
 
 

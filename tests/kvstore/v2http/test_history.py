@@ -1,11 +1,12 @@
 """v2 clients cannot compact, so a member without a retention names that setting."""
 
+import re
 from types import SimpleNamespace
 
 import httpx
 import pytest
 
-from tests.kvstore.rpc.member import running_member
+from tests.kvstore.rpc.member import post, running_member
 from tests.test_messages import WORDS_MAX
 
 FLAG = "--auto-compaction-retention"
@@ -27,6 +28,10 @@ async def test_the_first_write_and_the_refusal_at_the_quota_name_the_flag(
         assert (await http.put("a")).is_success
         assert [FLAG in text for text in warnings] == ([True] if retention == "0" else [])
         refusal = (await http.put("a", data={"value": "x" * 1_000_000})).json()
+        (revision,) = re.findall(r"kvctl compaction (\d+).* kvctl alarm disarm", refusal["cause"])
+        compaction = http.base_url.join("/v3/kv/compaction")
+        compacted = await post(http, compaction, {"revision": revision})
+        assert compacted["header"]["revision"] == revision
     assert len(warnings) <= 1
     assert refusal["errorCode"] == 209
     assert refusal["cause"].startswith("etcdserver: mvcc: database space exceeded")
