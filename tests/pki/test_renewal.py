@@ -93,6 +93,34 @@ def test_a_revoked_authority_above_the_trusted_issuer_counts_although_it_is_not_
         handshake(server, client)
 
 
+def test_a_revoked_authority_with_the_name_of_its_root_is_refused(tmp_path):
+    issuing = authority("root", ROOT, serial=0x1000)
+    files, crl = write_files(tmp_path, [leaf(issuing), issuing], [ROOT]), tmp_path / "revoked.crl"
+    crl.write_bytes(revocation_list(ROOT, [issuing]))
+    check = Restrictions("client", (), (), crl, files.trusted_ca)
+    with pytest.raises(ssl.SSLCertVerificationError, match="1000 is revoked"):
+        handshake(server_context(attrs.evolve(files, check=check)), client_context(files))
+
+
+def test_a_serial_number_in_another_list_is_a_warning_until_the_issuer_has_a_list(
+    tmp_path, monkeypatch
+):
+    warned = []
+    log = SimpleNamespace(warning=lambda _, **fields: warned.append(fields["serial_number"]))
+    monkeypatch.setattr("kvstore.server.tls.restrictions.log", log)
+    first, second, third = (leaf(OTHER, serial=number) for number in (1, 2, 3))
+    lists = [revocation_list(ROOT, [first, second]), revocation_list(OTHER, [])]
+    of_root, of_issuer = (x509.load_der_x509_crl(each).public_bytes(PEM) for each in lists)
+    crl = tmp_path / "revoked.crl"
+    crl.write_bytes(of_root)
+    check = Restrictions("client", (), (), crl)
+    for each in (first, first, third):
+        assert not check(certificates_in(pem_of(each)))
+    crl.write_bytes(of_root + of_issuer)
+    assert not check(certificates_in(pem_of(second)))
+    assert warned == ["1"]
+
+
 def test_an_indirect_list_revokes_for_the_issuer_that_an_entry_names(tmp_path):
     named = x509.CertificateIssuer([x509.DirectoryName(ROOT.certificate.subject)])
     entries = [x509.RevokedCertificateBuilder(serial, YESTERDAY) for serial in (1, 2, 3)]

@@ -13,9 +13,12 @@ import attrs
 from cryptography import x509
 
 from consensus.errors import ConfigError
+from consensus.runtime.logs import get_logger
 from consensus.runtime.security.validity import certificates_in
 from kvstore.server.tls.names import alternative_names, is_valid_for
-from kvstore.server.tls.revocations import Entry, is_revoked, read_entries
+from kvstore.server.tls.revocations import Revocations, read_revocations
+
+log = get_logger(__name__)
 
 CRL_BYTES_MAX: Final = 16 * 1024**2
 _MALFORMED: Final = ValueError, x509.InvalidVersion, x509.DuplicateExtension
@@ -75,26 +78,28 @@ class Restrictions:
 
     def _check_revocation(self, certificates: Sequence[x509.Certificate]) -> str:
         revoked = self._revoked()
-        trusted = self.trusted_ca.read_bytes() if revoked and self.trusted_ca else b""
+        trusted = self.trusted_ca.read_bytes() if revoked.entries and self.trusted_ca else b""
         chain = _with_issuers(certificates, _authorities_in(trusted), revoked)
         for certificate in chain:
-            if is_revoked(certificate, revoked, is_own=certificate == chain[0]):
+            if revoked.revokes(certificate, is_own=certificate == chain[0]):
                 return (
                     f"{certificate.subject.rfc4514_string()} with serial number "
                     f"{certificate.serial_number:x} is revoked in --{self.port}-crl-file {self.crl}"
                 )
+        if chain and revoked.may_mean(chain[0]):
+            _warn_once(chain[0], f"--{self.port}-crl-file")
         return ""
 
-    def _revoked(self) -> frozenset[Entry]:
-        """Return the entries that the file contains now."""
+    def _revoked(self) -> Revocations:
+        """Return the lists that the file contains now."""
         if self.crl is None:
-            return frozenset()
+            return Revocations()
         flag = f"--{self.port}-crl-file"
         try:
             with self.crl.open("rb") as file:
                 data = file.read(CRL_BYTES_MAX + 1)
             if len(data) <= CRL_BYTES_MAX:
-                return read_entries(data)
+                return read_revocations(data)
         except OSError as error:
             raise ConfigError(f"{flag}: cannot read {self.crl}: {error.strerror}") from None
         except (ValueError, x509.InvalidVersion):
@@ -102,17 +107,29 @@ class Restrictions:
         raise ConfigError(f"{flag}: {self.crl} has more than {CRL_BYTES_MAX} bytes")
 
 
+@functools.lru_cache(maxsize=1024)
+def _warn_once(certificate: x509.Certificate, flag: str) -> None:
+    log.warning(
+        "a certificate is accepted although another authority's revocation list has its serial "
+        "number: add a list that its issuer has signed to the file, in PEM format",
+        flag=flag,
+        subject=certificate.subject.rfc4514_string(),
+        issuer=certificate.issuer.rfc4514_string(),
+        serial_number=f"{certificate.serial_number:x}",
+    )
+
+
 def _with_issuers(
     chain: Sequence[x509.Certificate],
     authorities: Sequence[x509.Certificate],
-    revoked: frozenset[Entry],
+    revoked: Revocations,
 ) -> list[x509.Certificate]:
     """Continue a chain in the CA file, because OpenSSL ends it at the first trusted certificate."""
     found = list(chain)
     for certificate in found:  # grows with the issuers
         issuers = [each for each in authorities if each.subject == certificate.issuer]
         if issuers and all(each.subject != certificate.issuer for each in found):
-            found.append(min(issuers, key=lambda each: is_revoked(each, revoked, is_own=False)))
+            found.append(min(issuers, key=lambda each: revoked.revokes(each, is_own=False)))
     return found
 
 

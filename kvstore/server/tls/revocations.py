@@ -13,7 +13,9 @@ import warnings
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
+import attrs
 from cryptography import x509
+from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 
 PEM_START: Final = b"-----BEGIN X509 CRL-----"
 RANDOM_SERIAL_MIN: Final = 2**56
@@ -29,7 +31,7 @@ class Entry(NamedTuple):
     @classmethod
     def of(cls, issuer: x509.Name, serial_number: int) -> Entry:
         """Return the entry for a certificate of an issuer."""
-        if serial_number >= RANDOM_SERIAL_MIN:
+        if abs(serial_number) >= RANDOM_SERIAL_MIN:
             return cls(ANY_ISSUER, serial_number)
         return cls(_comparable(issuer), serial_number)
 
@@ -40,19 +42,44 @@ def _comparable(name: x509.Name) -> str:
     return "".join(name.rfc4514_string().casefold().split())
 
 
-def is_revoked(certificate: x509.Certificate, entries: frozenset[Entry], *, is_own: bool) -> bool:
-    """Return whether a certificate of a chain is listed. ``is_own``: it begins the chain."""
-    entry = Entry.of(certificate.issuer, certificate.serial_number)
-    if entry not in entries:
+@attrs.frozen(slots=True, eq=False)
+class Revocations:
+    """The contents of a file of revocation lists.
+
+    Attributes:
+        issuers: the authorities that have a list or an entry in the file.
+    """
+
+    entries: frozenset[Entry] = frozenset()
+    serial_numbers: frozenset[int] = frozenset()
+    issuers: frozenset[str] = frozenset()
+
+    def revokes(self, certificate: x509.Certificate, *, is_own: bool) -> bool:
+        """Return whether a certificate of a chain is listed. ``is_own``: it begins the chain."""
+        entry = Entry.of(certificate.issuer, certificate.serial_number)
+        if entry not in self.entries:
+            return False
+        # A root can share its chosen number with a certificate that it has issued.
+        return is_own or entry.issuer == ANY_ISSUER or not _is_root(certificate)
+
+    def may_mean(self, certificate: x509.Certificate) -> bool:
+        """Return whether another authority lists the serial number, and the issuer has no list."""
+        is_listed = certificate.serial_number in self.serial_numbers
+        return is_listed and _comparable(certificate.issuer) not in self.issuers
+
+
+def _is_root(certificate: x509.Certificate) -> bool:
+    """The names do not tell: an intermediate authority may have the name of its root."""
+    try:
+        certificate.verify_directly_issued_by(certificate)
+    except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
         return False
-    # A root can share its chosen number with a certificate that it has issued.
-    is_root = not is_own and certificate.subject == certificate.issuer
-    return entry.issuer == ANY_ISSUER or not is_root
+    return True
 
 
 @functools.lru_cache(maxsize=2)
-def read_entries(data: bytes) -> frozenset[Entry]:
-    """Return the entries of one list in DER format, or of any number of lists in PEM format.
+def read_revocations(data: bytes) -> Revocations:
+    """Read one list in DER format, or any number of lists in PEM format.
 
     Raises:
         ValueError, x509.InvalidVersion: the data are no such lists.
@@ -60,7 +87,13 @@ def read_entries(data: bytes) -> frozenset[Entry]:
     with warnings.catch_warnings(action="ignore"):  # about harmless mistakes in names
         lists = [x509.load_pem_x509_crl(PEM_START + part) for part in data.split(PEM_START)[1:]]
         lists = lists or [x509.load_der_x509_crl(data)]
-        return frozenset(entry for each in lists for entry in _entries_of(each))
+        entries = frozenset(entry for each in lists for entry in _entries_of(each))
+        signers = frozenset(_comparable(each.issuer) for each in lists)
+    return Revocations(
+        entries=entries,
+        serial_numbers=frozenset(entry.serial_number for entry in entries),
+        issuers=signers | {entry.issuer for entry in entries},
+    )
 
 
 def _entries_of(revocations: x509.CertificateRevocationList) -> Iterator[Entry]:
