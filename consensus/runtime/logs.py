@@ -15,6 +15,8 @@ import sys
 from collections.abc import Callable, Container, Coroutine, Mapping
 from typing import Any, ClassVar, Final, Protocol, TextIO
 
+from consensus.runtime.logrepeats import is_repeated
+
 _STANDARD_FRAMES: Final = 3
 """Number of frames between the caller and ``logging``, so that records have the caller's line."""
 _PRIORITIES: Final = {"debug": 7, "info": 6, "warn": 4, "warning": 4, "error": 3, "critical": 2}
@@ -70,6 +72,9 @@ class ServerOutput(Protocol):
     def write(self, method: str, event: str, fields: Mapping[str, Any]) -> None:
         """Write an event; ``method`` is the name of its level."""
 
+    def gets_records_of(self, logger: logging.Logger, level: int) -> bool:
+        """Return whether a handler of the program writes such records to the same output."""
+
 
 class Logger:
     """Logs events with fields: ``log.info("became leader", term=3)``."""
@@ -105,6 +110,8 @@ class Logger:
 
     def _log(self, level: int, method: str, event: str, fields: dict[str, Any]) -> None:
         try:
+            if is_repeated((self._name, event)):
+                return
             server = self.server
             is_shown = server is None or level >= server.level
             structlog = configured_structlog()
@@ -113,12 +120,13 @@ class Logger:
             ):
                 return
             standard = self._standard = self._standard or logging.getLogger(self._name)
+            is_passed = standard.isEnabledFor(level)
             if server is not None:
-                if is_shown:
-                    server.write(method, event, fields)
                 if level < logging.WARNING and not _has_own_level(standard):
-                    return  # the program's handlers would repeat the whole log of the server
-            if standard.isEnabledFor(level):
+                    is_passed = False  # the program's handlers would repeat the server's whole log
+                if is_shown and not (is_passed and server.gets_records_of(standard, level)):
+                    server.write(method, event, fields)
+            if is_passed:
                 exc_info = fields.pop("exc_info", None)
                 text = " ".join([event, *(f"{key}={value!r}" for key, value in fields.items())])
                 standard.log(level, EventText(text), exc_info=exc_info, stacklevel=_STANDARD_FRAMES)

@@ -62,14 +62,24 @@ class _DefaultHandler(logging.Handler):
 
 def has_own_handler(record: logging.LogRecord) -> bool:
     """Return whether the program has a handler for the logger of a record."""
-    logger: logging.Logger | None = logging.getLogger(record.name)
+    return bool(_own_handlers(logging.getLogger(record.name)))
+
+
+def _own_handlers(logger: logging.Logger | None) -> list[logging.Handler]:
+    """Return the program's handlers that the records of a logger reach."""
+    handlers: list[logging.Handler] = []
     while logger is not None:
-        if any(
-            type(each) not in (_DefaultHandler, logging.NullHandler) for each in logger.handlers
-        ):
-            return True
+        handlers += logger.handlers
         logger = logger.parent if logger.propagate else None
-    return False
+    return [each for each in handlers if type(each) not in (_DefaultHandler, logging.NullHandler)]
+
+
+def _writes_to_standard_output(handler: Any) -> bool:
+    """Return whether a handler has the same terminal, pipe or file as standard output."""
+    try:
+        return os.path.sameopenfile(handler.stream.fileno(), sys.stdout.fileno())
+    except (AttributeError, OSError, ValueError):
+        return False
 
 
 class ServerLog:
@@ -112,6 +122,13 @@ class ServerLog:
         with contextlib.suppress(Exception):  # the program's handlers must still get the event
             getattr(self._events, method)(event, **logs.with_free_names(fields, _LINE_NAMES))
 
+    def gets_records_of(self, logger: logging.Logger, level: int) -> bool:
+        if logs.is_journal(sys.stdout):  # only the server's line has the priority
+            return False
+        handlers = _own_handlers(logger)
+        certain = [each for each in handlers if each.level <= level and not each.filters]
+        return any(map(_writes_to_standard_output, certain))
+
     @contextlib.contextmanager
     def loading_program(self) -> Iterator[None]:
         """Let the block set up logging, and then add the defaults for what it has left out."""
@@ -123,42 +140,50 @@ class ServerLog:
         self._changes.callback(root.removeHandler, self._handler)
         root.setLevel(_DefaultLevel(self.level))
         logging.lastResort = self._handler
-        with _without_implicit_handler():
-            yield
-        if root.handlers and type(root.level) is _DefaultLevel:
-            root.setLevel(logging.WARNING)  # the default of ``logging``
-        root.addHandler(self._handler)
+        self._wrap_basic_config()
+        yield
+        self._complete_root()
         if logs.configured_structlog() is None:
             structlog.configure(**self._configuration, logger_factory=self._logger_factory)
             logs.note_structlog_defaults(structlog)
             self._changes.callback(logs.note_structlog_defaults, structlog)
             self._changes.callback(structlog.reset_defaults)
 
+    def _complete_root(self) -> None:
+        root = logging.getLogger()
+        if _own_handlers(root) and type(root.level) is _DefaultLevel:
+            root.setLevel(logging.WARNING)  # the default of ``logging``
+        root.addHandler(self._handler)
+
+    def _wrap_basic_config(self) -> None:
+        """Let ``basicConfig`` work at any time, although the root logger has the server's handler.
+
+        Its implicit call in functions such as ``logging.warning`` is ignored. Otherwise one such
+        call in a library would count as the set-up of the program.
+        """
+        root, configure = logging.getLogger(), logging.basicConfig
+
+        @functools.wraps(configure)
+        def configure_explicitly(**options: Any) -> None:
+            if sys._getframe(1).f_globals is vars(logging):
+                return
+            with contextlib.ExitStack() as afterwards:
+                if self._handler in root.handlers:
+                    root.removeHandler(self._handler)
+                    afterwards.callback(self._complete_root)
+                configure(**options)
+
+        def restore() -> None:
+            if logging.basicConfig is configure_explicitly:  # the program may have wrapped it too
+                logging.basicConfig = configure
+
+        logging.basicConfig = configure_explicitly
+        self._changes.callback(restore)
+
 
 def _restore_level(level: int) -> None:
     if type(logging.getLogger().level) is _DefaultLevel:
         logging.getLogger().setLevel(level)
-
-
-@contextlib.contextmanager
-def _without_implicit_handler() -> Iterator[None]:
-    """Ignore the ``basicConfig()`` that functions such as ``logging.warning`` call.
-
-    Otherwise one such call in a library would count as the set-up of the program.
-    """
-    configure = logging.basicConfig
-
-    @functools.wraps(configure)
-    def configure_explicitly(**options: Any) -> None:
-        if sys._getframe(1).f_globals is not vars(logging):
-            configure(**options)
-
-    logging.basicConfig = configure_explicitly
-    try:
-        yield
-    finally:
-        if logging.basicConfig is configure_explicitly:  # the program may have wrapped it too
-            logging.basicConfig = configure
 
 
 def _add_extra(

@@ -24,6 +24,7 @@ from consensus.machines.outcomes.results import ErrorResult, dump_result
 from consensus.machines.running import RunningCommand
 from consensus.machines.state.attributes import copy_state, put_back
 from consensus.problems import Code, Problem
+from consensus.runtime.logrepeats import logging_once
 from consensus.statemachine import run_steps
 
 RAISED_AFTER_CHANGE: Final = (
@@ -47,9 +48,11 @@ def run_command(
     """Run a command and check it; a broken rule is an ``AssertionError``."""
     shown = ", ".join(f"{name}={_short_text(value)}" for name, value in arguments.items())
     before = hashes_of(adapter)
-    copy_hashes, copy_outcome = _run_on_copy(adapter, running, call)
-    with watch_calls(type(adapter.machine)) as mistakes:
-        result = adapter.commands.run(running, method, arguments, call)
+    with logging_once() as runs:
+        copy_hashes, copy_outcome = _run_on_copy(adapter, running, call)
+        runs.is_second = True
+        with watch_calls(type(adapter.machine)) as mistakes:
+            result = adapter.commands.run(running, method, arguments, call)
     after = hashes_of(adapter)
     name = f"{type(adapter.machine).__name__}.{method.name}"
     if before and after:

@@ -121,6 +121,41 @@ def test_a_server_keeps_the_message_and_the_default_level_of_a_program() -> None
     assert "a detail" in error
 
 
+@contextlib.contextmanager
+def server_without_setup(monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr(logging.root, "handlers", [])
+        patch.setattr(logging.root, "level", logging.root.level)
+        with contextlib.closing(ServerLog()) as server:
+            with server.loading_program():
+                pass
+            yield
+
+
+def test_a_basic_config_after_the_start_takes_effect(capfd, monkeypatch) -> None:
+    with server_without_setup(monkeypatch):
+        logging.basicConfig(format="own: %(message)s")
+        logging.getLogger("shop").info("hidden")
+        logging.getLogger("shop").warning("sold")
+    assert capfd.readouterr().err == "own: sold\n"
+
+
+@pytest.mark.parametrize("handler", ["takes it", "has a level", "has a filter", "is elsewhere"])
+def test_the_output_of_a_server_has_a_warning_once(capfd, monkeypatch, handler) -> None:
+    own = logging.StreamHandler(sys.stderr if handler == "is elsewhere" else sys.stdout)
+    own.setFormatter(logging.Formatter("own: %(message)s"))
+    if handler == "has a level":
+        own.setLevel(logging.ERROR)
+    if handler == "has a filter":
+        own.addFilter(logging.Filter("shop"))
+    with server_without_setup(monkeypatch):
+        logging.root.addHandler(own)
+        log.warning("a problem")
+    (line,) = capfd.readouterr().out.splitlines()
+    assert "a problem" in line
+    assert line.startswith("own: ") == (handler == "takes it")
+
+
 def test_a_server_that_has_ended_leaves_no_settings(caplog) -> None:
     before = [*logging.root.handlers], logging.root.level, logging.lastResort
     with contextlib.closing(ServerLog()) as server, server.loading_program():

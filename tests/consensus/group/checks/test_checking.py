@@ -4,6 +4,7 @@ import collections
 import dataclasses
 import datetime
 import email.utils
+import functools
 import gzip
 import itertools
 import logging
@@ -222,6 +223,33 @@ class Sums(MethodMachine):
 async def test_an_argument_that_cannot_be_printed_is_applied():
     async with Node(Sums(), LocalEngine(), checking=True) as node:
         assert await proxy(node, Sums).total.aio([10**5000, 1, -(10**5000)]) == 1
+
+
+shop_log = logging.getLogger("shop")
+
+
+@functools.cache
+def warn_once():
+    shop_log.warning("deprecated")
+
+
+class Talker(MethodMachine):
+    @command
+    def sell(self):
+        warn_once()
+        for item in "tea", "milk":
+            shop_log.warning("sold %s", item)
+        raise ValueError
+
+
+async def test_two_runs_of_a_command_log_each_line_once(caplog):
+    async with Node(Talker(), LocalEngine(), checking=True) as node:
+        for _ in range(2):
+            with pytest.raises(ValueError):
+                await proxy(node, Talker).sell.aio()
+    own = [record.message for record in caplog.records if record.name == "shop"]
+    assert own == ["deprecated", *["sold tea", "sold milk"] * 2]
+    assert caplog.text.count("a command raised an exception") == 2
 
 
 def test_a_clock_in_a_filter_of_logging_is_no_mistake():
