@@ -21,6 +21,7 @@ SERVER = (
 KVCTL = "kvstore.cli.kvctl.* kvstore.client.aio"
 IMPORTS = {
     "consensus.cli": LIBRARY,
+    "consensus.console.member": LIBRARY,
     "chaos.cluster.replica": LIBRARY,
     "chaos.toxid": "chaos.toxid.*",
     "kvstore.cli.server": SERVER,

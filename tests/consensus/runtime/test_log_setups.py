@@ -1,7 +1,7 @@
 """Each usual set-up of logging gets the program's records and the member's warnings in each host.
 
-A set-up changes its whole process, so each runs in new ones. It writes to ``SINK``, which a query
-returns.
+A set-up changes its whole process, so each runs in new ones. They are forked, because imports would
+take most of the time. A set-up writes to ``SINK``, which a query returns.
 """
 
 import contextlib
@@ -13,7 +13,7 @@ import sys
 import httpx
 import pytest
 
-from consensus.hosting.localgroup import NAMES
+from consensus.console.journal import JournalReader
 from consensus.launcher.ports import free_addresses
 from consensus.launcher.processes import spawn, stop_all
 from tests.consensus.console.programs import TIMEOUT_S, raftyard
@@ -104,26 +104,39 @@ class Shop(MethodMachine):
         return SINK.getvalue()
 """
 EMBEDDED = """
+import contextlib, importlib, multiprocessing, pathlib
 import pytest
+import consensus.engines.native.engine, consensus.testing.group, structlog
 from consensus import Replica
-from shop import SINK, Shop
+from consensus.launcher.ports import free_addresses
 
-def check(shop):
-    SINK.truncate(SINK.seek(0))
+def check(program, shop, sales=1):
+    program.SINK.truncate(program.SINK.seek(0))
     shop.sell()
     with pytest.raises(ValueError):
         shop.fail()
-    assert "sold tea" in shop.logged()
-    assert "a command raised an exception" in shop.logged()
+    logged = shop.logged()
+    assert (logged.count("sold tea"), logged.count("a command raised an exception")) == (sales, 1)
 
-def test_replica(tmp_path):
-    replica = Replica("ADDRESS", [], tmp_path, timeout_s=90)
-    shop = replica.replicate(Shop())
+def use_both(name, directory, replica_group):
+    program = importlib.import_module(name)
+    replica = Replica(*free_addresses(1), [], directory, timeout_s=90)
+    shop = replica.replicate(program.Shop())
     with replica:
-        check(shop)
+        check(program, shop)
+    with contextlib.ExitStack() as ending:  # the fixture's teardown runs only in the parent
+        group = ending.push(replica_group(program.Shop, size=1))
+        # The checking mode runs a command twice, and only ``logging`` omits the second record.
+        check(program, group.proxy(program.Shop), sales=2 if name == "shop_structlog" else 1)
 
-def test_fixture(replica_group):
-    check(replica_group(Shop, size=1).proxy(Shop))
+@pytest.mark.parametrize("name", [path.stem for path in pathlib.Path().glob("shop_*.py")])
+def test_setup(name, tmp_path, replica_group):
+    arguments = name, tmp_path, replica_group
+    forking = multiprocessing.get_context("fork")
+    child = forking.Process(target=use_both, args=arguments, daemon=True)
+    child.start()
+    child.join(120)
+    assert child.exitcode == 0
 """
 WARNING = "a command raised an exception"
 
@@ -145,9 +158,10 @@ def post(address, route, method):
     return httpx.post(url, json=call, timeout=TIMEOUT_S, trust_env=False, verify=False).text
 
 
-def test_under_serve(setup, tmp_path):
+def serve_calls(tmp_path, *program):
+    """Return what the set-up has got from a member that has run both commands."""
     peer, client = free_addresses(2)
-    command = [sys.executable, "-m", "consensus.cli", "serve", "shop:Shop", "--log-format=json"]
+    command = [sys.executable, "-m", *program, "serve", "shop:Shop", "--log-format=json"]
     command += [f"--listen-peer-urls=http://{peer}", f"--listen-client-urls=http://{client}"]
     process = spawn(command, tmp_path / "output", {}, tmp_path)
 
@@ -160,9 +174,13 @@ def test_under_serve(setup, tmp_path):
         wait_until_sync(is_ready, TIMEOUT_S)
         for method in "sell", "fail":
             post(client, "propose", method)
-        logged = post(client, "query", "logged")
+        return post(client, "query", "logged")
     finally:
         stop_all([process])
+
+
+def test_under_serve(setup, tmp_path):
+    logged = serve_calls(tmp_path, "consensus.cli")
     shown = [json.loads(line)["msg"] for line in (tmp_path / "output").read_text().splitlines()]
     assert (logged.count("sold tea"), logged.count(WARNING)) == (1, 1)
     assert shown.count("sold tea") == (setup == "sentry")  # it adds no handler
@@ -171,33 +189,28 @@ def test_under_serve(setup, tmp_path):
     assert ("ready" in logged) == is_structlog
 
 
-@pytest.mark.parametrize("setups", [[*SETUPS][:3], [*SETUPS][3:]], ids="+".join)
-def test_under_dev(setups, tmp_path):
-    """Each of the three members has another set-up, which saves two thirds of the processes."""
-    sources = {name: source_of(each) for name, each in zip(NAMES, setups, strict=True)}
-    choice = f"for word in sys.argv: exec({sources!r}.get(word, ''))"
-    (tmp_path / "shop.py").write_text(PROGRAM.replace("SETUP", f"import sys\n{choice}"))
-    show_endpoints = "--", "sh", "-c", 'echo "at $RAFTYARD_ENDPOINTS"'
-    with raftyard(tmp_path, "dev", "shop:Shop", *show_endpoints) as console:
-        endpoints = console.wait_for(r"\nat (\S+)\n")[1].split(",")
-        for method in "sell", "fail":
-            console.call("command", method=method)
-        logs = [post(endpoint, "query", "logged") for endpoint in endpoints]
-        assert [(each.count("sold tea"), each.count(WARNING)) for each in logs] == [(1, 1)] * 3
-        console.wait_for("ValueError")
-        if "sentry" in setups:  # it adds no handler
-            console.wait_for("sold tea")
-        assert console.output.count("sold tea") == ("sentry" in setups)
-        assert "deterministic" not in console.output
+def test_in_a_member_of_dev(setup, tmp_path):
+    """The terminal of ``dev`` shows the journal. The last test runs the whole command."""
+    (tmp_path / "stamps").mkdir()
+    journal = JournalReader(tmp_path / "journal")
+    logged = serve_calls(tmp_path, "consensus.console.member", "journal", "stamps", "label")
+    shown = "\n".join(journal.read()[0])
+    assert (logged.count("sold tea"), logged.count(WARNING)) == (1, 1)
+    assert shown.count("sold tea") == (setup == "sentry")  # it adds no handler
+    assert "ValueError" in shown
+    assert "deterministic" not in shown
 
 
-def test_under_a_replica_and_the_fixture(setup, tmp_path, monkeypatch):
-    (tmp_path / "test_shop.py").write_text(EMBEDDED.replace("ADDRESS", *free_addresses(1)))
+def test_under_a_replica_and_the_fixture(tmp_path, monkeypatch):
+    for setup in SETUPS:
+        source = PROGRAM.replace("SETUP", source_of(setup))
+        (tmp_path / f"shop_{setup.replace('-', '_')}.py").write_text(source)
+    (tmp_path / "test_shop.py").write_text(EMBEDDED)
     monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
     # The handlers of pytest itself would disable ``basicConfig``.
     command = [sys.executable, "-m", "pytest", "-p", "no:logging", "-p", "consensus.pytest_plugin"]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=240)
-    assert "2 passed" in done.stdout, done.stdout + done.stderr
+    assert f"{len(SETUPS)} passed" in done.stdout, done.stdout + done.stderr
 
 
 def test_dev_shows_a_record_once_in_the_format_of_the_program(tmp_path):
