@@ -93,13 +93,16 @@ def complete_hints_of(owner: Any) -> dict[str, Any]:
         return {}
 
 
-def uncovered_hints_of(function: Callable[..., Any]) -> dict[str, Any]:
-    """Return what ``complete_hints_of`` would return if no member of the class hid a type."""
-    uncovered = _uncovered_annotations(function)
+def uncovered_hints_of(owner: Any) -> dict[str, Any]:
+    """Return what ``complete_hints_of`` would return if no member of the class hid a type.
+
+    For a class it may omit the annotations of the bases.
+    """
+    uncovered = _uncovered_annotations(owner)
     if not uncovered:
-        return complete_hints_of(function)
-    annotations = written_annotations(function) | uncovered
-    hints = _evaluated_each(annotations, function, _globals_of(function))
+        return complete_hints_of(owner)
+    annotations = written_annotations(owner) | uncovered
+    hints = _evaluated_each(annotations, owner, _globals_of(owner))
     return hints if len(hints) == len(annotations) else {}
 
 

@@ -25,7 +25,12 @@ from consensus.codec.kinds.forms import Form, object_form, standard_form
 from consensus.codec.kinds.models import generic_origin, is_model, is_struct
 from consensus.codec.kinds.modules import has_stable_commands, imported_modules
 from consensus.codec.kinds.records import is_value_class
-from consensus.runtime.annotations import ClassSearch, complete_hints_of, is_type_form
+from consensus.runtime.annotations import (
+    ClassSearch,
+    complete_hints_of,
+    is_type_form,
+    uncovered_hints_of,
+)
 from consensus.runtime.imports import variables_of
 from consensus.runtime.releases import RELEASE_0_5, RELEASE_0_7, Release
 
@@ -74,13 +79,15 @@ class ClassTable:
         """The names of classes inside classes, if their short names are ambiguous."""
         self.indirect: dict[type, Release] = {}
         """The classes of the last two rounds, each with the first release that knows it."""
+        self.short_names: dict[str, type] = {}
+        """The names that were read, and that only an earlier Python writes; see ``_search``."""
         self._forms: dict[type, Form | None] = {}
         self._missing: dict[str, list[int]] = {}
         """The names that a search has not found, each with the ``_namespace_sizes`` of then."""
 
     def by_name(self) -> dict[str, type]:
         """Search the classes again, because one may be defined after its machine."""
-        self._classes = self._collect()
+        self._classes = self._collect(_annotations)
         ordinary = self._collect_ordinary()
         classes = {**ordinary, **self._classes}
         counts = Counter(kind.__name__ for kind in set(classes.values()))
@@ -154,7 +161,7 @@ class ClassTable:
             TypeError: the machine does not know such a class.
         """
         kind = self._classes.get(name) or self._ordinary.get(name) or _BUILT_IN.get(name)
-        if (kind := kind or self._search(name)) is None:
+        if (kind := kind or self.short_names.get(name) or self._search(name)) is None:
             raise self.unknown_class(name)
         return kind
 
@@ -162,11 +169,19 @@ class ClassTable:
         """Search a class, unless that has failed and nothing was defined or imported since.
 
         A search takes milliseconds, and a state can have a million values of a removed class.
+
+        From Python 3.14 on, a method such as ``list`` can hide the annotations through which the
+        first round finds ``Order.Status``. Earlier versions have stored that class as ``Status``.
         """
         sizes = self._namespace_sizes()
         if self._missing.get(name) == sizes:
             return None
-        if (kind := self.by_name().get(name)) is None:
+        classes = self.by_name()
+        if (kind := classes.get(name)) is None:
+            other = self._collect(_uncovered_annotations).get(name)
+            is_dropped = name in getattr(self.machine, "__dropped__", ())
+            if other is not None and other in classes.values() and not is_dropped:
+                return self.short_names.setdefault(name, other)
             if len(self._missing) >= _MISSING_MAX:  # a caller can send any name
                 self._missing.clear()
             self._missing[name] = sizes
@@ -314,10 +329,10 @@ class ClassTable:
         counts = Counter([*found.values(), *known, *_BUILT_IN, *dropped])
         return {name: kind for kind, name in found.items() if counts[name] == 1}
 
-    def _collect(self) -> dict[str, type]:
+    def _collect(self, annotations_of: Callable[[Any], list[Any]]) -> dict[str, type]:
         classes, pending = self._declared(is_value_class, ())
         for annotated in pending:  # grows with the classes that are found
-            for kind in _classes_in([annotated, *_annotations(annotated)], is_value_class):
+            for kind in _classes_in([annotated, *annotations_of(annotated)], is_value_class):
                 if kind.__name__ not in classes:
                     classes[kind.__name__] = kind
                     pending.append(kind)
@@ -337,6 +352,12 @@ def _annotations(annotated: Any) -> list[Any]:
         fields = annotated.model_fields.values()
         return [generic_origin(annotated), *(field.annotation for field in fields)]
     return list(complete_hints_of(annotated).values())
+
+
+def _uncovered_annotations(annotated: Any) -> list[Any]:
+    owners = own_bases(annotated) if inspect.isclass(annotated) else [annotated]
+    uncovered = (hint for each in owners for hint in uncovered_hints_of(each).values())
+    return [*_annotations(annotated), *uncovered]
 
 
 def _searched_bases(kind: type) -> list[type]:

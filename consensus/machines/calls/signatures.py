@@ -323,7 +323,9 @@ class MethodTable:
         call = method.logged_call(arguments)
         call.encode_result = received.encode_result
         call.encode_exception = received.encode_exception
-        if call.arguments.keys() == received.arguments.keys():
+        # Members of release 0.7 may not know a short name, so such a call is encoded again.
+        has_short_names = bool(self.codec.classes.short_names)
+        if call.arguments.keys() == received.arguments.keys() and not has_short_names:
             call.arguments_text = received.arguments_text
         if call.arguments_text or not received.tagged_text:
             return call.encode(None)

@@ -1,10 +1,13 @@
 """A type that a method's name hides is checked in new calls, and the log keeps its effect."""
 
+import dataclasses
+import enum
 import sys
 
 import pytest
 
 from consensus import InvalidCommand, MethodMachine, Node, command, context, proxy, query
+from consensus.codec import InvalidValue
 from consensus.codec.corrections import as_release
 from consensus.engines.local import LocalEngine
 from consensus.machines.calls.encoding import decode_call, encode_call
@@ -56,3 +59,29 @@ def test_what_the_previous_release_has_accepted_is_applied():
         assert table.resolve(decode_call(logged))[1] == arguments
         with pytest.raises(InvalidCommand):
             table.prepare(logged)
+
+
+class Order:
+    class Status(enum.Enum):
+        NEW = 1
+
+    class Unnamed(enum.Enum):
+        NEW = 1
+
+
+@dataclasses.dataclass
+class Entry:
+    tags: "list[str]"  # each Python finds the method in a text
+    status: Order.Status
+
+    def list(self):
+        return self.tags
+
+
+def test_a_class_is_read_by_the_name_that_an_earlier_python_has_stored():
+    codec = Notes._raftyard_methods.codec
+    written = codec.dumps(Order.Status.NEW)
+    assert codec.loads('{"$":"class Status","$":1}') is Order.Status.NEW
+    assert codec.dumps(Order.Status.NEW) == written == '{"$":"class Order.Status","$":1}'
+    with pytest.raises(InvalidValue):  # no Python has used that name
+        codec.loads('{"$":"class Unnamed","$":1}')
