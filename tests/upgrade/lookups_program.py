@@ -59,6 +59,15 @@ class Store(MethodMachine, atomic=True):
         start, reverse = rng.choice([None, None, None, 1, "a"]), rng.choice([0, 1, (0, 1)])
         return rng.choice(USES)(view.order_by(*names[count:], start=start, reverse=reverse))
 
+    @command
+    def tag(self, key):
+        """Return the number of rows with a tag. Release 0.7 cannot look into a list."""
+        self.rows[key] = {"tags": ["new"]}
+        try:
+            return len(self.rows.where(tags="new"))
+        except TypeError:
+            return None
+
 
 def main(count):
     store, codec = Store(), Store._raftyard_methods.codec

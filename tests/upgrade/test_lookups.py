@@ -1,6 +1,8 @@
 """Before the activation of release 0.8, commands with lookups have the results of release 0.7."""
 
 import contextlib
+import itertools
+import signal
 
 import attrs
 import pytest
@@ -28,7 +30,7 @@ def test_seeded_commands_have_equal_results_errors_and_hashes():
 
 @pytest.mark.slow
 @pytest.mark.timeout(300)
-def test_members_of_both_releases_have_the_same_rows_and_recorded_results(tmp_path):
+def test_members_have_the_same_rows_and_results_before_and_after_the_activation(tmp_path):
     program = Program.serve("tests.upgrade.lookups_program:Store", ROOT)
     program = attrs.evolve(program, environment={"PYTHONPATH": str(ROOT)})
     cluster = Cluster(program, tmp_path, size=2)
@@ -40,3 +42,15 @@ def test_members_of_both_releases_have_the_same_rows_and_recorded_results(tmp_pa
                 with_options(store, idempotency_key=str(seed)).step(seed, seed >= 50)
         wait_until_sync(lambda: len({*map(index_and_hash, cluster.endpoints)}) == 1)
         assert len({member.release for member in client.report(timeout_s=60).members}) == 2
+        keys = itertools.count(100)
+        assert store.tag(next(keys)) is None
+
+        earlier = cluster.members[0]
+        cluster.kill(earlier, signal.SIGTERM)
+        earlier.prefix = ()
+        cluster.launch(earlier)  # it replays the log of the former rules
+        cluster.wait_ready()
+        wait_until_sync(lambda: store.tag(next(keys)), 60)
+        key = next(keys)
+        assert with_options(store, idempotency_key="tag").tag(key) == key - 99
+        wait_until_sync(lambda: len({*map(index_and_hash, cluster.endpoints)}) == 1, 60)
