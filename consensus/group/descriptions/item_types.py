@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import ast
-import types
 import typing
 from collections import deque
 from collections.abc import Iterator, Mapping
@@ -16,8 +14,8 @@ from consensus.codec.kinds.records import with_stored_names
 from consensus.codec.table import rowtree
 from consensus.codec.table.rows import SEPARATOR
 from consensus.group.descriptions.shapes import type_names
+from consensus.machines.source.attribute_hints import annotation_texts
 from consensus.machines.source.code import functions_of
-from consensus.machines.source.fingerprints import definition_of
 from consensus.runtime.annotations import alternatives_of, complete_hints_of, evaluated
 
 ItemTypes = dict[str, dict[str, list[str]]]
@@ -83,7 +81,8 @@ def item_hints_of(machine: type) -> dict[str, dict[str, Any]]:
     for base in reversed(own_bases(machine)):
         if not has_stable_commands(base.__module__):
             for function in functions_of(vars(base).get("__init__")):
-                hints.update(_annotated_attributes(function))
+                for name, text in annotation_texts(function):
+                    hints.update(evaluated(name, text, function.__globals__))
     found = {}
     for name, hint in hints.items():
         parts = zip(_roles(typing.get_origin(hint)), typing.get_args(hint), strict=False)
@@ -96,25 +95,6 @@ def _roles(kind: Any) -> tuple[str, ...]:
     if isinstance(kind, type) and issubclass(kind, Mapping):
         return _KEY, "a row" if kind is Table else "a value"
     return ("an item",) if kind in _SEQUENCES else ()
-
-
-def _annotated_attributes(function: types.FunctionType) -> Iterator[tuple[str, Any]]:
-    """Yield the annotations of attributes in a function. Python keeps them only in the source."""
-    try:
-        definition = definition_of(function.__code__)
-    except (OSError, SyntaxError):
-        return
-    for node in ast.walk(definition):
-        match node:
-            case ast.AnnAssign(ast.Attribute(attr=name), annotation):
-                text = ast.unparse(annotation)
-            case ast.Assign(
-                [ast.Attribute(attr=name)], ast.Call(ast.Subscript(ast.Name("Table")) as kind)
-            ):
-                text = ast.unparse(kind)
-            case _:
-                continue
-        yield from evaluated(name, text, function.__globals__).items()
 
 
 def stored_items(collection: Any, role: str, codec: ValueCodec) -> Iterator[Any]:
