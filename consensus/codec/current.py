@@ -36,6 +36,10 @@ class TableUser:
         """Tell the machine that this call had to build an index."""
         raise NotImplementedError
 
+    def note_doubtful_name(self, table: Any, path: Any, error: str) -> None:
+        """Tell the machine that this call has looked up a field that no present row has."""
+        raise NotImplementedError
+
     def row_type_of(self, table: Any) -> Any:
         """Return the ``RowType`` that the machine declares for a table, or None."""
         raise NotImplementedError

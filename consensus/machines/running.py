@@ -66,6 +66,9 @@ class RunningCall(TableUser):
     def note_index_build(self, table: Any, fields: Any, cpu_s: float) -> None:
         self.machine._raftyard_adapter.indexes.note_build(table, fields, cpu_s)
 
+    def note_doubtful_name(self, table: Any, path: Any, error: str) -> None:
+        self.machine._raftyard_adapter.indexes.note_doubtful_name(table, path, error)
+
     def row_type_of(self, table: Any) -> Any:
         return self.machine._raftyard_adapter.indexes.row_type_of(table)
 

@@ -21,7 +21,14 @@ from uuid import UUID
 from consensus.codec.kinds import records
 from consensus.codec.reading import decoding
 from consensus.codec.reading.machine_classes import MachineClasses
-from consensus.codec.reading.nodes import UTC_TEXT, RecordBatch, is_tagged, node_at, row_node
+from consensus.codec.reading.nodes import (
+    UTC_TEXT,
+    RecordBatch,
+    is_tagged,
+    node_at,
+    record_start,
+    row_node,
+)
 from consensus.codec.table.parts import (
     FURTHER_TYPES,
     Elements,
@@ -75,6 +82,8 @@ class FieldReader:
     Args:
         codec: the ``ValueCodec`` for its rows.
     """
+
+    record_start = staticmethod(record_start)
 
     def __init__(self, codec: Any) -> None:
         self._codec = codec

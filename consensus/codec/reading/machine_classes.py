@@ -11,9 +11,10 @@ from types import FunctionType
 from typing import Any, Final
 
 from consensus.codec.kinds.classes import ClassTable, own_bases
-from consensus.codec.table.field_types import RowType
+from consensus.codec.table.field_types import RowType, excludes, type_of_class
 from consensus.codec.table.keys import enumeration_name
-from consensus.codec.table.probes import is_standard
+from consensus.codec.table.parts import FieldPath
+from consensus.codec.table.probes import declares, is_standard
 from consensus.runtime.annotations import alternatives_of, hints_of, is_type_form, unaliased
 from consensus.runtime.imports import variables_of
 
@@ -28,11 +29,27 @@ class MachineClasses:
         self._classes = classes
         self.with_subclasses = functools.lru_cache(maxsize=1024)(self._with_subclasses)
         self.with_relatives = functools.lru_cache(maxsize=1024)(self._with_relatives)
+        self.may_become_row = functools.lru_cache(maxsize=1024)(self._may_become_row)
 
     @functools.cached_property
     def names(self) -> frozenset[str]:
         """The present names of the classes, as an order has them."""
         return frozenset(map(enumeration_name, self._known))
+
+    def _may_become_row(self, path: FieldPath, present: frozenset[type]) -> bool:
+        """Return whether another class with a field may join the rows of a table.
+
+        Without an annotation, an event cannot be told from a class that has no row at present.
+        Only the classes inside the present rows are known to have another purpose.
+        """
+        name = path[0]
+        owners = {kind for kind in self._known if declares(kind, name)}
+        owners = {kind for kind in owners if type_of_class(kind).field(path).exists}
+        if not owners or any(excludes(kind, name) for kind in present):
+            return False
+        return not owners.issubset(
+            inner for kind in present for inner in self.with_relatives(kind).inner_classes()
+        )
 
     def _with_subclasses(self, declared: RowType) -> RowType:
         """Return a type in which each class also stands for its subclasses."""

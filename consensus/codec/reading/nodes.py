@@ -10,7 +10,7 @@ import json
 import re
 from collections.abc import Sequence
 from itertools import repeat
-from operator import add, itemgetter
+from operator import add, contains, itemgetter
 from typing import Any, Final
 
 from consensus.codec.kinds.records import UNSET
@@ -37,6 +37,12 @@ def row_node(text: str) -> Any:
 def is_tagged(pairs: tuple[tuple[str, Any], ...]) -> bool:
     """Return whether the node of a JSON object has a tag and a content."""
     return len(pairs) == 2 and pairs[0][0] == pairs[1][0] == "$"
+
+
+def record_start(texts: Sequence[str]) -> str:
+    """Return the text that names the class of all rows; "" unless they are records of one class."""
+    start = _RECORD_START.search(texts[0])
+    return start[0] if start and all(map(contains, texts, repeat(start[0]))) else ""
 
 
 class RecordBatch:

@@ -3,7 +3,8 @@
 A verdict is a function of the program and of the rows, and so is equal on all members:
 
 - A name is accepted if a class at its place has it. The classes of the rows are those of the
-  table's annotation. Without one, they are those of the present rows and their relatives.
+  table's annotation. Without one, they are those of the present rows and their relatives;
+  a name of another class that may become a row only causes a warning.
 - A value is accepted if the field's annotation names its kind. Otherwise the rows decide: some
   row has that kind, or all have None.
 - Programs store what their annotations do not mention, so the first rows can justify a lookup too.
@@ -45,7 +46,8 @@ def begin(table: Source, selection: Selection, is_grouped: bool) -> LookupCheck 
     limit = None if selection.limit is NONE else parts.kind_of(selection.limit)
     if likely.accepts(tuple(selection.equal), kinds, selection.ordered, limit):
         return None
-    check = LookupCheck(table, selection, declared, is_grouped=is_grouped)
+    warn = partial(_warn_of_name, table)
+    check = LookupCheck(table, selection, declared, is_grouped=is_grouped, on_doubt=warn)
     check.check_names()
     return check
 
@@ -56,6 +58,7 @@ class LookupCheck:
     Args:
         declared: the annotation of the rows.
         is_grouped: the ordered field is that of ``count_by``, so it can have lists.
+        on_doubt: receives a field that no present row has, and the error that is not raised.
     """
 
     def __init__(
@@ -65,7 +68,9 @@ class LookupCheck:
         declared: RowType | None,
         *,
         is_grouped: bool = False,
+        on_doubt: Callable[[FieldPath, str], None],
     ) -> None:
+        self._on_doubt = on_doubt
         self._table = table
         self._selection = selection
         self._sorted = () if is_grouped else selection.ordered
@@ -99,8 +104,13 @@ class LookupCheck:
             if field.exists:
                 return
             errors += [field.error] if field.error else []
-        if errors and not _has_stored_value(self._table, path):
+        if not errors or _has_stored_value(self._table, path):
+            return
+        reader = None if self._declared else reader_of(self._table)
+        present = frozenset(all_classes(self._table) if reader else ())
+        if not (reader and reader.machine_classes.may_become_row(path, present)):
             raise TypeError(min(errors))
+        self._on_doubt(path, min(errors))
 
     def _check_declared_order(self, path: FieldPath) -> None:
         fields = [each for each in self._field_types(path) if each.exists]
@@ -144,6 +154,11 @@ class LookupCheck:
         yield from (type_of(kind).field(path) for kind in all_classes(table))
 
 
+def _warn_of_name(table: Source, path: FieldPath, error: str) -> None:
+    if (running := CURRENT.get()) is not None:
+        running.note_doubtful_name(table, path, error)
+
+
 def _type_of_first_row(table: Source) -> RowType:
     height, keys, children = table._rows.tree
     while height:  # ``rowtree.items`` takes several times as long
@@ -152,13 +167,14 @@ def _type_of_first_row(table: Source) -> RowType:
 
 
 def wrong_name(table: Source, fields: Fields, declared: RowType | None) -> str:
-    """Return the error that each lookup with an index would raise for a name, or ""."""
+    """Return the error or warning that each lookup with an index would get for a name, or ""."""
+    doubts: dict[FieldPath, str] = {}
     try:
         selection = Selection(dict.fromkeys(fields, NONE))
-        LookupCheck(table, selection, declared).check_names()
+        LookupCheck(table, selection, declared, on_doubt=doubts.__setitem__).check_names()
     except TypeError as error:
         return str(error)
-    return ""
+    return min(doubts.values(), default="")
 
 
 def wrong_kind(path: FieldPath, wanted: Kind, present: Kinds) -> TypeError:

@@ -37,6 +37,7 @@ ANY_DATETIME: Final = "a datetime"
 _PATHS_MAX: Final = 1024
 _NESTING_MAX: Final = 8
 """Ends the search in an alias that contains itself."""
+_PROPERTIES: Final = (property, functools.cached_property)
 _CONSTRUCTORS: Final = {"__new__", "__init__", "__post_init__", "__attrs_post_init__"}
 _INDIRECT_ASSIGNMENTS: Final = frozenset({"__setattr__", "setattr", "__dict__", "vars"})
 _KINDS: Final[dict[type, Kind]] = {
@@ -89,6 +90,17 @@ class RowType:
     def classes(self) -> set[type]:
         """Return the classes that the annotations name for the rows."""
         return {each.kind for hint in self.hints for each in self._members(hint, False)}
+
+    def inner_classes(self) -> set[type]:
+        """Return the classes that the annotations name for the values in the rows, at any depth."""
+        found: set[type] = set()
+        pending = [*self.classes()]
+        for outer in pending:  # grows with the classes that are found
+            for hint in () if is_standard(outer) else hints_of(outer).values():
+                inner = {each.kind for each in self._members(hint, False)} - found
+                found |= inner
+                pending += inner
+        return found
 
     def _accepts(
         self, equal: Fields, kinds: tuple[Kind, ...], ordered: Fields, limit: Kind | None
@@ -151,6 +163,12 @@ def type_of_class(kind: type) -> RowType:
 def without_parameters(kind: type) -> type:
     """Return ``Page`` for the model ``Page[int]``, as the text of a row does."""
     return getattr(kind, "__pydantic_generic_metadata__", {}).get("origin") or kind
+
+
+def excludes(kind: type, name: str) -> bool:
+    """Return whether a class has a name as a former name of a field, or as a property."""
+    is_property = isinstance(inspect.getattr_static(kind, name, None), _PROPERTIES)
+    return is_property or name in getattr(kind, "__renamed_fields__", ())
 
 
 def _is_concrete(hint: Any) -> bool:

@@ -51,6 +51,7 @@ class TextReader(Protocol):
     def value(self, text: str, path: FieldPath) -> Any: ...
     def class_of(self, text: str) -> type: ...
     def count_classes(self, texts: Sequence[str]) -> Counter[type]: ...
+    def record_start(self, texts: Sequence[str]) -> str: ...
     def is_declared(self, name: str) -> bool: ...
 
 
@@ -65,6 +66,9 @@ class Index(NamedTuple):
     elements: Mapping[int, Tree] = {}
     """By the number of each field that has lists or sets: the entries for their elements. A tree
     for each field avoids an entry for each combination of elements."""
+    record_start: str | None = None
+    """A text that each row contains, and that names their one class. It is "" once the rows have
+    differed, and None before the first row. It saves ``all_classes`` a pass over the rows."""
 
     @classmethod
     def of_entries(cls, entries: Sequence[Entry]) -> Index:
@@ -80,6 +84,10 @@ class Index(NamedTuple):
     def emptied(self) -> Index:
         """Return the same index without rows."""
         return Index(is_declared=self.is_declared)
+
+    def with_start(self, start: str) -> Index:
+        """Return the index after it has received rows with this ``record_start``."""
+        return self._replace(record_start=start if self.record_start in (None, start) else "")
 
     def moved(self, old: Entry | None, new: Entry | None) -> Index:
         """Return the index in which a row has another entry. None stands for no row."""
@@ -101,7 +109,7 @@ class Index(NamedTuple):
             if gained:
                 kinds[gained] = kinds.get(gained, 0) + 1
         elements = self._moved_elements(old or (), new or ()) if has_lists else self.elements
-        return Index(tree, kinds, self.is_declared, elements)
+        return Index(tree, kinds, self.is_declared, elements, self.record_start)
 
     def _moved_elements(self, old: Entry, new: Entry) -> dict[int, Tree]:
         trees = dict(self.elements)
@@ -140,6 +148,9 @@ def changed(
         before = reader.entries(indexes, order, old)
     if new:
         after = reader.entries_of(indexes, order, row) or reader.entries(indexes, order, new)
+        for fields, index in indexes.items():
+            if index.record_start is None or index.record_start not in new:
+                indexes = indexes | {fields: index.with_start(reader.record_start([new]))}
     if before == after:
         return indexes
     return dict(zip(indexes, map(Index.moved, indexes.values(), before, after), strict=True))
@@ -150,10 +161,12 @@ def build_steps(rows: Tree, empty: Indexes, reader: TextReader) -> Steps[Indexes
     runs: dict[Fields, list[Run]] = {fields: [] for fields in empty}
     element_runs: dict[Fields, dict[int, list[Run]]] = {fields: {} for fields in empty}
     kinds: dict[Fields, Counter[tuple[Kind, ...]]] = {fields: Counter() for fields in empty}
+    starts = Index()
     written = filter(itemgetter(1), rowtree.items(rows))
     while batch := list(islice(written, STEP_ROWS)):
         orders, texts = zip(*batch, strict=True)
         found = reader.entries_of_batch(empty, orders, texts)
+        starts = starts.with_start(reader.record_start(texts))
         for fields, entries in zip(empty, found, strict=True):
             kinds[fields].update(counts := count_kinds(entries))
             has_lists = frozenset in map(type, chain.from_iterable(counts))
@@ -168,7 +181,8 @@ def build_steps(rows: Tree, empty: Indexes, reader: TextReader) -> Steps[Indexes
         elements = {}
         for number, each in element_runs.pop(fields).items():
             elements[number] = yield from tree_steps(each)
-        built[fields] = Index(tree, dict(kinds[fields]), index.is_declared, elements)
+        counted = dict(kinds[fields])
+        built[fields] = Index(tree, counted, index.is_declared, elements, starts.record_start)
     return built
 
 

@@ -33,7 +33,16 @@ def class_of_row(table: Source, order: Order, text: str) -> type:
 
 
 def all_classes(table: Source) -> set[type]:
-    """Return the classes of all rows. Only the first call reads all texts."""
+    """Return the classes of all rows."""
+    opened = {class_of_row(table, order, "") for order in table._open}
+    if not any(index.record_start for index in table._rows.indexes.values()):
+        return opened | _counted_classes(table)
+    closed = (item for item in rowtree.items(table._rows.tree) if item[0] not in table._open)
+    return opened | {class_of_row(table, *item) for item in islice(closed, 1)}
+
+
+def _counted_classes(table: Source) -> set[type]:
+    """Return the classes of the rows that are not open. Only the first call reads all texts."""
     usage, tree, reader = usage_of(table), table._rows.tree, reader_of(table)
     if usage.counted is rowtree.EMPTY:
         usage.classes = Counter()
@@ -49,4 +58,4 @@ def all_classes(table: Source) -> set[type]:
     usage.counted = tree
     outdated = (text_of(table, order) for order in table._open)
     closed = usage.classes - Counter(reader.class_of(text) for text in outdated if text)
-    return {*closed, *(class_of_row(table, order, "") for order in table._open)}
+    return set(closed)

@@ -8,7 +8,7 @@ from typing import Any, ClassVar, Final
 from consensus.codec import Table
 from consensus.codec.kinds.records import stored_attributes, with_stored_names
 from consensus.codec.table.mapping import declared_indexes
-from consensus.codec.table.parts import Fields
+from consensus.codec.table.parts import FieldPath, Fields
 from consensus.machines.state.attributes import attributes_of
 from consensus.machines.state.row_types import row_types_of
 from consensus.runtime.logs import get_logger
@@ -36,6 +36,7 @@ class MachineIndexes:
         self._is_attached = False
         self._is_checked = False
         self._reported: set[tuple[str, Fields]] = set()
+        self._doubts: set[FieldPath] = set()
 
     def attach(self, *, is_checked: bool) -> None:
         """Note the declarations before the first state is loaded.
@@ -50,20 +51,6 @@ class MachineIndexes:
         for name, value in attributes_of(self._machine).items():
             if type(value) is Table and (indexes := declared_indexes(value)):
                 self.declared[name] = indexes
-        self._warn_of_unused_annotations()
-
-    def _warn_of_unused_annotations(self) -> None:
-        """Name the tables in which a correct lookup raises while no row has its class."""
-        for name, row_type in self.row_types.unused().items():
-            if len(classes := row_type.classes()) < 2:
-                continue
-            known = type(self._machine)._raftyard_methods.codec.for_rows().fields.machine_classes
-            if not all(classes <= known.with_relatives(kind).classes() for kind in classes):
-                log.warning(
-                    "a lookup accepts only the fields of the classes that this Table has at that "
-                    "time. Repeat the annotation of the attribute in the body of the class",
-                    attribute=f"{type(self._machine).__name__}.{name}",
-                )
 
     def steps(self) -> Steps[None]:
         """Build the declared indexes of the tables that commands have assigned to attributes."""
@@ -114,6 +101,17 @@ class MachineIndexes:
             f"a call has built an index, and other calls wait during a build. {advice}",
             machine=type(self._machine).__name__,
             seconds=round(seconds, 3),
+        )
+
+    def note_doubtful_name(self, table: object, path: FieldPath, error: str) -> None:
+        """Log once that a lookup has a field of a class that has no row in its table."""
+        if path in self._doubts or len(self._doubts) >= REPORTS_MAX:
+            return
+        self._doubts.add(path)
+        log.warning(
+            f"a lookup finds no value: {error}. Correct the name, or annotate the Table in the "
+            "body of the class",
+            attribute=f"{type(self._machine).__name__}.{self.name_of(table)}",
         )
 
     def _declare_steps(self, table: Table[Any, Any], name: str) -> Steps[None]:

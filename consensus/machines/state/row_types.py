@@ -47,15 +47,10 @@ class RowTypes:
         """The types that lookups use."""
         return _row_types([*hints_of(self._machine).items(), *_evaluated(self._written)])
 
-    def unused(self) -> dict[str, RowType]:
-        """Return the types in the source of ``__init__`` that lookups do not use."""
-        types = _row_types([*_evaluated([*self._written_in(None)])])
-        return {name: each for name, each in types.items() if name not in self.by_attribute}
-
-    def _written_in(self, paths: set[str] | None) -> Iterator[_Written]:
-        for base in own_bases(self._machine) if paths is None or paths else ():
+    def _written_in(self, paths: set[str]) -> Iterator[_Written]:
+        for base in own_bases(self._machine) if paths else ():
             for function in functions_of(vars(base).get("__init__")):
-                if paths is None or os.path.realpath(function.__code__.co_filename) in paths:
+                if os.path.realpath(function.__code__.co_filename) in paths:
                     for name, text in annotation_texts(function):
                         yield _Written(name, text, function.__globals__)
 

@@ -103,7 +103,7 @@ RIGHT: dict[str, list[Any]] = {
     "tags": ["a", "b"],
     "day": [NOON.date()],
 }
-WRONG_NAMES = ["hostname", "item", "lines.hostname", "lines.tags", "name.name", "day.year"]
+WRONG_NAMES = ["host", "item", "lines.hostname", "lines.tags", "name.name", "day.year"]
 WRONG_NAMES += ["network.version", "status.name", "tags.item", "Name"]
 VALUES = [None, "a", 1, NOON, NOON.date(), NOON.replace(tzinfo=None), CardStatus.NEW]
 SORTABLE = ["name", "-status", "at", "-size", "day"]
@@ -172,7 +172,7 @@ def test_a_wrong_name_builds_no_index(monkeypatch: pytest.MonkeyPatch) -> None:
     machine = Undeclared()
     machine.put(1, Transfer("a", TransferStatus.NEW, set()))
     monkeypatch.delattr(index, "build_steps")
-    assert "GiftCard | Transfer has no field 'hostname'" in machine.look({"hostname": "a"})
+    assert "GiftCard | Transfer has no field 'host'" in machine.look({"host": "a"})
     assert "path have no order" in machine.look({}, ["path"])
 
 
@@ -270,12 +270,21 @@ from dataclasses import dataclass
 from consensus import MethodMachine, Table, command, source_label
 
 @dataclass
+class Address:
+    city: str
+
+@dataclass
 class Card:
+    __renamed_fields__ = {"holder": "number"}
     number: int
+    address: Address | None = None
+    fee = property(len)
 
 @dataclass
 class Transfer:
     iban: str
+    holder: str
+    fee: int
 
 class Bank(MethodMachine, label=LABEL):
     def __init__(self):
@@ -315,9 +324,44 @@ def test_a_source_label_lets_the_annotation_in_init_count(bank: Any, has_source:
 
 
 @pytest.mark.parametrize("has_source", [True, False])
-def test_with_another_label_the_source_only_causes_a_warning(
+def test_with_another_label_the_field_of_an_absent_class_causes_one_warning(
     bank: Any, has_source: bool, caplog: pytest.LogCaptureFixture
 ) -> None:
-    with pytest.raises(TypeError, match="Card has no field 'iban'"):
-        bank("'1'", has_source).count("iban")
-    assert ("Repeat the annotation" in caplog.text) == has_source
+    machine = bank("'1'", has_source)
+    assert [machine.count("iban"), machine.count("iban")] == [0, 0]
+    assert caplog.text.count("Card has no field 'iban'") == 1
+
+
+@pytest.mark.parametrize("name", ["bic", "holder", "fee", "city"])
+def test_with_another_label_unknown_former_computed_and_inner_names_raise(
+    bank: Any, name: str
+) -> None:
+    with pytest.raises(TypeError, match=f"Card has no field '{name}'"):
+        bank("'1'", True).count(name)
+
+
+def test_only_an_annotation_refuses_the_field_of_an_event() -> None:
+    row, lookup = Transfer("a", TransferStatus.NEW, set()), [{"hostname": "a"}]
+    assert "has no field 'hostname'" in Declared().put(1, row, lookup)
+    assert Undeclared().put(1, row, lookup) == []
+
+
+def test_the_first_refusal_in_an_indexed_table_reads_only_the_first_rows() -> None:
+    def work(size: int) -> int:
+        machine = Undeclared(["name"])
+        machine.rows.update({n: Card(f"c{n}", CardStatus.NEW, []) for n in range(size)})
+        machine.put(size, None)
+        return int(lines_of(machine.look, {"unknown": 1}))
+
+    work(1)  # fills the caches
+    assert work(1200) < 1.02 * work(150)
+
+
+@pytest.mark.parametrize("is_built_first", [True, False])
+def test_an_index_notices_a_late_row_of_another_class(is_built_first: bool) -> None:
+    machine: Any = Undeclared(["day"] if is_built_first else None)
+    machine.rows.update({n: Card("a", CardStatus.NEW, []) for n in range(300)})
+    machine.put(300, None)
+    machine.put(299, {"other": 1})
+    assert machine.look({"day": NOON.date()}) == []
+    assert machine.look({"other": 1}) == [299]
