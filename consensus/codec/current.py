@@ -17,7 +17,7 @@ class TableUser:
     tables: Any = None
     """The ``UsedTables`` of a command. Its ``finish`` must be called at the end."""
     reads: dict[int, set[Any]] | None = None
-    """What a query has read, by the ``id`` of each table."""
+    """What a watched query has read, by the ``id`` of each table; None in any other call."""
     reads_clock = False
     has_views = False
     """Whether the call has created a view of a table, which its result may contain."""
@@ -66,6 +66,12 @@ def active_release() -> Release:
     """Return the release whose results the running call must give; the newest without a call."""
     running = CURRENT.get()
     return NEWEST_RELEASE if running is None else running.time.release
+
+
+def is_watched() -> bool:
+    """Return whether the query of a watch runs. Only that query needs to note what it reads."""
+    running = CURRENT.get()
+    return running is not None and running.reads is not None
 
 
 def is_in_query() -> bool:

@@ -13,6 +13,7 @@ from __future__ import annotations
 import base64
 import binascii
 import contextlib
+import functools
 import hashlib
 import json
 from collections.abc import Callable
@@ -101,7 +102,7 @@ class Cursor(NamedTuple):
 
 def text_of(cursor: Cursor, ordered: Fields) -> str:
     """Return the text of a cursor for an order by some fields."""
-    checksum = binascii.crc_hqx(dumps_json(ordered).encode(), 0)
+    checksum = _checksum_of(ordered)
     orders = _orders_of(cursor.position)
     if cursor.issuer is None:
         return f"{checksum:04x}{_encoded(orders)}"
@@ -158,6 +159,11 @@ def _shortened_order(order: Order) -> Order | None:
         if start := _shortened_order(inner):
             return rank, *rest[:number], start
     return None
+
+
+@functools.lru_cache(maxsize=1024)
+def _checksum_of(ordered: Fields) -> int:
+    return binascii.crc_hqx(dumps_json(ordered).encode(), 0)
 
 
 def _orders_of(position: Entry) -> list[Order]:

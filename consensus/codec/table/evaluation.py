@@ -6,6 +6,7 @@ import sys
 from itertools import islice
 from typing import Any, Final, NamedTuple
 
+from consensus.codec.current import is_watched
 from consensus.codec.table import (
     checks,
     continuation,
@@ -94,7 +95,8 @@ def page_items(
     texts = dict(found.rows_of(items))
     if following:
         last = position_of(table, next(reversed(texts)), selection.ordered)
-    note_read(table, selection.read(since, following, with_rows=False))
+    if is_watched():
+        note_read(table, selection.read(since, following, with_rows=False))
     return PageItems(texts, since, last)
 
 

@@ -28,9 +28,7 @@ EVERYTHING: Final = (LOWEST, HIGHEST)
 
 
 def note_read(table: object, read: Read) -> None:
-    """Tell the running query what it has read."""
-    if (running := CURRENT.get()) is not None and not running.may_change:
-        if running.reads is None:
-            running.reads = {}
+    """Tell the query of a watch what it has read."""
+    if (running := CURRENT.get()) is not None and running.reads is not None:
         reads = running.reads.setdefault(id(table), set())
         reads.add(read if len(reads) < READS_MAX else EVERYTHING)

@@ -9,7 +9,7 @@ import copy
 from collections.abc import ItemsView, Iterable, Iterator, KeysView, Mapping, ValuesView
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
-from consensus.codec.current import CURRENT, is_in_query
+from consensus.codec.current import CURRENT, is_in_query, is_watched
 from consensus.codec.table import keys, parts, rowtree
 from consensus.codec.table.parts import NONE
 from consensus.codec.table.reads import ViewRead, note_read
@@ -299,6 +299,8 @@ class TableView(Mapping[K, V]):
         return self._reversed()
 
     def _note(self, *, with_rows: bool) -> None:
+        if not is_watched():
+            return
         if self._page is None:
             note_read(self._table, self._selection.read(with_rows=with_rows))
         elif with_rows or self._page.selection is not self._selection:  # ``where`` reads the rows

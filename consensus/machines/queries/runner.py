@@ -97,5 +97,6 @@ class QueryRunner:
         now_ms = adapter.clock_ms if adapter.context else functools.partial(int, adapter.clock_ms())
         running = RunningCall(adapter.machine, now_ms, adapter.time)
         if (watched := WATCHED.get()) is not None:
+            running.reads = {}
             watched.append(running)
         return Context().run(running.run, run)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Mapping
 from typing import Any, ClassVar, Final
 
@@ -18,6 +19,11 @@ log = get_logger("consensus.methods")
 
 SLOW_BUILD_S: Final = 0.1
 REPORTS_MAX: Final = 100
+
+
+@functools.lru_cache(maxsize=1024)
+def _first_stored_name(machine: Any, *names: str) -> str:
+    return min(with_stored_names(machine, dict.fromkeys(names)), default="")
 
 
 class MachineIndexes:
@@ -76,8 +82,8 @@ class MachineIndexes:
     def name_of(self, table: object) -> str:
         """Return the stored name of the attribute that has a table, or ""."""
         attributes = stored_attributes(self._machine).items()
-        found = {name: None for name, each in attributes if each is table}
-        return min(with_stored_names(type(self._machine), found), default="")
+        names = [name for name, each in attributes if each is table]
+        return _first_stored_name(type(self._machine), *names)
 
     def note_build(self, table: object, fields: Fields, seconds: float) -> None:
         """Log the declaration that would have saved a call from building an index."""
