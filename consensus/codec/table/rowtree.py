@@ -6,7 +6,7 @@ The shape of a tree depends on its history and differs between members. Only its
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
 from operator import itemgetter
 from typing import Any, Final
@@ -29,6 +29,19 @@ def find(tree: Tree, key: Order) -> str | None:
         if not height:
             return children[at] if keys[at] == key else None
         tree = children[at]
+
+
+def texts_of(tree: Tree, known: Iterable[tuple[Order, str]]) -> list[str]:
+    """Return the texts of some keys that the tree has. Only those that are "" are searched."""
+    texts = []
+    for key, text in known:
+        if not text:
+            height, keys, children = tree
+            while height:  # ``find`` makes a page of rows slower
+                height, keys, children = children[bisect_left(keys, key)]
+            text = children[bisect_left(keys, key)]
+        texts.append(text)
+    return texts
 
 
 def with_text(tree: Tree, key: Order, text: str | None) -> Tree:

@@ -40,6 +40,8 @@ class _Page(NamedTuple):
     read: ViewRead
     rows: dict[Order, Any]
     """Those that the query has decoded, and may have changed."""
+    content: Rows
+    """That of the table when the page was created."""
 
 
 class _Keys(KeysView[K]):
@@ -191,7 +193,7 @@ class TableView(Mapping[K, V]):
         page = self._with(selection)
         rows = self._page.rows if self._page else {}
         read = selection.read(since, last, with_rows=True)
-        page._page = _Page(selection, texts, read, rows)
+        page._page = _Page(selection, texts, read, rows, table._rows)
         following = evaluation.cursor_of(table, selection, last) if last else None
         if is_in_query():
             return page, following
@@ -364,12 +366,11 @@ def content_of(value: Any) -> Any:
 
 def stored_texts(view: TableView[Any, Any]) -> list[str] | None:
     """Return the texts of a view's keys with their rows; None if they may be out of date."""
-    items, table = view._items(), view._table
+    items, table, page = view._items(), view._table, view._page
     view._note(with_rows=True)
-    if table._open or (view._page and view._page.rows):
+    if table._open or (page and (page.rows or page.content is not table._rows)):
         return None
-    tree = table._rows.tree
-    return [text or rowtree.find(tree, order) or "" for order, text in items]
+    return rowtree.texts_of(table._rows.tree, items)
 
 
 def check_view(value: Any) -> None:

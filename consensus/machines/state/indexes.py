@@ -83,7 +83,8 @@ class MachineIndexes:
         """Return the stored name of the attribute that has a table, or ""."""
         attributes = stored_attributes(self._machine).items()
         names = [name for name, each in attributes if each is table]
-        return _first_stored_name(type(self._machine), *names)
+        machine: Any = type(self._machine)
+        return _first_stored_name(machine, *names)
 
     def note_build(self, table: object, fields: Fields, seconds: float) -> None:
         """Log the declaration that would have saved a call from building an index."""

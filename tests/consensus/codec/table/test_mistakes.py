@@ -20,6 +20,7 @@ import pytest
 from consensus import MethodMachine, Table, command, query
 from consensus.codec.table import index
 from consensus.machines.adapter import adapter_of
+from consensus.machines.calls.encoding import Call
 from tests.consensus.codec.table.test_view_model import elements, rank
 from tests.consensus.codec.tables import built
 from tests.counting import lines_of
@@ -255,6 +256,24 @@ def test_a_declared_index_narrows_a_lookup() -> None:
 
     for equal in {"name": "c7", "status": CardStatus.NEW, "size": 0}, {"unknown": 1}:
         assert work(600, equal) < 1.2 * work(150, equal)
+
+
+def test_a_page_that_a_query_has_kept_omits_a_removed_row() -> None:
+    kept: list[Any] = []
+
+    class Keeping(Undeclared):
+        @query
+        def first(self) -> Any:
+            kept.append(self.rows.order_by("name").page(9)[0])
+            return kept[0].keys()
+
+    machine: Any = Keeping()
+    for key in 1, 2, 3:
+        machine.put(key, Card("a", CardStatus.NEW, []))
+    call = Call("first", {}, encode_result=True).encode(machine._raftyard_methods.codec)
+    assert machine.query(call).text == "[1,2,3]"
+    machine.put(2, None)
+    assert machine.query(call).text == "[1,3]"
 
 
 def test_lookups_that_filter_many_rows_get_their_index() -> None:
