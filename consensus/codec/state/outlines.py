@@ -1,4 +1,8 @@
-"""Describes all that a program can observe in a row, apart from the identities of its objects."""
+"""Describes all that a program can observe in some values, apart from the identities of objects.
+
+It runs for each row of a migration. So it examines a *column* at a time: the objects that many rows
+have at one path, such as the ``lines`` of each order. Most loops over a column run in C.
+"""
 
 from __future__ import annotations
 
@@ -6,117 +10,220 @@ import enum
 import functools
 import re
 from collections import defaultdict, deque
+from collections.abc import Hashable, Iterable, Sequence
 from datetime import date, datetime, timedelta
 from decimal import Decimal
+from itertools import chain, compress, repeat
+from operator import methodcaller
 from types import MemberDescriptorType, NoneType
 from typing import Any, Final, NamedTuple
 from uuid import UUID
 
+from consensus.codec.kinds import models, records
 from consensus.codec.kinds.conversions import CONVERSIONS
 from consensus.codec.state.children import CONTAINERS, MAPPINGS
+from consensus.codec.table.ownership import are_private, each_is_private
 from consensus.codec.values import SETS, ValueCodec
 
+Path = tuple[Hashable, ...]
+"""The types and names that lead to an object, and each detail of these objects that a text may not
+keep. So the paths in a value decide whether its text decodes to an indistinguishable value."""
+
+_PATH_LENGTH_MAX: Final = 100
 _EXACT: Final = frozenset({NoneType, bool, int, float, bytes, date, timedelta, Decimal, UUID})
 """The text of each value of these types decodes to an equal value."""
 _LEAVES: Final = _EXACT | {str, datetime}
 _TEXT: Final = frozenset({str})
 _SURROGATE: Final = re.compile("[\ud800-\udfff]")
+_ATTRIBUTE_HOLDERS: Final = frozenset(
+    {"__dict__", "__pydantic_extra__", "__pydantic_private__", "__pydantic_fields_set__"}
+)
+"""These parts of a record have names of attributes, of which the text may omit or reorder some."""
 
 
-class Outline(NamedTuple):
-    """Two rows with equal ``shape`` and ``leaves`` are indistinguishable.
+class _Missing(enum.Enum):
+    SLOT = enum.auto()
 
-    Args:
-        shape: the types, lengths and keys, and each other value that a text may not keep. So the
-            shape decides whether the row's text decodes to an indistinguishable row.
-        leaves: the remaining values.
-        mutable: the objects through which the row can change.
+
+class _Column(NamedTuple):
+    path: Path
+    objects: list[Any]
+    """While the column is examined, the outline has no other reference to these objects."""
+    owners: Sequence[int]
+    """For each object, the number of the value that contains it."""
+
+
+class Outline:
+    """The outline of ``values``, a list that must be the caller's only reference to its items.
+
+    Two values are indistinguishable if neither is excluded, and their outlines have equal contents.
+
+    Attributes:
+        excluded: the numbers of the values that have an object of unknown content, or a mutable
+            object to which something else refers too.
+        paths: the numbers of the values that have each path.
+        contents: the lengths and the scalars at each path.
     """
 
-    shape: tuple[Any, ...]
-    leaves: list[Any]
-    mutable: list[Any]
+    def __init__(self, values: list[Any], codec: ValueCodec) -> None:
+        self._codec = codec
+        self._pending = [_Column((), values, range(len(values)))]
+        self.excluded: set[int] = set()
+        self.paths: dict[Path, Sequence[int]] = {}
+        self.contents: dict[Path, list[Any]] = {}
+        while self._pending:
+            mixed = self._pending.pop()
+            for column in _split(mixed, map(type, mixed.objects)):
+                self._examine(column)
 
-
-def outline_of(row: Any, codec: ValueCodec) -> Outline | None:
-    """Return None if the row has a mutable object twice, or an object of unknown content.
-
-    It runs for each row of a migration, so the common types need no call.
-    """
-    shape: list[Any] = []
-    leaves: list[Any] = []
-    mutable: dict[int, Any] = {}
-    pending = [row]
-    for value in pending:  # grows with the objects inside
-        kind: type = type(value)
-        shape.append(kind)
-        if kind in _LEAVES:
-            leaves.append(value)
-            if kind is datetime:
-                shape += repr(value.tzinfo), value.fold
-            elif kind is str and not value.isascii() and _SURROGATE.search(value):
-                shape.append(value)
-            continue
-        if kind is list:
-            shape.append(len(value))
-            pending += value
+    def _examine(self, column: _Column) -> None:
+        """Examine objects of one type."""
+        objects = column.objects
+        kind: type = type(objects[0])
+        if kind in _EXACT or (kind is str and not _has_surrogate("".join(objects))):
+            self._add_leaves([column])
+        elif kind is str:
+            self._add_leaves(_split(column, [_has_surrogate(each) and each for each in objects]))
+        elif kind is datetime:
+            self._add_leaves(_split(column, map(_zone_of, objects)))
+        elif len(column.path) > _PATH_LENGTH_MAX:
+            self.excluded.update(column.owners)
         elif kind in CONTAINERS:
-            pending += _items_of(value, shape)
-        elif (slots := _slots_of_record(kind, codec)) is not None:
-            pending += _contents_of(value, slots, shape)
-        elif isinstance(value, enum.Enum):
-            shape.append(id(value))
-            continue
+            self._add_containers(self._without_shared(column), kind)
+        elif (slots := _slots_of_record(kind, self._codec)) is not None:
+            self._add_records(self._without_shared(column), kind, slots)
+        elif issubclass(kind, enum.Enum):
+            self._add_leaves(_split(column, map(id, objects)))
         elif kind in CONVERSIONS and kind is not bytearray:
-            shape.append(repr(value))
-            continue
+            self._add_leaves(_split(column, map(repr, objects)))
         else:
-            return None
-        if id(value) in mutable:
-            return None
-        if not (isinstance(value, tuple | frozenset) and _is_constant(value)):
-            mutable[id(value)] = value
-    return Outline(tuple(shape), leaves, list(mutable.values()))
+            self.excluded.update(column.owners)
+
+    def _without_shared(self, column: _Column) -> _Column:
+        """Exclude the owners of shared objects. That also ends each cycle."""
+        if are_private(column.objects):
+            return column
+        is_private = each_is_private(column.objects)
+        is_kept = list(map(max, is_private, map(_is_constant, column.objects)))
+        self.excluded.update(
+            owner for owner, keeps in zip(column.owners, is_kept, strict=True) if not keeps
+        )
+        objects, owners = compress(column.objects, is_kept), compress(column.owners, is_kept)
+        return _Column(column.path, list(objects), list(owners))
+
+    def _add_leaves(self, columns: list[_Column]) -> None:
+        for path, objects, owners in columns:
+            self.paths[path] = owners
+            self.contents[path] = objects
+
+    def _add_records(self, column: _Column, kind: type, slots: list[Any]) -> None:
+        """Add all that records refer to, also what is not stored."""
+        path, objects, owners = column
+        self.paths[path] = owners
+        if issubclass(kind, tuple):
+            self._add_items(column, "items", objects)
+        for slot in slots:
+            try:
+                found = list(map(slot.__get__, objects))
+            except AttributeError:
+                found = [_read_slot(slot, record) for record in objects]
+            self._pending.append(_Column((*path, slot, slot.__name__), found, owners))
+        if kind.__dictoffset__:
+            found = list(map(object.__getattribute__, objects, repeat("__dict__")))
+            self._pending.append(_Column((*path, "__dict__"), found, owners))
+
+    def _add_containers(self, column: _Column, kind: type) -> None:
+        if kind in (dict, set) and not _ATTRIBUTE_HOLDERS.isdisjoint(column.path[-2:-1]):
+            for part in _split(column, map(tuple if kind is dict else frozenset, column.objects)):
+                self._add_attributes(part, kind)
+            return
+        for part in _split(column, map(_detail_of, column.objects)):
+            self.paths[part.path] = part.owners
+            self._add_items(part, "items", part.objects)
+            if kind in MAPPINGS:
+                self._add_items(part, "values", list(map(methodcaller("values"), part.objects)))
+
+    def _add_attributes(self, column: _Column, kind: type) -> None:
+        """Add containers with equal names."""
+        path, objects, owners = column
+        self.paths[path] = owners
+        if kind is dict:
+            for number, found in enumerate(zip(*map(dict.values, objects), strict=True)):
+                self._pending.append(_Column((*path, number), list(found), owners))
+
+    def _add_items(self, column: _Column, name: str, containers: list[Any]) -> None:
+        path = (*column.path, name)
+        lengths = self.contents[path] = list(map(len, containers))
+        if containers and type(containers[0]) in SETS:
+            containers = [sorted(each) if _has_only_text(each) else each for each in containers]
+        owners = chain.from_iterable(map(repeat, column.owners, lengths))
+        self._pending.append(_Column(path, list(chain.from_iterable(containers)), list(owners)))
 
 
-def _is_constant(container: tuple[Any, ...] | frozenset[Any]) -> bool:
-    return not type(container).__dictoffset__ and _LEAVES.issuperset(map(type, container))
+def _split(column: _Column, details: Iterable[Hashable]) -> list[_Column]:
+    """Move the objects into a column for each of their details, and add the detail to its path."""
+    path, objects, owners = column
+    details = list(details)
+    distinct = dict.fromkeys(details)
+    if len(distinct) == 1:
+        return [_Column((*path, *distinct), objects, owners)]
+    places: dict[Hashable, list[int]] = {detail: [] for detail in distinct}
+    for at, detail in enumerate(details):
+        places[detail].append(at)
+    parts = [
+        _Column((*path, detail), [objects[at] for at in found], [owners[at] for at in found])
+        for detail, found in places.items()
+    ]
+    objects.clear()
+    return parts
 
 
-def _items_of(container: Any, shape: list[Any]) -> list[Any]:
-    """Return the objects in a container that ``shape`` does not get."""
+def _has_surrogate(text: str) -> bool:
+    return not text.isascii() and bool(_SURROGATE.search(text))
+
+
+def _zone_of(time: datetime) -> Hashable:
+    return repr(time.tzinfo), time.fold
+
+
+def _has_only_text(container: Iterable[Any]) -> bool:
+    return _TEXT.issuperset(map(type, container))
+
+
+def _is_constant(value: Any) -> bool:
+    is_immutable = isinstance(value, tuple | frozenset) and not type(value).__dictoffset__
+    return is_immutable and _LEAVES.issuperset(map(type, value))
+
+
+def _detail_of(container: Any) -> Hashable:
+    """Return what a container has besides its items."""
     kind = type(container)
-    if kind is tuple or kind is deque:
-        shape += len(container), getattr(container, "maxlen", None)
-        return list(container)
-    has_only_text = _TEXT.issuperset(map(type, container))
-    # The order of a set of texts differs between processes anyway.
-    shape.append(frozenset(container) if has_only_text and kind in SETS else tuple(container))
-    items = [] if has_only_text else list(container)
-    if kind in MAPPINGS:
-        items += container.values()
+    if kind in SETS:  # the order of a set of texts differs between processes anyway
+        return None if _has_only_text(container) else tuple(container)
     if kind is defaultdict:
-        shape.append(container.default_factory)
-    return items
+        return container.default_factory  # type: ignore[no-any-return]
+    return container.maxlen if kind is deque else None
 
 
-def _contents_of(record: Any, slots: list[Any], shape: list[Any]) -> list[Any]:
-    """Return all that a record refers to, also what is not stored."""
-    contents = list(record) if isinstance(record, tuple) else []
-    for slot in slots:
-        try:
-            contents.append(slot.__get__(record))
-        except AttributeError:
-            shape.append(slot)
-    if type(record).__dictoffset__:
-        contents.append(object.__getattribute__(record, "__dict__"))
-    return contents
+def _read_slot(slot: Any, record: Any) -> Any:
+    try:
+        return slot.__get__(record)
+    except AttributeError:
+        return _Missing.SLOT
 
 
 @functools.lru_cache(maxsize=1024)
 def _slots_of_record(kind: type, codec: ValueCodec) -> list[Any] | None:
-    """Return the descriptors of all slots of a class; None if it is not stored by attributes."""
+    """Return the descriptors of all slots of a class.
+
+    The result is None unless the class is stored by attributes, and restored without a setter or a
+    constructor, which might change some values and not others.
+    """
     if not codec.is_record(kind):
+        return None
+    layout = records.layout_of(kind)
+    has_setters = not layout.managed.isdisjoint(layout.fields)
+    if layout.runs_own_code and (has_setters or models.is_struct(kind)):
         return None
     members = [member for base in kind.__mro__ for member in vars(base).values()]
     return [member for member in members if type(member) is MemberDescriptorType]

@@ -18,3 +18,9 @@ _ONE_PLACE: Final = _most_references([[]]) + 1
 def are_private(objects: list[Any]) -> bool:
     """Return whether each object is in only one place besides this list; a variable is a place."""
     return _most_references(objects) <= _ONE_PLACE and not any(map(getweakrefcount, objects))
+
+
+def each_is_private(objects: list[Any]) -> list[bool]:
+    """Return the answer of ``are_private`` for each object."""
+    counts = zip(list(map(getrefcount, objects)), map(getweakrefcount, objects), strict=True)
+    return [strong <= _ONE_PLACE and not weak for strong, weak in counts]

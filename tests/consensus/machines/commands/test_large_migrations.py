@@ -3,6 +3,7 @@
 import functools
 import threading
 import weakref
+from collections import deque
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import NamedTuple
@@ -48,13 +49,26 @@ class Point(NamedTuple):
     y: list[int]
 
 
+class Limited:
+    def __get__(self, record, kind):
+        return 0 if record is None else vars(record)["level"]
+
+    def __set__(self, record, level):
+        vars(record)["level"] = min(level, SIZE // 2)
+
+
+@dataclass
+class Gauge:
+    level: int = Limited()
+
+
 @dataclass
 class Order:
     number: int
     lines: list[Line] = field(default_factory=lambda: [Line()])
     address: Address = field(default_factory=Address)
     placed: datetime = datetime(2030, 1, 1, tzinfo=UTC)
-    extra: Point | Table | None = None
+    extra: Point | Table | Gauge | None = None
 
     @functools.cached_property
     def first_number(self):
@@ -156,6 +170,35 @@ def hold_a_value_that_cannot_be_stored(orders):
         order.extra = next(order.extra)
 
 
+def mix_kinds_of_rows(orders):
+    for key, order in orders.items():
+        names = {f"z{key}": key % 2 or None, "a": [key] * (key % 3), key: (1, "b")}
+        order.extra = [names, {"x", f"y{key}"}, deque([key], key % 2 + 1)][: key % 4]
+        order.placed = order.placed.replace(fold=key % 2, tzinfo=UTC if key % 3 else None)
+    return [repr((order.extra[:1], order.extra[2:], order.placed)) for order in orders.values()]
+
+
+def keep_one_part(orders):
+    kept = orders[7].lines
+    for order in orders.values():
+        order.lines.append(Line())
+    kept.clear()
+
+
+def reorder_sets_and_keys(orders):
+    for key, order in orders.items():
+        order.extra = {*range(key + 9)}, dict.fromkeys("ab" if key < SIZE / 2 else "ba")
+        order.extra[0].difference_update(range(1, key + 8))
+    return [[*map(list, order.extra)] for order in orders.values()]
+
+
+def use_a_setter_that_changes_some_values(orders):
+    for key, order in orders.items():
+        order.extra = Gauge(0)
+        vars(order.extra)["level"] = key
+    return [order.extra.level for order in orders.values()]
+
+
 def nest_tables(orders):
     for order in orders.values():
         order.extra = Table({1: [order.number]})
@@ -170,6 +213,10 @@ def nest_tables(orders):
         (change_twice, True),
         (look_up_and_move, True),
         (fail_late, True),
+        (keep_one_part, True),
+        (mix_kinds_of_rows, False),
+        (reorder_sets_and_keys, False),
+        (use_a_setter_that_changes_some_values, False),
         (keep_rows, False),
         (keep_parts, False),
         (keep_weak_references, False),
@@ -184,7 +231,6 @@ def nest_tables(orders):
 def test_closing_idle_rows_changes_no_result(change, closes_rows, monkeypatch):
     expected, _ = migrated(change)
     assert expected[0] is (change is not fail_late)
-    monkeypatch.setattr(idle_rows, "FIRST_OPENED_MAX", OPENED_MAX)
     monkeypatch.setattr(idle_rows, "OPENED_MAX", OPENED_MAX)
     found, open_rows = migrated(change)
     assert found == expected
