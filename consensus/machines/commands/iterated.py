@@ -24,6 +24,7 @@ from typing import Any, Final, NamedTuple
 
 from consensus.codec.table.ownership import are_private
 from consensus.machines.calls.encoding import Call
+from consensus.machines.source.code import calls_id
 
 ITEMS_MIN: Final = 200
 COMMAND_BYTES_MIN: Final = 2 * ITEMS_MIN
@@ -55,14 +56,16 @@ class _Uses(NamedTuple):
     needs_mapping: bool
 
 
-def release_items(function: Callable[..., Any], arguments: dict[str, Any], call: Call) -> None:
+def release_items(
+    machine: type, function: Callable[..., Any], arguments: dict[str, Any], call: Call
+) -> None:
     """Replace those of the decoded ``arguments`` of a call that the function only iterates."""
     for name in arguments:
         kind = type(arguments[name])
         if kind not in (list, dict) or len(arguments[name]) < ITEMS_MIN:
             continue
         uses = _uses_of(function, name) if type(function) is FunctionType else None
-        if uses is None or (uses.needs_mapping and kind is list):
+        if uses is None or (uses.needs_mapping and kind is list) or calls_id(machine):
             continue
         call.arguments = {}  # it may have the same objects
         if are_private([arguments[name]]):  # no other argument, and no default value, has it

@@ -167,7 +167,7 @@ class CommandRunner:
         else:
             return resolved
         if len(entry.command) >= COMMAND_BYTES_MIN and not self._adapter.observer.run_command:
-            release_items(method.body, arguments, call)
+            release_items(type(self._machine), method.body, arguments, call)
         if self._state.unfrozen:
             self._state.freeze_snapshots()
         began_s = perf_counter()

@@ -23,6 +23,7 @@ from consensus.machines.commands.prepared import PreparedCommand, needs_thread, 
 from consensus.machines.outcomes.exceptions import Origin, origin_of
 from consensus.machines.outcomes.tracebacks import announce_failure, last_own_line
 from consensus.machines.running import RUNNING
+from consensus.machines.source.code import calls_id
 from consensus.machines.source.fingerprints import fingerprint, has_changed
 from consensus.problems import Code, Problem, advised
 from consensus.runtime.logs import get_logger, without_message
@@ -192,7 +193,7 @@ class Versions:
     def closing_idle_rows(self) -> Iterator[None]:
         """Let the migration in the block keep only those rows open that it refers to."""
         running = RUNNING.get()
-        self._idle_rows = IdleRows(running) if running else None
+        self._idle_rows = IdleRows(running) if running and not calls_id(self._kind) else None
         try:
             with self._idle_rows.closing() if self._idle_rows else contextlib.nullcontext():
                 yield

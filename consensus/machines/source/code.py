@@ -91,6 +91,19 @@ def own_functions(machine: type, names: Iterable[str] | None = None) -> list[Fun
     return list(found)
 
 
+@functools.lru_cache(maxsize=256)
+def calls_id(machine: type) -> bool:
+    """Return whether the code of a machine names the function ``id``.
+
+    No object of such a machine may be released early, because another object could get its ``id``.
+    """
+    return any(
+        operation == "LOAD_GLOBAL" and name == "id"
+        for function in own_functions(machine)
+        for operation, name, _ in names_in(function.__code__)
+    )
+
+
 def referenced_values(function: FunctionType) -> Iterator[Any]:
     """Yield the global and enclosing variables that a function names, also as ``module.name``."""
     names = _symbols(function)

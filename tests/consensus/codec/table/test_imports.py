@@ -120,12 +120,23 @@ def test_a_lookup_sees_a_late_change_of_an_argument(method):
     assert apply(Users(), method, users=users(iterated.ITEMS_MIN)) == [3]
 
 
+def test_the_items_of_an_argument_keep_distinct_ids():
+    class Distinct(MethodMachine):
+        @command
+        def count(self, users: list[User]) -> int:
+            ids = {id(user) for user in users}
+            others = [User("") for _ in range(SIZE)]
+            return len(ids.union(map(id, others)))
+
+    assert apply(Distinct(), "count", users=users()) == 2 * SIZE
+
+
 def released(source, value):
     """Return whether the argument of a function is replaced, after comparing its results."""
     names = {}
     exec("def function(rows, other=0):\n    " + source.replace("\n", "\n    "), names)
     arguments = {"rows": value.copy()}
-    iterated.release_items(names["function"], arguments, Call("function", arguments))
+    iterated.release_items(Users, names["function"], arguments, Call("function", arguments))
     assert names["function"](**arguments) == names["function"](value)
     return type(arguments["rows"]) is not type(value)
 
@@ -180,5 +191,5 @@ def test_a_list_that_two_arguments_share_stays():
         return [same.pop() for _ in rows]
 
     arguments = dict.fromkeys(["rows", "same"], NUMBERS.copy())
-    iterated.release_items(function, arguments, Call("function", {}))
+    iterated.release_items(Users, function, arguments, Call("function", {}))
     assert arguments["rows"] is arguments["same"]

@@ -237,6 +237,15 @@ def test_closing_idle_rows_changes_no_result(change, closes_rows, monkeypatch):
     assert open_rows <= 2 * OPENED_MAX or not closes_rows
 
 
+def test_the_rows_of_a_migration_keep_distinct_ids(monkeypatch):
+    def count_ids(orders):
+        return len({id(order) for order in orders.values()})
+
+    expected = migrated(count_ids)
+    monkeypatch.setattr(idle_rows, "OPENED_MAX", OPENED_MAX)
+    assert migrated(count_ids) == expected
+
+
 def test_only_a_large_state_of_plain_attributes_is_migrated_in_a_thread():
     for machine, needs_thread in [(counters(1)(), True), (Locks(), False)]:
         assert not prepared.needs_thread(machine)
