@@ -36,13 +36,17 @@ class MachineClasses:
         """The present names of the classes, as an order has them."""
         return frozenset(map(enumeration_name, self._known))
 
+    def may_join_any_rows(self, path: FieldPath) -> bool:
+        """Return whether ``may_become_row`` holds whichever classes are present."""
+        return self.may_become_row(path, self._known)
+
     def _may_become_row(self, path: FieldPath, present: frozenset[type]) -> bool:
         """Return whether another class with a field may join the rows of a table.
 
         Without an annotation, an event cannot be told from a class that has no row at present.
         Only the classes inside the present rows are known to have another purpose.
         """
-        name = path[0]
+        name, present = path[0], present & self._known
         owners = {kind for kind in self._known if declares(kind, name)}
         owners = {kind for kind in owners if type_of_class(kind).field(path).exists}
         if not owners or any(excludes(kind, name) for kind in present):

@@ -28,7 +28,7 @@ from consensus.codec.table.present import note_use, present_index
 from consensus.codec.table.ranks import Rank
 from consensus.codec.table.row_classes import all_classes, class_of_row, sample
 from consensus.codec.table.selection import Selection
-from consensus.codec.table.source import Source, reader_of, value_of
+from consensus.codec.table.source import Source, reader_of, usage_of, value_of
 
 _DATETIMES: Final = frozenset({Rank.NAIVE_DATETIME, Rank.AWARE_DATETIME})
 _WITHOUT_ORDER: Final = frozenset({Rank.NONE, Rank.UNORDERED})
@@ -99,6 +99,9 @@ class LookupCheck:
             self._check_kind(self._sorted[0], parts.kind_of(self._selection.limit), fields, index)
 
     def _check_name(self, path: FieldPath) -> None:
+        doubtful = usage_of(self._table).doubtful
+        if path in doubtful and not self._declared:  # an import need not examine its rows again
+            return
         errors = []
         for field in self._field_types(path):
             if field.exists:
@@ -111,6 +114,8 @@ class LookupCheck:
         if not (reader and reader.machine_classes.may_become_row(path, present)):
             raise TypeError(min(errors))
         self._on_doubt(path, min(errors))
+        if reader.machine_classes.may_join_any_rows(path):
+            doubtful.add(path)
 
     def _check_declared_order(self, path: FieldPath) -> None:
         fields = [each for each in self._field_types(path) if each.exists]

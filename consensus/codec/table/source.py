@@ -26,6 +26,8 @@ class LookupUsage:
     """The undeclared indexes. The last item was used last."""
     filtered: Counter[Fields] = attrs.Factory(Counter)
     """The number of rows that lookups have filtered, because they lacked this index."""
+    doubtful: set[FieldPath] = attrs.Factory(set)
+    """Fields that have caused a warning, and that are accepted whichever rows the table has."""
     counted: Tree = rowtree.EMPTY
     classes: Counter[type] = attrs.Factory(Counter)
     """The number of texts in ``counted`` for each class of rows."""

@@ -214,6 +214,18 @@ def test_an_import_with_a_lookup_in_lists_takes_linear_work() -> None:
     assert lines_of(add, 200) < 5 * lines_of(add, 50)
 
 
+def test_an_import_with_a_lookup_for_an_absent_class_takes_linear_work() -> None:
+    class Importing(Undeclared):
+        @command
+        def add(self, count: int) -> None:
+            for number in range(count):
+                self.rows[number] = Card("a", CardStatus.NEW, [])
+                assert not self.rows.where(hostname="a")
+
+    Importing().add(2)  # fills the caches
+    assert lines_of(Importing().add, 200) < 5 * lines_of(Importing().add, 50)
+
+
 def test_a_lookup_follows_a_list_that_changes_in_place() -> None:
     table = Table({1: Card("a", CardStatus.NEW, [])})
     lines = table[1].lines
