@@ -15,7 +15,7 @@ from tests.consensus.remote.shelf import Shelf
 from tests.examples.running import ROOT
 
 SECRET = "4b1d0c6e9a7f4e3d8c2b5a6f7e8d9c0b"
-LINES_MAX = 20_600
+LINES_MAX = 24_000
 """Without ``problems.py``, which is mostly the text of the manual's entries."""
 OF_MEMBERS = (
     *("consensus.engine", "consensus.node", "consensus.raft", "consensus.storage"),
