@@ -211,8 +211,9 @@ async def test_slow_apply_warning_is_rate_limited(
             now_s += sum(float(entry.command) for entry in entries)
             return list(super().apply_batch(entries))
 
+    clock = SimpleNamespace(monotonic=lambda: now_s, thread_time=lambda: 0.0)
     for module in (applier_module, scheduler_module):
-        monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=lambda: now_s))
+        monkeypatch.setattr(module, "time", clock)
     with capture_logs() as logs:
         async with Node(Sleeper(), engine):
             for seconds in ((b"0.2", b"0.2"), (b"0.5", b"1.5"), (b"9",), (b"3",)):
