@@ -10,8 +10,8 @@ from consensus.machines.outcomes.results import dump_result
 from consensus.runtime.releases import RELEASE_0_7
 from consensus.statemachine import run_steps
 from consensus.types import Entry
-from tests.consensus.codec.table import test_mistakes as typed
-from tests.consensus.codec.table import test_view_model as model
+from tests.consensus.codec.table import mistakes as typed
+from tests.consensus.codec.table import view_model as model
 
 NAMES = [*model.FIELDS, *typed.RIGHT, *typed.WRONG_NAMES, *typed.UNSORTABLE, "-a"]
 USES = [

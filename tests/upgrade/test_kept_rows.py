@@ -7,9 +7,9 @@ import pytest
 
 from consensus import MethodMachine, SyncClient, command, proxy
 from consensus.launcher.cluster import Cluster, Program
+from tests.upgrade.hashes import index_and_hash
 from tests.upgrade.outputs import output_of
 from tests.upgrade.releases import PRESENT, ROOT, previous_release
-from tests.upgrade.test_same_texts import index_and_hash
 from tests.waiting import wait_until_sync
 
 pytestmark = pytest.mark.slow

@@ -9,10 +9,10 @@ import pytest
 
 from consensus import SyncClient, proxy, with_options
 from consensus.launcher.cluster import Cluster, Program
+from tests.upgrade.hashes import index_and_hash
 from tests.upgrade.lookups_program import Store
 from tests.upgrade.outputs import output_of
 from tests.upgrade.releases import PRESENT, RELEASE_0_7, ROOT, released
-from tests.upgrade.test_same_texts import index_and_hash
 from tests.waiting import wait_until_sync
 
 

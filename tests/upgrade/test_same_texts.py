@@ -1,14 +1,12 @@
 """The codec agrees with the previous release, because members compare the hashes of its texts."""
 
-import json
-import urllib.request
-
 import attrs
 import pytest
 
 from benchmarks.library.scheduler.machine import KINDS
 from consensus import SyncClient
 from consensus.launcher.cluster import Cluster, Program
+from tests.upgrade.hashes import index_and_hash
 from tests.upgrade.outputs import output_of
 from tests.upgrade.releases import PRESENT, ROOT, previous_release
 from tests.waiting import wait_until_sync
@@ -82,9 +80,3 @@ def test_a_client_of_the_previous_release_reads_a_page(tmp_path, kind):
     with Cluster(attrs.evolve(program, environment=environment), tmp_path, size=1) as cluster:
         output = output_of(previous_release(), "-c", PAGE, *cluster.endpoints, **environment)
     assert output.strip() == "dict [0, 1, 2] True"
-
-
-def index_and_hash(endpoint):
-    with urllib.request.urlopen(f"http://{endpoint}/hash", timeout=60) as response:
-        answer = json.load(response)
-    return answer["applied_index"], answer["hash"]

@@ -11,7 +11,7 @@ import pytest
 from packaging.version import Version
 
 from tests.interop import unavailable
-from tests.kvstore.client.test_fork import run
+from tests.kvstore.client.forks import run
 from tests.kvstore.processes import cluster
 from tests.requirements import ROOT, declared, oldest, pinned
 

@@ -7,7 +7,6 @@ import httpx
 import pytest
 
 from tests.kvstore.rpc.member import post, running_member
-from tests.test_messages import WORDS_MAX
 
 FLAG = "--auto-compaction-retention"
 
@@ -36,4 +35,4 @@ async def test_the_first_write_and_the_refusal_at_the_quota_name_the_flag(
     assert refusal["errorCode"] == 209
     assert refusal["cause"].startswith("etcdserver: mvcc: database space exceeded")
     assert (FLAG in refusal["cause"]) == (retention == "0")
-    assert len(refusal["cause"].split()) <= WORDS_MAX
+    assert len(refusal["cause"].split()) <= 50  # the limit of each message

@@ -3,7 +3,6 @@
 import codecs
 import itertools
 import re
-import subprocess
 from pathlib import Path
 
 import httpx
@@ -13,22 +12,14 @@ from consensus.runtime.security.tls import TlsFiles, client_context
 from kvstore.client import endpoints
 from tests.certificates import Authority
 from tests.clusters import Cluster, Program
-from tests.interop import require_etcd
-from tests.kvstore.cli.kvctl.running import clean_environment, kvctl, last_error
+from tests.kvstore.cli.kvctl.running import kvctl, last_error
+from tests.kvstore.cli.kvctl.their_flags import THEIR_FLAG, etcdctl
 from tests.kvstore.server.names import names as names
 
 pytestmark = pytest.mark.slow
 
 MISSING = ("check", "make-mirror")
 COMPATIBILITY = Path(__file__).parents[4] / "docs/kvstore/COMPATIBILITY.md"
-THEIR_FLAG = re.compile(r"^ +(?:(-\w), )?(--[\w-]+)( \w+)?  ", re.MULTILINE)
-
-
-def etcdctl(words, variables):
-    command = [require_etcd("etcdctl"), *words]
-    return subprocess.run(
-        command, env=clean_environment(variables), input=b"", capture_output=True, timeout=60
-    )
 
 
 def helps(*words):

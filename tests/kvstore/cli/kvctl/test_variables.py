@@ -6,7 +6,7 @@ import pytest
 from kvstore.cli.kvctl import about
 from kvstore.cli.kvctl.settings import Duration, Settings, settings_of, shared_options
 from tests.kvstore.cli.kvctl import running
-from tests.kvstore.cli.kvctl.test_flags import THEIR_FLAG, etcdctl
+from tests.kvstore.cli.kvctl.their_flags import THEIR_FLAG, etcdctl
 
 OPTIONS = {option.opts[-1]: option for option in shared_options(hidden=False)}
 BOOLEANS = [flag for flag, option in OPTIONS.items() if option.is_flag]
