@@ -108,7 +108,8 @@ class Dispatcher(WorkerChannel):
             self._requests[id].abort()
 
     def on_log(self, level: str, fields: dict[str, Any]) -> None:
-        getattr(log, level)(**fields)
+        event = fields.pop("event")
+        getattr(log, level)(event, **fields)
 
 
 class _Call:

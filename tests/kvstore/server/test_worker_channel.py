@@ -7,6 +7,7 @@ from types import SimpleNamespace
 
 import grpc
 import pytest
+from structlog.testing import capture_logs
 
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.rpc.framing import frame
@@ -55,6 +56,14 @@ async def responses_to(relay, *sizes):
 async def test_smaller_responses_pass_large_ones(relay):
     responses = await responses_to(relay, 5 * MB, MB, 10)
     assert [size for _, size in responses] == [10, MB, 5 * MB]
+
+
+async def test_the_main_process_logs_the_events_of_a_worker(relay):
+    fields = {"event": "closed a connection", "worker": 7}
+    with capture_logs() as logs:
+        relay.post("on_log", "warning", fields)
+        await responses_to(relay, 10)
+    assert logs == [{**fields, "log_level": "warning"}]
 
 
 async def test_calls_are_refused_while_too_many_responses_wait(relay, monkeypatch):
