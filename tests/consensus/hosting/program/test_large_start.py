@@ -5,6 +5,7 @@ import logging
 
 import pytest
 
+from consensus.codec.kinds import registry
 from consensus.codec.table import rows
 from consensus.errors import DataDamaged
 from consensus.group.program import compatibility
@@ -119,6 +120,9 @@ def test_a_switch_encodes_a_row_only_after_both_migrations(member, release, enco
 
 @pytest.mark.slow
 def test_a_start_verifies_its_snapshot_once(member, release, monkeypatch):
+    # Other tests register types for the whole process, and the check decodes their values.
+    for name in list(registry.BY_NAME):
+        monkeypatch.delitem(registry.BY_NAME, name)
     shop = release()
     member(shop).put(1, shop.Person("ann@"))
     member.stop()
