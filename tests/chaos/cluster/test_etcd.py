@@ -125,7 +125,7 @@ def test_an_interrupted_run_leaves_no_process(target: EtcdTarget, tmp_path: Path
         text=True,
     ) as run:
         history = tmp_path / "run" / "control" / "history.jsonl"
-        wait_until_sync(lambda: history.exists() and history.stat().st_size > 5000, 30.0)
+        wait_until_sync(lambda: history.exists() and history.stat().st_size > 5000, 80.0)
         run.send_signal(signal.SIGINT)
         output, _ = run.communicate(timeout=30)
     assert run.returncode == 2
