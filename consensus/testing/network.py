@@ -8,6 +8,7 @@ import socket
 import ssl
 import threading
 import time
+import weakref
 from collections.abc import Callable, Collection
 from typing import Final, cast
 
@@ -192,9 +193,14 @@ class LocalPort:
     def receive(
         self, connection: socket.socket, tls: ssl.SSLContext | None = None, sender: str = ""
     ) -> None:
-        """Accept a connection; called in another member's thread."""
+        """Accept a connection; called in another member's thread.
+
+        A loop that ends drops the callbacks and tasks that have not begun. The connection is then
+        closed, so that the other member notices the end.
+        """
 
         async def accept() -> None:
+            close_if_dropped.detach()
             protocol = asyncio.StreamReaderProtocol(asyncio.StreamReader(), self._accepted)
             with contextlib.suppress(OSError):  # the handshake has failed
                 transport, _ = await self._loop.connect_accepted_socket(
@@ -208,7 +214,8 @@ class LocalPort:
             self._tasks.add(task)
             task.add_done_callback(self._tasks.discard)
 
+        close_if_dropped = weakref.finalize(accept, connection.close)
         try:
             self._loop.call_soon_threadsafe(start)
         except RuntimeError:  # the member was stopped
-            connection.close()
+            close_if_dropped()
