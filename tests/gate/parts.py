@@ -1,7 +1,8 @@
 """A plugin that selects parts of the slow tests: ``-p tests.gate.parts --part fixed --part 3``.
 
 Each test is in exactly one part. The fixed part runs for each commit, and one of the four quarters.
-A test is in the fixed part unless ``rotates`` says otherwise.
+A test is in the fixed part unless ``rotates`` says otherwise. Tests of Raft, storage, calls,
+switches and the machines guard the guarantees, and never rotate.
 """
 
 import zlib
@@ -19,27 +20,38 @@ ROTATING = (
     # The tests of the test tools
     "tests/benchmarks/",
     "tests/chaos/",
-    "tests/consensus/cli/bench/",
-    "tests/differential/",  # the stage of that name is in the fixed part
+    "tests/consensus/testing/test_statemachines.py",
+    "tests/differential/",
     "tests/forking/",
     "tests/gate/",
     "tests/lifecycle/defects/",
     "tests/lifecycle/test_planted_defects.py",
     "tests/lifecycle/test_unattended.py",
     # Further deployment stories
-    "tests/consensus/cli/deploy/",
+    "tests/consensus/hosting/test_processes.py",
     "tests/deploy/",
     "tests/examples/",
     "tests/kubernetes/",
+    "tests/kvstore/server/test_discovery.py",
     "tests/kvstore/server/test_installers.py",
     "tests/systems/",
     "tests/test_distributions.py",
     # Further cells of a matrix
     "tests/refactorings/",
-    # Other frameworks, and pages in a browser
-    "tests/consensus/console/test_pages.py",
-    "tests/consensus/syncobj/",
+    # Command lines, consoles and the manual's site
+    "tests/consensus/cli/",
+    "tests/consensus/console/",
+    "tests/docs/test_site.py",
+    "tests/kvstore/cli/",
     "tests/kvstore/console/",
+    # Other frameworks and protocols, and comparisons with other programs
+    "tests/consensus/runtime/test_log_setups.py",
+    "tests/consensus/syncobj/",
+    "tests/kvstore/client/",
+    "tests/kvstore/embed/",
+    "tests/kvstore/interop/",
+    "tests/kvstore/v2http/",
+    "tests/pki/",
     "tests/statemachines/orm/",
 )
 NOT_ROTATING = (
@@ -52,7 +64,7 @@ OLDER_RELEASES = set(ALL_COMMITS) - {PREVIOUS_COMMIT}
 
 
 def rotates(item):
-    if not item.get_closest_marker("slow") or item.get_closest_marker("drill"):
+    if not item.get_closest_marker("slow"):
         return False
     if _uses_older_release(item):
         return True
