@@ -116,6 +116,7 @@ class ClassOptions:
     oldest_version: int = 1
     auto_activate: bool = True
     label: str = ""
+    auto_switch: bool = False
 
 
 @attrs.frozen(slots=True)

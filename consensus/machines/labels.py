@@ -63,3 +63,8 @@ def label_of(adapters: Iterable[Adapter]) -> str:
     if _overriding_label is not None:
         return _overriding_label
     return str(next(iter(labels), ""))
+
+
+def has_auto_switch(adapters: Iterable[Adapter]) -> bool:
+    """Return whether a rolling restart deploys the program with these machines."""
+    return any(type(adapter.machine)._raftyard_options.auto_switch for adapter in adapters)

@@ -94,6 +94,13 @@ class MethodMachine(StateMachine, adapter=_new_adapter):
     programs with different labels never apply the same command. In a program with several machines,
     one machine declares the label.
 
+    With ``auto_switch=True``, a rolling restart deploys a program with a new label. A restarted
+    member checks the program and tries its migrations on a copy of the data, while the other
+    members serve with the former program. When a majority of the voters has passed, the group
+    switches by itself. Restart the next member only when ``health().ready`` is true. A rolling
+    restart with an earlier program that has ``auto_switch`` is a rollback. One machine declares the
+    argument for the whole program. New in 0.8.
+
     A program that converts the stored state declares a higher ``version``; see ``migration``. A
     switch activates that version. After a rolling restart, the group activates the version when all
     members have it, or with ``auto_activate=False`` on an operator's command; see
@@ -136,6 +143,7 @@ class MethodMachine(StateMachine, adapter=_new_adapter):
         oldest_version: int | None = None,
         auto_activate: bool | None = None,
         label: str | None = None,
+        auto_switch: bool | None = None,
         **options: Any,
     ) -> None:
         super().__init_subclass__(**options)
@@ -143,6 +151,8 @@ class MethodMachine(StateMachine, adapter=_new_adapter):
             raise TypeError("uncertain_errors must be a tuple of exception classes")
         if label is not None:
             check_label(label)
+        if not isinstance(auto_switch, bool | None):
+            raise TypeError(f"auto_switch must be True or False, not {auto_switch!r}")
         arguments: dict[str, Any] = {
             "halt_on_error": halt_on_error,
             "uncertain_errors": uncertain_errors,
@@ -151,6 +161,7 @@ class MethodMachine(StateMachine, adapter=_new_adapter):
             "oldest_version": oldest_version,
             "auto_activate": auto_activate,
             "label": label,
+            "auto_switch": auto_switch,
         }
         given = {name: value for name, value in arguments.items() if value is not None}
         cls._raftyard_options = attrs.evolve(cls._raftyard_options, **given)
