@@ -6,9 +6,12 @@ import enum
 import sys
 from collections import Counter, defaultdict
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from consensus.machines.method_adapter import MethodAdapter
+
+CHANGES_MAX: Final = 5
+"""An error names so many changes."""
 
 
 class Impact(enum.Enum):
@@ -40,6 +43,13 @@ def or_drop(*names: str) -> str:
     """Return the end of a remedy, which tells how to give up the data."""
     listed = ", ".join(f'"{name}"' for name in names)
     return f"or give up the data with __dropped__ = [{listed}] in each machine that has them"
+
+
+def first_few(texts: list[str]) -> list[str]:
+    """Return the texts of changes as an error lists them."""
+    if len(texts) <= CHANGES_MAX:
+        return texts
+    return [*texts[:CHANGES_MAX], f"and {len(texts) - CHANGES_MAX} more"]
 
 
 def file_of(machine: type) -> str:
@@ -105,6 +115,12 @@ class Findings:
 
     def refusals(self) -> list[str]:
         return [self._text(each) for each in self._places if each in self._refused]
+
+    def doubts(self) -> list[str]:
+        """Return the findings for which a deployment needs ``--force``, without their remedies."""
+        changes = self._places if self.lacks_migration else ()
+        former_types = [self._cause(each) for each in changes if each.needs_migration]
+        return [*former_types, self.doubt] if self.doubt else former_types
 
     def warnings(self, except_in: str | None = None) -> dict[Change, str]:
         """Return the text of each warning that concerns another place than ``except_in``."""

@@ -4,6 +4,7 @@
 |---|---|
 | ``compatibility`` | checks that a program can use everything that is stored for it |
 | ``stored_values``, ``stored_keys``, ``pending_calls``, ``counting`` | the parts of that check |
+| ``received`` | runs that check on a state that a running member has received |
 | ``obstacles`` | the changes that a rolling restart cannot make |
 | ``clients`` | the changes that break the clients of the former program |
 | ``switch`` | replaces the program of all members at one log index |

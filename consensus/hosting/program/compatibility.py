@@ -8,9 +8,9 @@ import os
 import re
 import tempfile
 from collections.abc import Collection, Iterator
-from functools import cache, partial
+from functools import cache
 from pathlib import Path
-from typing import Any, Final, cast
+from typing import Any, Final
 
 import attrs
 
@@ -20,7 +20,7 @@ from consensus.codec.table.mapping import Table, declared_indexes
 from consensus.engines.native.startup.startup import REPLACING
 from consensus.errors import ConsensusError, IncompatibleProgram, StorageError, Unsupported
 from consensus.group.attachment import takes_calls
-from consensus.group.descriptions.findings import Change, Findings
+from consensus.group.descriptions.findings import Change, Findings, first_few
 from consensus.group.descriptions.shapes import stored_names_of
 from consensus.group.durable import read_checkpoint
 from consensus.group.failures.notes import Notes
@@ -28,11 +28,11 @@ from consensus.group.failures.votes import Outcome
 from consensus.group.former_checkpoint import former_checkpoint
 from consensus.group.plain import plain_files
 from consensus.group.program.compatibility import CompatibilityCheck, StoredData
+from consensus.group.program.received import keep_states, try_loading
 from consensus.group.reports import table as reports
 from consensus.machines.adapter import Adapter, adapter_of
 from consensus.machines.labels import label_of
 from consensus.machines.machine_set import MachineSet
-from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.router import Router, SingleRouter
 from consensus.machines.source.sources import ignored_files, source_files
 from consensus.machines.source.whole_code import used_modules
@@ -45,9 +45,6 @@ from consensus.runtime.progress import FETCHING, LOADING, WorkProgress
 from consensus.statemachine import StateMachine, StateSnapshot
 from consensus.storage.directory import stored_identity
 from consensus.storage.program_record import all_programs
-
-REFUSALS_MAX: Final = 5
-"""An error names so many changes."""
 
 _ADDRESS: Final = re.compile(r"://|:\d+$")
 
@@ -80,7 +77,7 @@ def check_against(
             source = f"the group at {against}"
             findings = _preview_backup(machine, path, source, skip_calls, progress)
     _check_indexes(findings)
-    _try_loading(findings)
+    try_loading(findings)
     _check_label_covers_commands(machine, findings)
     return findings
 
@@ -185,26 +182,6 @@ def _check_migrations(
         )
         findings.add(change, "")
         findings.doubt = "the migrations give another result when they run again"
-
-
-def _try_loading(findings: Findings) -> None:
-    """Run each class's own ``load_state``, on another instance than the caller's."""
-    for adapter, state in findings.states.items():
-        if adapter.own.load_state:
-            try:
-                cast(MethodAdapter, adapter_of(adapter.create())).state.load(state)
-            except Exception as error:
-                raise IncompatibleProgram(
-                    f"{type(adapter.machine).__name__}.load_state raised {type(error).__name__} "
-                    "for the stored state. Let it accept what the former dump_state returned"
-                ) from error
-
-
-def _keep_states(findings: Findings, index: int) -> None:
-    """Let the member load the states that the check has decoded from the snapshot at ``index``."""
-    for adapter, state in findings.states.items():
-        adapter.checked_state = index, partial(adapter.state.prepare_load, state)
-    findings.states.clear()
 
 
 def check_backup(
@@ -337,14 +314,12 @@ def _check(
         findings = check.run()
     except ValueError as error:
         raise StorageError(f"the snapshot in {path} cannot be read: {error}") from None
-    if refusals := findings.refusals():
-        if len(refusals) > REFUSALS_MAX:
-            refusals[REFUSALS_MAX:] = [f"and {len(refusals) - REFUSALS_MAX} more"]
+    if refusals := first_few(findings.refusals()):
         first = f"this program cannot use the data in {path}. Nothing was changed."
         raise IncompatibleProgram("\n- ".join([first, *refusals]))
     findings.changes_label = check.changes_label
     if preview is None:  # the member starts
-        _keep_states(findings, stored.index)
+        keep_states(findings, stored.index)
         return findings
     check.check_types()
     check.check_clients()
