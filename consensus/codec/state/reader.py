@@ -9,7 +9,7 @@ from __future__ import annotations
 import codecs
 import contextlib
 import json
-from collections.abc import Generator, Iterable
+from collections.abc import Callable, Generator, Iterable
 from typing import Any, Final
 
 from consensus.codec.errors import InvalidValue
@@ -34,6 +34,10 @@ class KeptGroup(bytes):
 
     pairs: list[str]
     """See ``RowGroup.of_texts``."""
+
+    def read(self, codec: ValueCodec, decode: Callable[[str], Any]) -> Any:
+        """Return the ``RowGroup``. ``codec`` is that of rows, and ``decode`` that of the reader."""
+        return RowGroup.of_texts(self.pairs, codec)
 
 
 def read_steps(
@@ -60,7 +64,8 @@ class JsonReader:
         self._at = 0
         self._ended = False
         self._keys: dict[str, str] = {}
-        self._scan = json.JSONDecoder(object_pairs_hook=self._object).scan_once  # type: ignore[attr-defined]
+        self._decoder = json.JSONDecoder(object_pairs_hook=self._object)
+        self._scan = self._decoder.scan_once  # type: ignore[attr-defined]
 
     def read(self) -> Generator[None, None, Any]:
         value = yield from self._value()
@@ -199,7 +204,7 @@ class JsonReader:
         if self._ended:
             return False
         chunk = next(self._chunks, None)
-        if type(chunk) is KeptGroup:
+        if isinstance(chunk, KeptGroup):
             chunk = self._keep(chunk)
         self._ended = chunk is None
         self._text = self._text[self._at :] + self._decode(chunk or b"", self._ended)
@@ -209,8 +214,8 @@ class JsonReader:
     def _keep(self, group: KeptGroup) -> bytes:
         """Return the text that is read in place of a group."""
         try:
-            rows = RowGroup.of_texts(group.pairs, self._row_codec)
-        except InvalidValue:  # of a key; the reader's own codec reports it
+            rows = group.read(self._row_codec, self._decoder.decode)
+        except InvalidValue:  # the reader's own codec reports it
             return group
         self._kept_groups.append(rows)
         return f"{tag_start(_KEPT)}{len(self._kept_groups) - 1}}}".encode()

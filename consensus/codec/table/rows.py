@@ -66,7 +66,7 @@ class RowCodec(Protocol):
     def graph_text(self, value: Any) -> tuple[str, bool]: ...
 
 
-def _digest(text: str | None) -> int:
+def digest_of(text: str | None) -> int:
     """Return the hash of a key and its row. It ignores whether equal objects are one object."""
     if not text:
         return 0
@@ -82,7 +82,7 @@ def _pair_text(key_text: str, row: Any, codec: RowCodec, shares: bool) -> tuple[
     """
     row_text, graph, unproven = codec.row_texts(row) if shares else (codec.dumps(row), "", None)
     if graph:
-        digest = _digest(f"{key_text}{SEPARATOR}{row_text}")
+        digest = digest_of(f"{key_text}{SEPARATOR}{row_text}")
         row_text = f'{GRAPH_START}{digest:x}",{json.dumps(graph)}]}}'
     if unproven is None:
         unproven = [row_text] if '{"$":' in row_text else []
@@ -123,7 +123,7 @@ class Rows:
             from consensus.codec.table import index  # a client does not need it
 
             indexes = index.changed(indexes, codec.fields, order, old, new, row)
-        return Rows(tree, size, self.digest + _digest(new) - _digest(old), indexes)
+        return Rows(tree, size, self.digest + digest_of(new) - digest_of(old), indexes)
 
     def groups(self) -> Iterator[str]:
         """Yield the pairs of key and row as JSON, in groups that depend on the content only."""
@@ -140,7 +140,7 @@ class Rows:
     def of_texts(cls, orders: list[Order], texts: list[str], digest: int | None = None) -> Rows:
         """Return the content with these sorted keys. Pass ``digest`` if it is known."""
         tree = rowtree.of_nodes(rowtree.nodes_of(0, orders, texts))
-        return cls(tree, len(texts), sum(map(_digest, texts)) if digest is None else digest)
+        return cls(tree, len(texts), sum(map(digest_of, texts)) if digest is None else digest)
 
     @classmethod
     def of_groups(cls, groups: list[RowGroup]) -> Rows:
@@ -192,7 +192,7 @@ class RowGroup:
     def of_pairs(cls, pairs: list[list[Any]], codec: RowCodec, shares: bool) -> RowGroup:
         """Encode decoded keys and rows again, because their classes may have changed."""
         texts = [_pair_text(codec.dumps(key), row, codec, shares)[0] for key, row in pairs]
-        return cls([order_of(key) for key, _ in pairs], texts, sum(map(_digest, texts)))
+        return cls([order_of(key) for key, _ in pairs], texts, sum(map(digest_of, texts)))
 
     @classmethod
     def of_texts(cls, pairs: list[str], codec: RowCodec) -> RowGroup:

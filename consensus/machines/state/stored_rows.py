@@ -10,13 +10,18 @@ from __future__ import annotations
 import json
 import operator
 import re
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
-from typing import Any, Final, NamedTuple
+from collections.abc import Callable, Collection, Container, Iterable, Iterator, Mapping
+from itertools import filterfalse
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from consensus.codec.references import tag_start
 from consensus.codec.state.reader import KeptGroup
-from consensus.codec.table.rows import GROUP_CHARACTERS
+from consensus.codec.table.rows import GROUP_CHARACTERS, RowGroup
 from consensus.runtime.releases import RELEASE_0_7, RELEASE_0_8, parse_release
+
+if TYPE_CHECKING:
+    from consensus.codec import ValueCodec
+    from consensus.machines.state.known_rows import KnownRows
 
 ROW_FORMAT_SINCE: Final = RELEASE_0_7
 """All releases from this one on give a row the same text. A release that changes a text, or what
@@ -31,13 +36,29 @@ _NO_STRUCTURE: Final = bytes(set(range(256)) - set(b'"[]\n'))
 _scan: Final = json.JSONDecoder().scan_once  # type: ignore[attr-defined]
 
 Rewrite = Callable[[str], str | None]
-"""Returns the ``lines`` of a ``_Group`` for the present classes; None if they must be decoded."""
+"""Returns lines of pairs for the present classes; None if they must be decoded."""
 
 
 class _Group(NamedTuple):
-    lines: bytes
-    """Each has a pair without its brackets. JSON has no line breaks of its own."""
+    pairs: list[bytes]
+    """Without their brackets."""
     end: int
+
+
+class _CachedGroup(KeptGroup):
+    """A group of which only those rows are converted or decoded that the cache lacks."""
+
+    stored: list[bytes]
+    known: KnownRows
+    convert: Callable[[list[bytes]], list[str] | None]
+
+    def read(self, codec: ValueCodec, decode: Callable[[str], Any]) -> Any:
+        def read_unknown(pairs: list[bytes]) -> Any:
+            if converted := self.convert(pairs):
+                return RowGroup.of_texts(converted, codec)
+            return decode((b"%s[%s]%s" % (GROUP_START, _BETWEEN_PAIRS.join(pairs), _END)).decode())
+
+        return self.known.group_of(self.stored, read_unknown)
 
 
 def classes_to_decode(
@@ -101,12 +122,20 @@ def replace_groups(
     classes: Collection[str] | None,
     rewrite: Rewrite,
     count_rows: Callable[[int], object] = lambda rows: None,
+    known: KnownRows | None = None,
 ) -> Iterator[bytes]:
     """Yield a machine's snapshot, with a ``KeptGroup`` for each group that has none of the classes.
 
     Without ``classes`` no group is kept. No chunk ends inside a group, so each row is decoded once.
+    With ``known``, each group without references is read through that cache.
     """
     needs_decoding = _decoding_test(classes)
+
+    def convert(pairs: list[bytes]) -> list[str] | None:
+        lines = b"\n".join(pairs)  # JSON has no line breaks of its own
+        rewritten = None if needs_decoding(lines) else rewrite(lines.decode())
+        return None if rewritten is None else rewritten.split("\n")
+
     rest = filter(None, chunks)
     data, wanted, has_ended = b"", 2 * GROUP_CHARACTERS, False
     while data or not has_ended:
@@ -118,17 +147,23 @@ def replace_groups(
         start = data.find(GROUP_START)  # not inside a string, in which its quotes would be escaped
         if start < 0:
             end = len(data) if has_ended else len(data) - len(GROUP_START)
-        elif group := _find_group(data, start + len(GROUP_START)):
-            lines = None if needs_decoding(group.lines) else rewrite(group.lines.decode())
-            if lines is not None:
-                kept = KeptGroup(data[start : group.end])
-                kept.pairs = lines.split("\n")
-                count_rows(len(kept.pairs))
+        elif group := _find_group(data, start + len(GROUP_START), known.by_pair if known else ()):
+            count_rows(len(group.pairs))
+            text = data[start : group.end]
+            kept: KeptGroup | None = None
+            if known and _GRAPH not in text:
+                kept = cached = _CachedGroup(text)
+                cached.stored, cached.known, cached.convert = group.pairs, known, convert
+            elif pairs := convert(group.pairs):
+                kept = KeptGroup(text)
+                kept.pairs = pairs
+            elif classes is None or classes:
+                known = None  # after a graph, a converted row can become a graph too
+            if kept:
                 yield data[:start]
                 yield kept
                 data = data[group.end :]
                 continue
-            count_rows(group.lines.count(b"\n") + 1)
             # With the next character, without which the reader would read the group again.
             end = group.end + 1
         elif has_ended:
@@ -155,7 +190,7 @@ def _decoding_test(classes: Collection[str] | None) -> Callable[[bytes], bool]:
     return lambda rows: _GRAPH in rows or bool(find_class(rows))
 
 
-def _find_group(data: bytes, at: int) -> _Group | None:
+def _find_group(data: bytes, at: int, whole_pairs: Container[bytes]) -> _Group | None:
     """Return the group whose first pair begins at ``at``; None if the data end before it does.
 
     A group is usually followed by another one, and has ``_BETWEEN_PAIRS`` only between its pairs.
@@ -167,9 +202,9 @@ def _find_group(data: bytes, at: int) -> _Group | None:
     following += len(GROUP_START)
     if data.endswith(BETWEEN_GROUPS, at, following):
         last_bracket = following - len(BETWEEN_GROUPS)
-        lines = data[at + 1 : last_bracket].replace(_BETWEEN_PAIRS, b"\n")
-        if _are_whole(lines):
-            return _Group(lines, last_bracket + 1 + len(_END))
+        pairs = data[at + 1 : last_bracket].split(_BETWEEN_PAIRS)
+        if _are_whole(b"\n".join(filterfalse(whole_pairs.__contains__, pairs))):
+            return _Group(pairs, last_bracket + 1 + len(_END))
     return _parse_group(data[:following], at)
 
 
@@ -196,6 +231,6 @@ def _parse_group(data: bytes, at: int) -> _Group | None:
             return None
         pairs.append(data[at + 1 : end - 1])
         if data.startswith(_END, end):
-            return _Group(b"\n".join(pairs), end + len(_END))
+            return _Group(pairs, end + len(_END))
         at = end + len(",")
     return None
