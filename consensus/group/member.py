@@ -344,6 +344,13 @@ class GroupMember(Layer):
             for service in self.services:
                 service.start()
             self.attachment.start()
+            self.gate.listeners.append(self._free_known_rows)
+            self._free_known_rows()
+
+    def _free_known_rows(self) -> None:
+        """A member whose state belongs to its program awaits no handover."""
+        for adapter in self.router.with_methods.values() if self.gate.is_current else ():
+            adapter.state.known_rows = None
 
     def fail(self, error: ConsensusError) -> None:
         self._failure = self._failure or error

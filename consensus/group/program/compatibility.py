@@ -65,6 +65,7 @@ from consensus.machines.router import PROGRAM, Router, SectionReader, missing_ma
 from consensus.machines.state.added_fields import AddedFields
 from consensus.machines.state.attributes import renamed_attributes
 from consensus.machines.state.frames import read_sections
+from consensus.machines.state.known_rows import KnownRows
 from consensus.machines.state.progress import with_progress
 from consensus.machines.state.row_sample import RowSample
 from consensus.machines.state.stored_rows import classes_to_decode, replace_groups
@@ -135,6 +136,8 @@ class CompatibilityCheck:
         self._schedule = Schedule(router, GroupTime())
         self._label = label_of(router.adapters.values())
         self._snapshot_label = ""
+        self._next_label: str | None = None
+        """That of the switch that is open in the snapshot."""
         self.findings = Findings()
 
     @property
@@ -274,7 +277,8 @@ class CompatibilityCheck:
             if name == PROGRAM:
                 self._described = self._by_current_names(json.loads(b"".join(section.chunks)))
             elif name == SWITCH:
-                self._snapshot_label = read_section(section.chunks).label
+                switch = read_section(section.chunks)
+                self._snapshot_label, self._next_label = switch.label, switch.next_label
             elif name in readers:
                 run_steps(readers[name](section.chunks))
             elif name in self._adapters and self._adapters[name].has_json_state:
@@ -300,6 +304,7 @@ class CompatibilityCheck:
             former.get(key) == present.get(key) for key in ("attributes", "item_types")
         )
         is_unchanged = classes == set() and has_same_attributes and not adapter.own.load_state
+        known = self._known_rows(adapter, described)
         if is_unchanged and self._preview is None:
             return
         self._stored.verify()
@@ -310,9 +315,12 @@ class CompatibilityCheck:
         chunks = with_progress(chunks, name)
         if is_unchanged and self._stored.may_sample:
             chunks = sample.of(chunks)
-        chunks = replace_groups(chunks, added.other_classes, added.written_into, progress.add_rows)
+        rewrite, count = added.written_into, self.findings.count
+        chunks = replace_groups(chunks, added.other_classes, rewrite, progress.add_rows, known)
         with no_garbage_collection():
             state = run_steps(CountingReader(chunks, codec, self.findings.settle).read())
+        if known and self.findings.count > count:  # the next check must find these values again
+            adapter.state.known_rows = None
         progress.seconds[LOADING] += sample.omitted_s
         place.values.changed_classes |= added.found_classes
         self.findings.states[adapter] = state
@@ -324,6 +332,16 @@ class CompatibilityCheck:
                     name, kind, state, former, present, adapter.table.codec
                 ):
                     place.add(change, Impact.WARNING)
+
+    def _known_rows(self, adapter: MethodAdapter, described: Any) -> KnownRows | None:
+        """Return a member's cache. It begins with a snapshot that a handover will replace."""
+        if self._preview is not None:
+            return None
+        if self._label not in (self._snapshot_label, self._next_label):
+            adapter.state.known_rows = adapter.state.known_rows or KnownRows()
+        if known := adapter.state.known_rows:
+            known.begin_snapshot(described)
+        return known
 
     def _check_attributes(
         self, name: str, former: MachineDescription, state: Any, place: _Place

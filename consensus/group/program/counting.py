@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 from typing import Any
 
 from consensus.codec import ValueCodec
-from consensus.codec.state.reader import JsonReader
+from consensus.codec.state.reader import JsonReader, KeptGroup
 
 
 class CountingReader(JsonReader):
@@ -38,6 +38,13 @@ class CountingReader(JsonReader):
         value, end = self._scan_once(text, at)
         self._scanned = self._offset + end
         return value, end
+
+    def _keep(self, group: KeptGroup) -> bytes:
+        """Count the values that reading the group decodes. No scan repeats them."""
+        self._settle(self._offset < self._scanned)
+        text = super()._keep(group)
+        self._settle(False)
+        return text
 
     def _next_chunk(self) -> bool:
         if not self._ended:
