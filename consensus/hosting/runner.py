@@ -33,6 +33,7 @@ from consensus.hosting.start.accepted_secret import AcceptedSecret
 from consensus.hosting.stuck_leader import leave_leadership_when_stuck
 from consensus.machines.adapter import adapter_of
 from consensus.machines.machine_set import MachineSet
+from consensus.node.node import AnswerHandler
 from consensus.problems import Code, Problem
 from consensus.runtime.clock import Clock
 from consensus.runtime.concurrency.steps import wait_step
@@ -116,6 +117,7 @@ class Runner:
 
     Attributes:
         link: leads callers to the current node.
+        answers: what answers further requests of other members to the leader, by their prefix.
         ports, background: servers and tasks, which the host adds before the start.
     """
 
@@ -141,10 +143,12 @@ class Runner:
         self._skip_calls = skip_calls
         self._pause_at = pause_at
         self.reporter = Reporter(self, asks_leader=node is None)
+        self._leader = LeaderService(lambda: self.node, self.reporter)
+        self.answers: dict[bytes, AnswerHandler] = {}
         self._new_node: Callable[..., Node] = partial(
             Node,
             machine,
-            answer=LeaderService(lambda: self.node, self.reporter).answer,
+            answer=self._answer,
             answer_waits=False,  # a leader whose query does not end can still be replaced
             skip_calls=skip_calls,
             checking=checking,
@@ -188,6 +192,12 @@ class Runner:
     def node(self) -> Node:
         """The current node."""
         return self.link.node
+
+    async def _answer(self, request: bytes) -> bytes:
+        for prefix, answer in self.answers.items():
+            if request.startswith(prefix):
+                return await answer(request)
+        return await self._leader.answer(request)
 
     async def start(self) -> None:
         """Start the member without waiting for the others.
