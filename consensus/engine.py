@@ -288,6 +288,10 @@ class Engine(abc.ABC):
         known = {**(self.peer_releases() or {}), self.node_id: __version__}
         return all(is_at_least(known.get(each.id, ""), release) for each in self.status().members)
 
+    def _answering_members(self) -> set[NodeId]:
+        """Return a leader and the members that answer it, also those that wait for a state."""
+        return set(self.match_indexes() or ())
+
     def match_indexes(self) -> Mapping[NodeId, int] | None:
         """Return how far the log of each available member matches that of this leader.
 

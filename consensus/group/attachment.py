@@ -107,6 +107,7 @@ class Attachment:
             group.event_service,
             group.schedule_service,
             group.version_service,
+            group.handover,
             group.coordinator,
             group.switch_requests,
         ]
@@ -190,10 +191,14 @@ class Attachment:
 
     async def save_up_to(self, index: int) -> None:
         """Like ``save_state``, but raise ``SnapshotFailed`` if ``index`` is not on disk then."""
-        monitor = self._group.monitor
-        if monitor.replayed_changes or monitor.needs_log(index):
+        if self.needs_log(index):
             raise SnapshotFailed("it needs its log because of a problem; see its status")
         await self.save_state()
+
+    def needs_log(self, index: int) -> bool:
+        """Return whether a snapshot at ``index`` would lose data, or keep a doubtful state."""
+        monitor = self._group.monitor
+        return monitor.replayed_changes or monitor.needs_log(index)
 
     def resolve(self, name: str) -> str:
         """Return the machine that a caller means; "" is the only one."""

@@ -25,6 +25,7 @@ from consensus.group.names import logged_name
 from consensus.group.program.recorder import ProgramRecorder
 from consensus.group.program.switch.coordinator import Coordinator
 from consensus.group.program.switch.gate import ProgramGate
+from consensus.group.program.switch.handover import Handover
 from consensus.group.program.switch.kept_backup import KeptBackup
 from consensus.group.program.switch.layouts import layout_digest
 from consensus.group.program.switch.levels import MachineLevels
@@ -169,6 +170,12 @@ class GroupMember(Layer):
         )
         self.version_service = VersionService(
             parts, router, self.admission, self.gate, tasks=tasks, save_state=self._save_if_allowed
+        )
+        self.handover = Handover(
+            parts,
+            self.gate,
+            exchange,
+            needs_log=lambda: self.attachment.needs_log(self.machine.applied_index),
         )
         self.coordinator = Coordinator(
             parts,
@@ -427,11 +434,9 @@ class GroupMember(Layer):
         return self.gate.is_settled and self.queries.long_query() is None
 
     def needs_log(self) -> bool:
-        monitor = self.monitor
-        if monitor.replay.index < math.inf:  # the replay has not been compared with the last run
+        if self.monitor.replay.index < math.inf:  # it has not been compared with the last run
             return True
-        has_doubt = monitor.replayed_changes or monitor.needs_log(self.machine.applied_index)
-        return has_doubt or not self.gate.is_current
+        return self.attachment.needs_log(self.machine.applied_index) or not self.gate.is_current
 
     def problems(self) -> list[str]:
         if self._running is not None:

@@ -177,15 +177,22 @@ def _check_safe(state: RaftState, now: Configuration, draft: _Draft) -> None:
         _check_majority(state, draft.voters)
 
 
-def available_members(state: RaftState) -> set[NodeId]:
-    """Return the members on which a leader can rely: they answer, may vote and have their state."""
+def answering_peers(state: RaftState) -> set[NodeId]:
+    """Return the members that have answered a leader within the last election timeout."""
     since_tick = state.now_ticks - state.config.election_timeout_ticks
-    available = {
+    return {
         node
         for node, progress in state.progress.items()
-        if progress.active_tick is not None
-        and progress.active_tick >= since_tick
-        and not progress.is_recovering(state.now_ticks)
+        if progress.active_tick is not None and progress.active_tick >= since_tick
+    }
+
+
+def available_members(state: RaftState) -> set[NodeId]:
+    """Return the members on which a leader can rely: they answer, may vote and have their state."""
+    available = {
+        node
+        for node in answering_peers(state)
+        if not state.progress[node].is_recovering(state.now_ticks)
     }
     return available if state.recovering else available | {state.node_id}
 

@@ -21,7 +21,7 @@ from consensus.engines.native.policy import MemberPolicy
 from consensus.engines.native.startup.bootstrap import state_from_backup, write_data_directory
 from consensus.engines.native.startup.repair import repair_instructions
 from consensus.errors import ProposalDropped, SnapshotFailed, Stopped, Unsupported
-from consensus.raft.changes import available_members, expect_rebuild
+from consensus.raft.changes import answering_peers, available_members, expect_rebuild
 from consensus.runtime.releases import OLDEST_RELEASE, is_at_least
 from consensus.runtime.stats import EngineStats
 from consensus.runtime.system import forksafety
@@ -263,6 +263,13 @@ class NativeEngine(Engine):
         connected.sort(key=lambda peer: core.progress[peer].priority, reverse=True)
         indexes = {peer: core.progress[peer].match_index for peer in connected}
         return indexes | ({self.node_id: core.commit_index} if self.node_id in available else {})
+
+    def _answering_members(self) -> set[NodeId]:
+        member = self.member
+        core = member.driver.core
+        if member.driver.closed or not core.is_leader:
+            return set()
+        return {self.node_id, *filter(member.transport.connected, answering_peers(core))}
 
     def expect_rebuild(self, member: NodeId) -> None:
         expect_rebuild(self._running().driver.core, member)

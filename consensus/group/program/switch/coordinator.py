@@ -102,13 +102,16 @@ class Coordinator(Service):
         step = SwitchStep(Action.ADOPT, self._gate.label, self._parts.applier.applied.index)
         return [encode_step(step, release)]
 
-    async def propose_step(self, action: Action, label: str) -> None:
+    async def propose_step(self, action: Action, label: str, *, is_automatic: bool = False) -> None:
         """Propose the step after the applied one, and return when this member has applied it."""
         state = self._gate.state.value
         layout = self._gate.stored_layout() if action is Action.MIGRATE else ""
         levels = rules.named_levels(action, state, self._gate.levels.current())
         after = self._parts.applier.applied.index if action is Action.ADOPT else state.step_index
-        step = SwitchStep(action, label, after, layout, levels)
+        is_recorded = action is Action.ABORT and self._gate.has_release_0_8
+        step = SwitchStep(
+            action, label, after, layout, levels, is_automatic, is_recorded=is_recorded
+        )
         await self._propose(encode_step(step))
 
     def with_remedies(self, problems: Iterable[str]) -> list[str]:

@@ -2,10 +2,11 @@
 
 - A step is ``STEP_PREFIX`` and its fields as JSON. The header that activates 0.5 precedes it.
   Release 0.5.0 ignores the field ``layout``, and releases before 0.7 ignore ``levels``.
+  A step that these releases would misread has the header that activates 0.8.
 - A member with a label puts ``COMMAND_KIND`` and the label's digest in front of its commands,
   behind the header of an activation. A command without that header has the empty label.
 - A migration during a switch has ``MIGRATION_KIND`` and the digest, also for the empty label.
-- The section ``$switch`` of a snapshot has one line with the fields of ``SwitchState``.
+- The section ``$switch`` of a snapshot has one line with ``SwitchState.fields``.
 """
 
 from __future__ import annotations
@@ -13,8 +14,9 @@ from __future__ import annotations
 import functools
 import hashlib
 import json
-from collections.abc import Iterable
-from typing import Final, NamedTuple
+from collections.abc import Iterable, Iterator
+from itertools import repeat
+from typing import Final, NamedTuple, cast
 
 from consensus.errors import InvalidCommand
 from consensus.group.calls.headers import MAGIC
@@ -30,7 +32,8 @@ from consensus.group.time.schedule import TIME
 from consensus.machines.calls.encoding import decode_call
 from consensus.machines.calls.prefixes import prefix_of
 from consensus.node.layer import VOTE_PREFIX
-from consensus.runtime.releases import RELEASE_0_5, RELEASES, Release
+from consensus.runtime.releases import RELEASE_0_5, RELEASE_0_8, RELEASES, Release
+from consensus.types import Committed
 
 SWITCH: Final = "$switch"
 STEP_PREFIX: Final = MAGIC + b"s raftyard switch 1 "
@@ -77,12 +80,14 @@ def encode_migration(label: str, command: bytes) -> bytes:
 
 
 def encode_step(step: SwitchStep, release: Release = RELEASE_0_5) -> bytes:
-    """Return a step as it is logged. It activates ``release``, and at least 0.5."""
+    """Return a step as it is logged. It activates ``release``, and the release that it needs."""
     fields = step._asdict()
-    for optional in ("layout", "levels"):
+    for optional in SwitchStep._field_defaults:
         if not fields[optional]:
             del fields[optional]
-    return _STEP_BY_RELEASE[max(release, RELEASE_0_5)] + json.dumps(fields).encode()
+    is_new = step.is_automatic or step.drops_after or step.is_recorded or step.action is Action.KEEP
+    needed = RELEASE_0_8 if is_new else RELEASE_0_5
+    return _STEP_BY_RELEASE[max(release, needed)] + json.dumps(fields).encode()
 
 
 def read_entry(logged: bytes) -> SwitchStep | LabelledCommand:
@@ -90,10 +95,9 @@ def read_entry(logged: bytes) -> SwitchStep | LabelledCommand:
     _, command = activation.split_header(logged)
     if command.startswith(STEP_PREFIX):
         fields = json.loads(command.removeprefix(STEP_PREFIX))
-        action = Action(fields["action"])
-        layout = fields.get("layout", "")
-        levels = tuple(MigrationLevel(*level[:3]) for level in fields.get("levels", ()))
-        return SwitchStep(action, fields["label"], fields["after"], layout, levels)
+        step = SwitchStep(**{name: fields[name] for name in SwitchStep._fields if name in fields})
+        levels = tuple(MigrationLevel(*level[:3]) for level in step.levels)
+        return step._replace(action=Action(step.action), levels=levels)
     kind = Kind.MIGRATION if command.startswith(MIGRATION_KIND) else Kind.COMMAND
     digest = digest_of("")
     if command.startswith((COMMAND_KIND, MIGRATION_KIND)):
@@ -102,6 +106,19 @@ def read_entry(logged: bytes) -> SwitchStep | LabelledCommand:
     if _sets_clock(command) or command.startswith(VOTE_PREFIX):
         kind = Kind.FRAMEWORK
     return LabelledCommand(kind, digest, command)
+
+
+def has_step(commands: Iterable[bytes]) -> bool:
+    """Return whether one of these logged commands is a step."""
+    return any(map(bytes.startswith, commands, repeat(LOGGED_STEPS)))
+
+
+def steps_in(runs: Iterable[Committed]) -> Iterator[tuple[int, SwitchStep]]:
+    """Yield each step among committed commands, with its index."""
+    for run in runs:
+        for index, command in enumerate(run.commands if has_step(run.commands) else (), run.index):
+            if command.startswith(LOGGED_STEPS):
+                yield index, cast(SwitchStep, read_entry(command))
 
 
 def _sets_clock(command: bytes) -> bool:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from itertools import repeat
 from operator import attrgetter
 from typing import Any, Final, NamedTuple
@@ -35,7 +35,7 @@ from consensus.machines.outcomes.results import refusal_result
 from consensus.node.parts import NodeParts
 from consensus.problems import Code, Problem
 from consensus.runtime.logs import get_logger
-from consensus.runtime.releases import RELEASE_0_5
+from consensus.runtime.releases import RELEASE_0_5, RELEASE_0_8
 from consensus.statemachine import GroupTime, StateSnapshot, Steps
 from consensus.types import Committed, Entry
 
@@ -46,7 +46,6 @@ DROPPED: Final = "the command was not applied, because the group switches its pr
 _new: Final = tuple.__new__
 _command_of: Final = attrgetter("command")
 _HEADER_KINDS: Final = repeat((HEADER_KIND, formats.COMMAND_KIND, formats.MIGRATION_KIND))
-_LOGGED_STEPS: Final = repeat(formats.LOGGED_STEPS)
 
 
 class OtherProgram(Exception):
@@ -76,7 +75,7 @@ class SwitchSection:
 
     def snapshot(self) -> StateSnapshot:
         value = self.value
-        return LinesSnapshot(lambda: [value])
+        return LinesSnapshot(lambda: [value.fields()])
 
     def load_steps(self, chunks: Iterable[bytes]) -> Steps[None]:
         self.value = formats.read_section(chunks)
@@ -145,6 +144,10 @@ class ProgramGate(Service):
         """``KeptBackup`` assigns it, and calls ``publish`` when the result changes."""
         self.stall: Problem | None = None
         """Why this member, as the leader, cannot commit."""
+        self.explain: Callable[[], Problem | None] = lambda: None
+        """Returns a more specific ``problem``, if another service knows one."""
+        self._noted: dict[str, Any] = {"can_receive": True}
+        """The fields of ``progress`` that other services provide."""
         self._opened_ms = 0
         """The group's time when commands began to wait. 0 without a switch, and after a restore
         until ``note_time``."""
@@ -207,13 +210,26 @@ class ProgramGate(Service):
 
     def publish(self) -> None:
         """Put ``progress`` into this member's report. Unlike ``_update``, it calls no listener."""
-        self._reports.own["switch"] = self.progress
+        label, state, *details = self.progress
+        self._reports.own["switch"] = [label, state.fields(), *details]
         self._reports.own["version"] += 1
+
+    def note(self, **fields: Any) -> bool:
+        """Publish fields of ``progress``, and return whether one has changed."""
+        if has_changed := not fields.items() <= self._noted.items():
+            self._noted |= fields
+            self.publish()
+        return has_changed
 
     def wake(self) -> None:
         """End all calls of ``wait_changed``."""
         self._changed.set()
         self._changed = asyncio.Event()
+
+    @property
+    def has_release_0_8(self) -> bool:
+        """Whether the member has applied the activation that the new steps of 0.8 need."""
+        return self._time.release >= RELEASE_0_8
 
     @property
     def is_switching(self) -> bool:
@@ -247,6 +263,8 @@ class ProgramGate(Service):
             levels=levels,
             levels_index=levels_index,
             has_other_levels=self._has_other_levels,
+            state_index=self._parts.applier.applied.index if self._is_blocked_with_state else 0,
+            **self._noted,
         )
         if state.next_label is None:
             return progress
@@ -258,6 +276,10 @@ class ProgramGate(Service):
             trial=self.trial,
             has_loaded_begin=self.label == state.next_label and self.loaded.next_label is not None,
         )
+
+    @property
+    def _is_blocked_with_state(self) -> bool:
+        return self._is_blocked and self._has_machines
 
     @property
     def trial(self) -> Trial:
@@ -277,6 +299,17 @@ class ProgramGate(Service):
                 levels = self.levels.with_own_names(progress.levels)
                 members[name] = progress._replace(levels=levels)
         return members
+
+    def answering(self) -> Members:
+        """Return the ``members`` that answer the leader, as far as this member knows."""
+        members = self.members()
+        name = self._reports.node_id
+        leader = self._parts.engine.status().leader
+        if leader == name:
+            names: Collection[str] = self._parts.engine._answering_members()
+        else:
+            names = members[leader].answering if leader in members else ()
+        return {each: members[each] for each in members if each in names or each in (name, leader)}
 
     @property
     def has_unsaved_levels(self) -> bool:
@@ -322,7 +355,7 @@ class ProgramGate(Service):
         is_running = self._parts.state.is_running and not self.is_founding
         leads = is_running and self._parts.engine.status().leader == name
         voters = self.voters() if is_running else []
-        problem = self.stall
+        problem = self.stall or self.explain()
         if problem is None and not self.is_founding:
             problem = messages.problem(
                 name,
@@ -342,7 +375,8 @@ class ProgramGate(Service):
             return False
         if applier.delivered_index < self._parts.engine.status().log_index:
             return False
-        return not any(_is_finish(each) for run in applier.unapplied() for each in run.commands)
+        steps = formats.steps_in(applier.unapplied())
+        return not any(step.action is rules.Action.FINISH for _, step in steps)
 
     @property
     def is_founding(self) -> bool:
@@ -400,7 +434,7 @@ class ProgramGate(Service):
         """Raise ``ReadFailed`` if the member needs another program, so that the caller moves on."""
         if self._is_blocked and self._parts.state.is_running:
             problem = self.problem()
-            if problem.code is Code.LABEL_DIFFERS:
+            if problem.code is not Code.SWITCH_OPEN:
                 raise ReadFailed(problem.text)
 
     def check_savable(self) -> None:
@@ -414,14 +448,14 @@ class ProgramGate(Service):
         The holder of a lock counts a renewal once that is reported as committed.
         """
         waiting = self._parts.applier.unapplied()
-        has_step = any(_has_step(run.commands) for run in waiting)
+        has_step = any(formats.has_step(run.commands) for run in waiting)
         return waiting if self.is_settled and not has_step else ()
 
     # -- entries -------------------------------------------------------------------------------
 
     def may_block(self, entries: Sequence[Entry]) -> bool:
         """Return False if the member can certainly pass all entries."""
-        return not self.is_settled or _has_step(map(_command_of, entries))
+        return not self.is_settled or formats.has_step(map(_command_of, entries))
 
     def passable(self, entries: Sequence[Entry]) -> int:
         """Return how many of the next entries the member can pass; 0 blocks the member."""
@@ -549,12 +583,3 @@ class ProgramGate(Service):
         self._saved_begin = 0
         self._save_error = ""
         self._update()
-
-
-def _is_finish(command: bytes) -> bool:
-    step = formats.read_entry(command) if command.startswith(formats.LOGGED_STEPS) else None
-    return isinstance(step, SwitchStep) and step.action is rules.Action.FINISH
-
-
-def _has_step(commands: Iterable[bytes]) -> bool:
-    return any(map(bytes.startswith, commands, _LOGGED_STEPS))

@@ -1,4 +1,4 @@
-"""An operator's Begin and Abort. Any member takes them, also a blocked one; the leader decides."""
+"""Requests for Begin and Abort. Any member takes them, also a blocked one; the leader decides."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from consensus.errors import (
 from consensus.group.program.switch import messages, rules
 from consensus.group.program.switch.coordinator import Coordinator
 from consensus.group.program.switch.gate import ProgramGate
-from consensus.group.program.switch.rules import Action
+from consensus.group.program.switch.rules import Action, SwitchState
 from consensus.group.service import LeaderRequest, Service
 from consensus.machines.labels import check_label, how_to_deploy_fix
 from consensus.node.parts import NodeParts
@@ -74,7 +74,21 @@ class SwitchRequests(Service):
         """See ``Operations.abort_switch``."""
         return str(await self._ask("abort", "", time.monotonic() + timeout_s))
 
-    async def _ask(self, action: str, label: str, ends_s: float) -> Any:
+    async def begin_automatically(self, label: str, after: int) -> None:
+        """Ask once for an automatic Begin. It has no effect unless the last step is at ``after``.
+
+        Call it only after the group has activated release 0.8. The reports show the outcome.
+
+        Raises:
+            ConsensusError: the leader has refused, or cannot decide yet.
+        """
+        await self._ask("begin automatically", label, 0, after)
+
+    async def abort_automatically(self, begun: SwitchState) -> None:
+        """Ask once for the Abort of an automatic Begin; see ``begin_automatically``."""
+        await self._ask("abort automatically", begun.next_label or "", 0, begun.step_index)
+
+    async def _ask(self, action: str, label: str, ends_s: float, *after: int) -> Any:
         """Return the leader's result. Ask at least once, and again until ``ends_s``."""
         if not self._gate.is_enforced:
             raise Unsupported("a switch needs the native engine, and a MethodMachine or a set")
@@ -83,7 +97,7 @@ class SwitchRequests(Service):
             if not self._parts.state.is_running:
                 raise self._parts.state.error()
             try:
-                answer = await REQUEST.ask(self._engine, [action, label], timeout_s)
+                answer = await REQUEST.ask(self._engine, [action, label, *after], timeout_s)
             except (ProposalDropped, ReadFailed) as error:
                 answer = {"later": str(error)}
             if "refused" in answer:
@@ -96,17 +110,32 @@ class SwitchRequests(Service):
 
     # -- as the leader -------------------------------------------------------------------------
 
-    async def answer(self, request: list[str]) -> dict[str, Any]:
-        action, label = request
+    async def answer(self, request: list[Any]) -> dict[str, Any]:
+        action, label, *after = request
         if self._gate.progress.is_blocked:  # it hands over if another member is not
             return {"later": self._gate.problem().text}
         try:
             await self._parts.reads.wait(self._engine.scaled_timeout_s(ASK_TIMEOUT_S) / 2)
+            if after:
+                return {"result": await self._decide_automatic(action, label, *after)}
             return {"result": await self._decide(action, label)}
         except SwitchRefused as error:
             return {"refused": str(error)}
         except ConsensusError as error:
             return {"later": str(error)}
+
+    async def _decide_automatic(self, action: str, label: str, after: int) -> int:
+        state = self._gate.state.value
+        if state.step_index != after:
+            raise SwitchRefused("another step has followed")
+        if not self._gate.has_release_0_8:
+            raise SwitchRefused("the group has not activated Raftyard 0.8")
+        if action == "begin automatically" and label not in (state.label, state.next_label):
+            self._check_way_back(label)
+            await self._coordinator.propose_step(Action.BEGIN, label, is_automatic=True)
+        elif action == "abort automatically" and state.is_automatic:
+            await self._coordinator.propose_step(Action.ABORT, label)
+        return self._gate.state.value.step_index
 
     async def _decide(self, action: str, label: str) -> Any:
         state = self._gate.state.value
@@ -115,7 +144,9 @@ class SwitchRequests(Service):
                 self._check_begin(label)
             case "begin" if self._is_rollback(label):
                 await self._abort()
-            case "begin" if label not in (state.label, state.next_label):
+            case "begin" if label != state.label and (
+                label != state.next_label or state.is_automatic
+            ):
                 self._check_way_back(label)  # Migrate may have followed the check
                 await self._coordinator.propose_step(Action.BEGIN, label)
             case "unsaved":

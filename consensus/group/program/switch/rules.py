@@ -22,17 +22,23 @@ A member is *current* if its program has the label of the state that it has appl
    disks than its own entry. Members whose migration has failed take the leader's state before
    Finish. A member that has migrated but cannot write a snapshot counts too, because waiting would
    not end: it keeps its log, and runs the migration again after a restart.
+8. A Begin drops earlier commands only if no member has applied them, and none will. Each member
+   first stores a *promise*: it runs no further command until the log has that Begin or a Keep. The
+   first of these two steps decides.
 
-The first six rules keep the states equal. The functions that take the members' progress only decide
-when a step is proposed. If the progress is out of date, a switch is delayed but loses nothing: what
-a member has reported as saved stays on its disk.
+These rules keep the states equal. The functions that take the members' progress only decide when a
+step is proposed. If the progress is out of date, a switch is delayed but loses nothing: what a
+member has reported as saved or promised stays on its disk.
+
+In a *handover*, a blocked voter with the next label takes the state of Begin from a current leader.
+It stores the leader's bytes, so it then equals a member that has saved that state and restarted.
 """
 
 from __future__ import annotations
 
 import enum
-from collections.abc import Collection, Mapping
-from typing import NamedTuple
+from collections.abc import Collection, Mapping, Sequence
+from typing import Any, NamedTuple
 
 
 class Action(enum.StrEnum):
@@ -45,6 +51,8 @@ class Action(enum.StrEnum):
     ADOPT = "adopt"
     """A new or restored group takes the label of its program, as with Begin and Migrate. After
     Migrate, the group takes the leader's levels: no entry can come between them and this step."""
+    KEEP = "keep"
+    """Ends the promises of invariant 8 without dropping a command. It needs release 0.8."""
 
 
 class MigrationLevel(NamedTuple):
@@ -79,6 +87,11 @@ class SwitchStep(NamedTuple):
         layout: for ``MIGRATE``, the hash of the layout of the leader's stored state. A leader of
             release 0.5.0 logs none.
         levels: the leader's, for invariant 6. A leader before release 0.7 logs none.
+        is_automatic: for ``BEGIN``, no operator has asked for it.
+        drops_after: for ``BEGIN``, the commands and steps after this index have no effect; or 0.
+        is_recorded: for ``ABORT``, the state keeps its index.
+
+    The last three fields are set only after the group has activated release 0.8.
     """
 
     action: Action
@@ -86,6 +99,13 @@ class SwitchStep(NamedTuple):
     after: int
     layout: str = ""
     levels: Levels = ()
+    is_automatic: bool = False
+    drops_after: int = 0
+    is_recorded: bool = False
+
+    def decides(self, promise: int) -> bool:
+        """Return whether this step ends the promises that name the step at index ``promise``."""
+        return self.after == promise and (self.action is Action.KEEP or self.drops_after > 0)
 
 
 class Kind(enum.Enum):
@@ -107,12 +127,22 @@ class SwitchState(NamedTuple):
         next_label: the label that Begin has named, until Migrate or Abort.
         is_migrating: whether Finish has yet to follow the last Migrate.
         step_index: the index of the last step that had an effect.
+        is_automatic: whether the group itself has begun the switch to ``next_label``.
+        abort_index: the index of the last Abort since the activation of release 0.8, or 0.
     """
 
     label: str = ""
     next_label: str | None = None
     is_migrating: bool = False
     step_index: int = 0
+    is_automatic: bool = False
+    abort_index: int = 0
+
+    def fields(self) -> tuple[Any, ...]:
+        """Return the fields for a snapshot or a report. Releases before 0.8 accept only four."""
+        if self.is_automatic or self.abort_index:
+            return tuple(self)
+        return self.label, self.next_label, self.is_migrating, self.step_index
 
     @property
     def is_open(self) -> bool:
@@ -134,17 +164,20 @@ class SwitchState(NamedTuple):
         expected = index - 1 if step.action is Action.ADOPT else self.step_index
         if step.after != expected:
             return self
+        stepped = self._replace(next_label=None, step_index=index, is_automatic=False)
         match step.action:
             case Action.BEGIN if step.label != self.label:
-                return self._replace(next_label=step.label, step_index=index)
+                return stepped._replace(next_label=step.label, is_automatic=step.is_automatic)
             case Action.ABORT if step.label == self.next_label:
-                return self._replace(next_label=None, step_index=index)
+                return stepped._replace(abort_index=index) if step.is_recorded else stepped
             case Action.MIGRATE if step.label == self.next_label:
-                return SwitchState(step.label, None, True, index)
+                return stepped._replace(label=step.label, is_migrating=True)
             case Action.ADOPT:
-                return SwitchState(step.label, None, True, index)
+                return stepped._replace(label=step.label, is_migrating=True)
             case Action.FINISH if self.awaits_finish:
-                return SwitchState(self.label, None, False, index)
+                return stepped._replace(is_migrating=False)
+            case Action.KEEP if not self.is_open:
+                return stepped
         return self
 
     def drops(self, kind: Kind, *, has_label: bool) -> bool:
@@ -206,6 +239,7 @@ class Trial(enum.StrEnum):
     RUNNING = "running"
     PASSED = "passed"
     FAILED = "failed"
+    """Also for a blocked member whose program has refused the state of Begin."""
     OMITTED = "omitted"
 
 
@@ -226,6 +260,14 @@ class SwitchProgress(NamedTuple):
         levels: after Migrate, those of its state on disk. Releases before 0.7 report none.
         levels_index: an index at which it had those levels, or 0 if it has loaded them.
         has_other_levels: it is blocked by invariant 6.
+        can_receive: it takes part in a handover. Releases before 0.8 do not.
+        needs_log: it is current, but a snapshot would lose data or keep a state that may be wrong.
+        handover_bytes: how much it has received and read in a handover; only its growth counts.
+        answering: while it leads, the members that answer it.
+        tried_index: after Migrate, ``levels`` has the outcome of each migration up to this index.
+        state_index: it is blocked, and has the machines' states of this index; otherwise 0.
+        applied_max: it is blocked, and has never applied a later command; None if that is unknown.
+        promise: the step after which it has promised to wait for a decision (invariant 8).
     """
 
     label: str = ""
@@ -243,6 +285,14 @@ class SwitchProgress(NamedTuple):
     levels: Levels = ()
     levels_index: int = 0
     has_other_levels: bool = False
+    can_receive: bool = False
+    needs_log: bool = False
+    handover_bytes: int = 0
+    answering: Sequence[str] = ()
+    tried_index: int | None = None
+    state_index: int = 0
+    applied_max: int | None = None
+    promise: int | None = None
 
     @property
     def awaits_trial(self) -> bool:
@@ -260,6 +310,15 @@ class SwitchProgress(NamedTuple):
     def has_reached(self, state: SwitchState) -> bool:
         """Return whether the member has the machines' states that belong to ``state``."""
         return self.state == state and not self.is_blocked
+
+    def has_refused(self, begun: SwitchState) -> bool:
+        """Return whether the member's program cannot load the state of a Begin."""
+        return self.state == begun and self.is_blocked and self.trial == Trial.FAILED
+
+    def is_source(self, state: SwitchState) -> bool:
+        """Return whether members with another label may take this member's copy of ``state``."""
+        is_intact = self.label == state.label and self.has_reached(state) and not self.needs_log
+        return is_intact and (state.next_label is None or self.is_saved)
 
 
 Members = Mapping[str, SwitchProgress]
@@ -316,6 +375,18 @@ def may_finish(
     return 2 * len(holders) > len(voters)
 
 
+def may_adopt(state: SwitchState, index: int, answering: Members, voters: Collection[str]) -> bool:
+    """Return whether the voters have told the outcome of their migrations up to ``index``.
+
+    After a restart, a voter may still have to repeat the only migration that has succeeded.
+    """
+    return all(
+        progress.state == state and (progress.tried_index is None or progress.tried_index >= index)
+        for name, progress in answering.items()
+        if name in voters and progress.label == state.label and not progress.is_blocked
+    )
+
+
 def further_voters(
     state: SwitchState, own: Levels, applied_index: int, members: Members, voters: Collection[str]
 ) -> list[str]:
@@ -364,6 +435,11 @@ def better_leaders(
     return sorted(better, key=rank, reverse=True)
 
 
+def can_succeed(progress: SwitchProgress, state: SwitchState) -> bool:
+    """Return whether a member is a useful successor for a leader that stops or steps down."""
+    return not progress.is_blocked and progress.label in (state.label, state.next_label)
+
+
 def backup_holders(members: Members) -> list[str]:
     """Return the members whose kept backup has every command that the group has run."""
     state = latest_state(members)
@@ -388,6 +464,77 @@ def takes_state(own: SwitchProgress, members: Members) -> bool:
         progress.label == own.label and progress.has_reached(state) for progress in members.values()
     )
     return own.is_blocked and state.label == own.label and has_source
+
+
+def takes_handover(name: str, leader: str, members: Members, voters: Collection[str]) -> bool:
+    """Return whether a member requests the state of a Begin that leads to its label."""
+    state = latest_state(members)
+    own = members[name]
+    is_receiver = name in voters and own.is_blocked and own.label == state.next_label
+    has_source = leader in members and members[leader].is_source(state)
+    return is_receiver and has_source and not own.has_refused(state)
+
+
+def awaited_receivers(leader: str, answering: Members, voters: Collection[str]) -> list[str]:
+    """Return the voters for whose handover a leader keeps the leadership."""
+    state = latest_state(answering)
+    own = answering[leader]
+    if own.label != state.label or not own.has_reached(state) or own.error or own.needs_log:
+        return []
+    return sorted(
+        name
+        for name, progress in answering.items()
+        if name in voters and progress.label == state.next_label and progress.can_receive
+        if not (progress.has_reached(state) or progress.has_refused(state))
+    )
+
+
+def may_store_unopened(name: str, leader: str, members: Members) -> bool:
+    """Return whether a blocked member may replace a long log with the leader's snapshot."""
+    state = latest_state(members)
+    own = members[name]
+    has_source = leader in members and members[leader].is_source(state)
+    return own.is_blocked and own.label != state.label and has_source and not state.is_open
+
+
+def may_send(own: SwitchProgress, receiver_label: str | None, *, is_requested: bool) -> bool:
+    """Return whether a leader sends its state. ``receiver_label`` is None if it is not known.
+
+    A member with another label cannot replay the log, so a loss in the snapshot would be final.
+    Before Begin, such a member still gets the snapshots without which it could not vote.
+    """
+    if receiver_label == own.label:
+        return True
+    if own.state.next_label is not None:
+        return own.is_source(own.state)
+    return not (own.needs_log and is_requested and receiver_label is not None)
+
+
+def droppable_after(label: str, members: Members, voters: Collection[str]) -> int:
+    """Return the index after which a Begin for ``label`` can drop all commands, or 0.
+
+    ``members`` must have all members, with ``SwitchProgress()`` for each that has not reported.
+    """
+    state = latest_state(members)
+    indexes = [
+        progress.state_index
+        for name, progress in members.items()
+        if name in voters and progress.label == label and progress.state == state
+    ]
+    index = max(indexes, default=0)
+    return index if not state.is_open and has_never_applied_after(index, members) else 0
+
+
+def has_never_applied_after(index: int, members: Members) -> bool:
+    """Return whether no caller, query or consumer can have seen a command after ``index``."""
+    limits = [progress.applied_max for progress in members.values()]
+    return all(limit is not None and limit <= index for limit in limits)
+
+
+def have_promised(members: Members) -> bool:
+    """Return whether all members wait for the decision about the latest state (invariant 8)."""
+    step_index = latest_state(members).step_index
+    return all(progress.promise == step_index for progress in members.values())
 
 
 def unsaved_voters(
