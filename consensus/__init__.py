@@ -60,6 +60,7 @@ if TYPE_CHECKING:
         Unsupported,
     )
     from consensus.group.node import Node
+    from consensus.hosting.program.release_check import check_release
     from consensus.machines.durable_machine import DurableMethodMachine
     from consensus.machines.machine_set import MachineSet
     from consensus.machines.source.sources import source_label
@@ -178,6 +179,7 @@ __all__ = [
     "UnknownMember",
     "Unsupported",
     "UpdateMember",
+    "check_release",
     "command",
     "context",
     "create_credential",

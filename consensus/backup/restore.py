@@ -101,7 +101,7 @@ def _restore(path: Path, settings: MemberSettings) -> BackupInfo:
         try:
             # Inside the directory, which may be a mount point that cannot be renamed.
             staging = directory / RESTORING
-            _clear(directory, staging)
+            clear_directory(directory)
             _write(backup, staging, cluster, settings)
             for name in _PARTS:
                 if (staging / name).exists():
@@ -114,13 +114,14 @@ def _restore(path: Path, settings: MemberSettings) -> BackupInfo:
         return backup.info
 
 
-def _clear(directory: Path, staging: Path) -> None:
-    """Refuse a directory with data, and remove what an interrupted restore has left."""
+def clear_directory(directory: Path) -> None:
+    """Refuse a locked directory with data, and remove what an interrupted restore has left."""
+    staging = directory / RESTORING
     found = [directory / name for name in _PARTS if (directory / name).exists()]
     has_state = (directory / MACHINES_DIRECTORY).exists()
     if has_state or directory / IDENTITY in found or (found and not staging.exists()):
         raise StorageError(
-            f"{directory} has the data of a member, which a restore does not replace: move the "
+            f"{directory} has the data of a member, which a new one must not replace: move the "
             "directory away, or use another one"
         )
     for path in (*found, staging):

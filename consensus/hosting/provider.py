@@ -31,6 +31,7 @@ from consensus.problems import Problem
 from consensus.runtime.concurrency.supervisor import TaskSupervisor
 from consensus.runtime.logs import get_logger
 from consensus.settings import MemberSettings
+from consensus.storage.creation_record import complete_creation
 from consensus.storage.directory import IDENTITY, StoredGroup, other_engine_reason, stored_group
 from consensus.storage.durable import make_directory
 from consensus.storage.host_record import HostRecord
@@ -157,6 +158,8 @@ class _NativeProvider(EngineProvider):
 
     def _save(self) -> None:
         self._record.write(self._settings.directory)
+        if not self._record.joining:
+            complete_creation(self._settings.directory)
 
     async def _log_moves(self, node: Node) -> None:
         known = {**addresses.logged_addresses(node), **self._record.moved}

@@ -9,9 +9,9 @@ from __future__ import annotations
 import importlib
 import ssl
 import threading
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Coroutine, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, TypeVar, Unpack, overload
+from typing import TYPE_CHECKING, Any, Final, Self, TypeVar, Unpack, overload
 
 from consensus.calls.callers import MachineCaller
 from consensus.calls.options import CallOptions
@@ -38,6 +38,8 @@ if TYPE_CHECKING:
     from consensus.calls.proxies import Machine
     from consensus.engines.native.options import MemberOptions
     from consensus.group.node import Node
+    from consensus.hosting.replica_options import ReplicaOptions
+    from consensus.hosting.start.stored_member import StoredMember
     from consensus.runtime.clock import Clock
     from consensus.statemachine import StateMachine
 
@@ -46,6 +48,7 @@ declare_types(
     {
         "consensus": ("Engine", "StateMachine"),
         "consensus.engines.native.options": ("MemberOptions",),
+        "consensus.hosting.replica_options": ("ReplicaOptions",),
         "consensus.runtime.clock": ("Clock",),
     },
 )
@@ -53,6 +56,7 @@ declare_types(
 T = TypeVar("T")
 
 _NEEDS_NAME: Final = "beside other machines, one that is not a MethodMachine needs name="
+_NOT_OPTIONS: Final = ("name", "members", "join", "replace_lost", "restore", "bootstrap", "engine")
 
 
 class Replica(ThreadedMember):
@@ -66,6 +70,8 @@ class Replica(ThreadedMember):
             counter.add(5)
             await counter.add.aio(5)
 
+    ``create`` and ``open`` keep the name and the addresses in the data directory instead.
+
     Its own blocking methods can be awaited in the same way: ``await replica.backup.aio(path)``.
 
     Args:
@@ -76,6 +82,8 @@ class Replica(ThreadedMember):
         directory: the data directory; by default ``NAME.raftyard`` in the current directory.
         join: the address of any member of a running group, to which this member adds itself. Or
             True if ``add_member`` has added it; ``members`` is then the result of that call.
+        replace_lost: with an address in ``join``, replace a silent member that has this member's
+            address. The group replaces at most one member a day. New in 0.8.
         timeout_s: how long a call may take, in seconds, including the wait for a leader.
         skip_calls: names of commands and machines that were removed from the program.
         pause_at: apply no command from this index on, to read the state before that command.
@@ -108,6 +116,7 @@ class Replica(ThreadedMember):
         directory: Path | str | None = None,
         *,
         join: bool | str = False,
+        replace_lost: bool = False,
         timeout_s: float = TIMEOUT_S,
         skip_calls: Sequence[str] = (),
         pause_at: int = 0,
@@ -154,6 +163,7 @@ class Replica(ThreadedMember):
             directory=self.directory,
             engine=engine,
             join=join or False,
+            replaces_lost=replace_lost,
             restore=Path(restore).absolute() if restore else None,
             secret=secret,
             options=engine_options,
@@ -194,12 +204,120 @@ class Replica(ThreadedMember):
                     runner.ports.append(ClientPort(runner, [fault_test.control_address]))
             return RunnerThread(runner, f"replica {self.name}", switch_interval_s)
 
+        self._settings = settings
+        self._stored: StoredMember | None = None
         self._create_host = create_host
         self._machines = MachineSet()
         self._only_machine: StateMachine | None = None
         self._options = CallOptions(Consistency.LINEARIZABLE, timeout_s)
         self._timeout_s = timeout_s
         self._creating = threading.Lock()
+
+    @classmethod
+    def create(
+        cls,
+        directory: Path | str,
+        address: str,
+        *,
+        join: str | None = None,
+        restore: Path | str | None = None,
+        replace_lost: bool = False,
+        **options: Unpack[ReplicaOptions],
+    ) -> Self:
+        """Store a new member with an unused name in a directory; return it as ``open`` does.
+
+        Only an installer calls it. After a failed ``open``, it could found a second group. The
+        member founds or joins its group when it first starts. Until that start has found the group,
+        the call can be repeated, for example with a corrected ``join``.
+
+        Args:
+            directory: the data directory. It is created if it is missing.
+            address: "host:port" at which the other members reach this member.
+            join: the address of any member of the group. Without it, the member founds a group.
+            restore: a backup with which the new group begins. This call copies its content.
+            replace_lost: see ``Replica``.
+            options: the other arguments of ``Replica``, such as ``secret``. They are not stored.
+
+        Raises:
+            ConfigError: an argument is wrong.
+            StorageError: the directory has a member, or the backup cannot be read.
+        """
+        from consensus.hosting.start import joining, stored_member
+
+        check_address("address", address)
+        if join:
+            check_address("join", join)
+        if join and restore:
+            raise ConfigError("restore founds a new group, and join enters a running one: use one")
+        path = Path(directory).absolute()
+        creation = stored_member.new_creation(path, address, join or "", bool(replace_lost))
+        replica = cls._of(path, stored_member.StoredMember.created_by(creation), {}, options)
+        joining.check_arguments(replica._settings)
+        if restore:
+            stored_member.store_restored(path, creation, restore, options.get("cluster"))
+        else:
+            stored_member.store_creation(path, creation)
+        return replica
+
+    @classmethod
+    def open(
+        cls,
+        directory: Path | str,
+        *,
+        address: str | None = None,
+        members: Mapping[str, str] | None = None,
+        **options: Unpack[ReplicaOptions],
+    ) -> Self:
+        """Return the member of a data directory. Add its machines, and start it.
+
+        It also opens the directories of the constructor and of ``raftyard serve``, with the native
+        engine. It founds no group, unless ``create`` has asked for that and no start has done it.
+
+        Args:
+            directory: the data directory.
+            address: this member's new "host:port", if it has moved. The directory keeps it.
+            members: the new addresses by name, if a majority of the members moves at once.
+            options: the other arguments of ``Replica``, such as ``secret``.
+
+        Raises:
+            ConfigError: an argument is wrong.
+            StorageError: the directory has no member, for example because it is not mounted.
+        """
+        from consensus.hosting.start.stored_member import read_member
+
+        if members is not None and not isinstance(members, Mapping):
+            raise ConfigError("members= must be a dictionary of new addresses by name")
+        path, moved = Path(directory).absolute(), dict(members or {})
+        stored = read_member(path)
+        if address is not None:
+            check_address("address", address)
+            moved[stored.name] = address
+        return cls._of(path, stored, moved, options)
+
+    @classmethod
+    def _of(
+        cls,
+        directory: Path,
+        stored: StoredMember,
+        moved: Mapping[str, str],
+        options: Mapping[str, Any],
+    ) -> Self:
+        for name in _NOT_OPTIONS:
+            if name in options:
+                raise ConfigError(
+                    f"remove {name}=: the directory records its member, which has the native "
+                    "engine. Only Replica.create takes join=, replace_lost= and restore="
+                )
+        replica = cls(
+            stored.name,
+            {**stored.members, **moved},
+            directory,
+            join=stored.join,
+            replace_lost=stored.replace_lost,
+            **{**stored.options, **options},
+        )
+        replica._stored = stored
+        return replica
 
     @overload
     def replicate(self, machine: Machine, name: str | None = None) -> Machine: ...  # type: ignore[overload-overlap]
@@ -260,6 +378,8 @@ class Replica(ThreadedMember):
         """
         with self._creating:
             if self._host is None:
+                if self._stored is not None:
+                    self._stored.prepare_start(self.directory)
                 only = self._only_machine
                 self._host = self._create_host(self._machines if only is None else only)
             elif self._host.thread.closed:

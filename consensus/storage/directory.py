@@ -67,6 +67,8 @@ class StoredIdentity(NamedTuple):
     member: str
     rebuild_reason: str
     directory_id: str = ""
+    engine: str = ""
+    has_met_peer: bool = False
 
 
 def stored_identity(path: Path) -> StoredIdentity | None:
@@ -74,7 +76,13 @@ def stored_identity(path: Path) -> StoredIdentity | None:
     try:
         found = json.loads((path / IDENTITY).read_text())
         member, ids = str(found["member"]), dict(found.get(_DIRECTORY_IDS, {}))
-        return StoredIdentity(member, str(found.get(_REBUILD_REASON, "")), ids.get(member, ""))
+        return StoredIdentity(
+            member,
+            rebuild_reason=str(found.get(_REBUILD_REASON, "")),
+            directory_id=ids.get(member, ""),
+            engine=str(found.get("engine", "")),
+            has_met_peer=bool(ids.keys() - {member}),
+        )
     except (OSError, ValueError, KeyError, TypeError):
         return None  # DataDirectory reports the reason
 

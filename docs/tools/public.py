@@ -62,7 +62,9 @@ class Topic(NamedTuple):
 
 
 TOPICS = {
-    "replica": Topic("Replica", "consensus.hosting.replica", "Replica"),
+    "replica": Topic(
+        "Replica", "consensus.hosting.replica consensus.hosting.program", "Replica check_release"
+    ),
     "machines": Topic(
         "State machines",
         "consensus.machines consensus.codec consensus.methods",

@@ -11,6 +11,7 @@ import pytest
 
 from consensus import GroupReport, SyncClient
 from docs.tools.added import release_of
+from docs.tools.public import MODULES
 from tests.upgrade import added, surface
 from tests.upgrade.releases import ALL_COMMITS, PREVIOUS_COMMIT, released
 
@@ -65,7 +66,8 @@ def test_everything_that_a_release_offered_is_still_there(commit: str) -> None:
     assert len(old["programs"]) > 50
     assert surface.missing(old) == []
     if commit == PREVIOUS_COMMIT:
-        new = added.new_names(old["names"], modules)
+        documented = [module for module in modules if module in MODULES]
+        new = added.new_names(old["names"], documented)
         undated = [name for name in new if release_of(name) != added.PRESENT]
         assert undated == [], "run python -m tests.upgrade.added"
 

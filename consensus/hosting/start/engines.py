@@ -24,6 +24,8 @@ class UnknownOption(ConfigError, TypeError):
 
 def create_engine(settings: MemberSettings) -> Engine:
     """Return an engine that is not started; raise ``ConfigError`` for wrong settings."""
+    if settings.replaces_lost and not (settings.join and isinstance(settings.join, str)):
+        raise ConfigError("replace_lost=True needs the address of a running member in join=")
     if settings.engine == "native":
         return native_engine(settings)
     if not callable(settings.engine) and settings.engine not in ("pysyncobj", "local"):

@@ -61,6 +61,13 @@ async def ask(
     return await describe_group(address, cluster, timeout_s, tls, sender)
 
 
+def check_arguments(settings: MemberSettings) -> None:
+    """Raise ``ConfigError`` if no group could add a new member with these addresses."""
+    if settings.join == settings.address:
+        raise errors.ConfigError(f"join: {settings.join} is this member; name one that runs")
+    wildcards.check_own_address(settings)
+
+
 async def find_group(settings: MemberSettings, cluster: str) -> tuple[str, dict[str, str]]:
     """Return the name and the members of the group at the address ``settings.join``.
 
@@ -72,9 +79,7 @@ async def find_group(settings: MemberSettings, cluster: str) -> tuple[str, dict[
     Raises:
         ConfigError: no member answers in time, or this member's name or address cannot be used.
     """
-    if settings.join == settings.address:
-        raise errors.ConfigError(f"join: {settings.join} is this member; name one that runs")
-    wildcards.check_own_address(settings)
+    check_arguments(settings)
     loop = asyncio.get_running_loop()
     ends_s = loop.time() + _scaled_timeout_s(settings, FIND_TIMEOUT_S)
     while True:

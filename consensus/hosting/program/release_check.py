@@ -1,0 +1,53 @@
+"""Checks that a program can use stored data, for an installer or a test."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any
+
+from consensus.hosting.program.compatibility import check_against
+from consensus.machines.adapter import adapter_of, require_machine
+from consensus.machines.machine_set import MachineSet
+from consensus.statemachine import StateMachine
+
+
+def check_release(
+    machine: StateMachine | Sequence[StateMachine],
+    against: Path | str,
+    *,
+    skip_calls: Sequence[str] = (),
+    **options: Any,
+) -> list[str]:
+    """Run the check of ``raftyard check``, and return its warnings. It changes nothing.
+
+    The warnings include each change that needs a switch or a version, unless the label is new.
+
+    Example::
+
+        def test_the_release_reads_our_data():
+            assert check_release([Shop(), Locks()], "tests/shop.backup") == []
+
+    Args:
+        machine: a new instance of the group's machine. For several machines, a list if they have
+            the default names of ``Replica.replicate``, and otherwise a ``MachineSet``.
+        against: a backup, a member's data directory, or the client addresses of a running group.
+        skip_calls: see ``Replica``.
+        options: for the ``SyncClient`` of a running group, such as ``secret``.
+
+    Raises:
+        IncompatibleProgram: a member would refuse to start.
+        ConsensusError: the data cannot be read, or the group does not answer.
+    """
+    if isinstance(machine, Sequence) and not isinstance(machine, StateMachine):
+        machine = _with_default_names(machine)
+    require_machine(machine)
+    return check_against(machine, against, skip_calls, **options).all_warnings()
+
+
+def _with_default_names(machines: Sequence[StateMachine]) -> MachineSet:
+    named = MachineSet()
+    for machine in machines:
+        require_machine(machine)
+        named.add(adapter_of(machine).default_name, machine)
+    return named
