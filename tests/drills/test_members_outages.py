@@ -1,11 +1,10 @@
 """Members are down, move, or are lost."""
 
 import asyncio
-from functools import partial
 
 import pytest
 
-from consensus import Client, Consistency, MemberSettings, NotLeader, ReadFailed
+from consensus import Client, Consistency, NotLeader, ReadFailed, Replica
 from consensus.engines.native.membership import changes, replacement
 from consensus.storage.host_record import HostRecord
 from tests.consensus.hosting.hosts import addresses
@@ -20,9 +19,13 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
 @pytest.fixture
 def replace_lost(monkeypatch):
-    """Give replicas the setting of ``raftyard serve --replace-lost``."""
-    settings = partial(MemberSettings, replaces_lost=True)
-    monkeypatch.setattr("consensus.hosting.replica.MemberSettings", settings)
+    """Give ``replace_lost=True`` to each replica that joins by an address."""
+    construct = Replica.__init__
+
+    def replacing(self, *arguments, join=False, **options):
+        construct(self, *arguments, join=join, replace_lost=isinstance(join, str), **options)
+
+    monkeypatch.setattr(Replica, "__init__", replacing)
 
 
 @any_origin
