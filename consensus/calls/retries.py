@@ -44,7 +44,11 @@ class Retry:
         harmless = isinstance(error, ProposalDropped | ReadFailed) or (
             deduplicated and isinstance(error, OutcomeUnknown)
         )
-        return harmless and time.monotonic() + self.pause_s() < self._ends_s
+        return harmless and self.has_time() and not getattr(error, "is_final", False)
+
+    def has_time(self) -> bool:
+        """Return whether another attempt can begin before the timeout."""
+        return time.monotonic() + self.pause_s() < self._ends_s
 
     async def pause(self) -> None:
         """Wait before the next attempt."""

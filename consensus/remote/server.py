@@ -51,6 +51,13 @@ Operation = Callable[[list[Any], bytes, float, Right], Awaitable[Any]]
 Returns the answer as a JSON value. Without ``needs`` it is only for administrators."""
 
 
+class RelayedError(Exception):
+    """An error of another member, which the client receives unchanged."""
+
+    def __init__(self, encoded: dict[str, Any]) -> None:
+        self.encoded = encoded
+
+
 class CallServer:
     """Answers Python clients on a port that it shares with HTTP."""
 
@@ -112,7 +119,7 @@ class CallServer:
             commands, timeout_s, checked=False, deduplicated=False
         )
         return [
-            _encode_error(each)
+            encode_any_error(each)
             if isinstance(each, Exception)
             else (each.term, each.index, wire.encode_result(each.result))
             for each in outcomes
@@ -254,7 +261,7 @@ class _ServerConnection(FrameProtocol):
             self.transport.abort()
 
     def _refuse(self, number: int, error: BaseException) -> None:
-        self.send(encode_frame([number, self._server.clock_ms(), None, _encode_error(error)]))
+        self.send(encode_frame([number, self._server.clock_ms(), None, encode_any_error(error)]))
 
     def _forget(self, number: int, size: int, task: asyncio.Task[None]) -> None:
         del self._requests[number]
@@ -263,7 +270,10 @@ class _ServerConnection(FrameProtocol):
         self._server.proposing.discard(task)
 
 
-def _encode_error(error: BaseException) -> dict[str, Any]:
+def encode_any_error(error: BaseException) -> dict[str, Any]:
+    """Return the error of a request as its client receives it."""
+    if isinstance(error, RelayedError):
+        return error.encoded
     if not isinstance(error, ConsensusError):  # raised by the machine
         log.error("request failed", exc_info=without_message(error))
         return wire.encode_failure(error)

@@ -7,6 +7,7 @@ from typing import Final
 
 UNCONVERTED_DICT: Final = "unconverted-dict"
 NOT_HANDLED: Final = "not-handled"
+UNKNOWN_REQUEST: Final = "unknown-request"
 UNSUPPORTED_RESULT: Final = "unsupported-result"
 UNKNOWN_METHOD: Final = "unknown-method"
 INVALID_ARGUMENTS: Final = "invalid-arguments"
@@ -14,8 +15,9 @@ INVALID_ARGUMENTS: Final = "invalid-arguments"
 _TEXTS_OF_0_6: Final = {UNCONVERTED_DICT: "Add --convert"}
 """Later releases send these reasons in a field, and may change the texts."""
 _PERMANENT_TEXTS: Final = {
-    # An engine passes on only the text of the leader's refusal, so this text never changes.
+    # An engine passes on only the text of the leader's refusal, so these texts never change.
     NOT_HANDLED: "the leader's node has no `answer` handler",
+    UNKNOWN_REQUEST: "^the leader does not know this request",
     # These are results. Sessions store them, and callers compare their keys, so they get no field.
     UNSUPPORTED_RESULT: "^TypeError: the method ran, but its result is not supported",
     UNKNOWN_METHOD: r"^\w+ has no method '|^'{method}' is a command, not",

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Sequence
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from time import perf_counter
 from typing import Any
 
@@ -41,6 +43,44 @@ class NodeLink(Link):
         """Whether the host replaces a node that asks for that. It may not have noticed it yet."""
         self.stats = CallStats()
         self._polls = Polls()
+        self._reads: set[asyncio.Timeout] = set()
+        """The reads that ``while_it_has_program`` interrupts."""
+
+    @property
+    def lacks_program(self) -> bool:
+        """Whether only a member with another program or state can answer calls."""
+        group = self.node.group
+        gate = group.gate
+        if gate.is_settled or not group.parts.state.is_running or gate.is_founding:
+            return False
+        return gate.progress.is_blocked or not (gate.is_current or gate.can_read)
+
+    @contextlib.asynccontextmanager
+    async def while_it_has_program(self, *, interrupts: bool) -> AsyncIterator[None]:
+        """End a read with ``ReadFailed`` once the member ``lacks_program``. It would wait for ever.
+
+        Args:
+            interrupts: False for a command, whose outcome would then be unknown.
+        """
+        gate = self.node.group.gate
+        if self._interrupt_reads not in gate.listeners:
+            gate.listeners.append(self._interrupt_reads)
+        try:
+            async with asyncio.timeout(None) as read:
+                if interrupts:
+                    self._reads.add(read)
+                yield
+        except TimeoutError:
+            if not read.expired():
+                raise
+            raise ReadFailed(gate.problem().text) from None
+        finally:
+            self._reads.discard(read)
+
+    def _interrupt_reads(self) -> None:
+        if self._reads and self.lacks_program:
+            while self._reads:
+                self._reads.pop().reschedule(0)
 
     def member_queries(self, portal: Portal, read: Read) -> MemberQueries:
         return MemberQueries(self, portal, read)

@@ -9,10 +9,17 @@ from time import perf_counter
 from typing import Any, Final
 
 from consensus.calls.member.link import NodeLink
-from consensus.errors import CommandFailed, ConsensusError, InvalidCommand, Refused
+from consensus.errors import (
+    CommandFailed,
+    ConsensusError,
+    InvalidCommand,
+    ProposalDropped,
+    Refused,
+    SwitchUnderWay,
+)
 from consensus.group.calls import headers
 from consensus.hosting.ports.conversion import CallConversion, describe_methods
-from consensus.hosting.ports.routing import Request, Response, Route, json_response
+from consensus.hosting.ports.routing import Attempt, Request, Response, Route, json_response
 from consensus.machines.outcomes.large import is_large, outside_loop
 from consensus.machines.outcomes.results import ErrorResult, raise_error
 from consensus.machines.outcomes.tracebacks import last_own_line
@@ -20,9 +27,11 @@ from consensus.remote import wire
 from consensus.remote.permissions import check_command, check_query
 from consensus.runtime.logs import get_logger
 from consensus.runtime.security.rights import Right, needs
+from consensus.types import Applied
 
 log = get_logger("consensus.methods")
 
+PROPOSE_PATH: Final = "/propose"
 LEADER_TIMEOUT_S: Final = 1.0
 """Seconds that a command waits for a leader. Then the client tries another member."""
 
@@ -33,7 +42,7 @@ class CallRoutes:
     def __init__(self, link: NodeLink) -> None:
         self._link = link
         self.routes: dict[tuple[str, str], Route] = {
-            ("POST", "/propose"): needs(Right.CALL, self._propose),
+            ("POST", PROPOSE_PATH): needs(Right.CALL, self._propose),
             ("POST", "/query"): needs(Right.QUERY, self._query),
             ("POST", "/methods"): needs(Right.QUERY, self._methods),
         }
@@ -47,19 +56,16 @@ class CallRoutes:
         """
         conversion = CallConversion(self._link.node, request)
         command = await _call_of(request, conversion)
-        timeout_s = wire.decode_timeout_s(request)
+        timeout_s = _timeout_s(request)
         check_command(self._link.node, command, request.right)
         key = self._key_of(request)
-        if key is not None:
-            command = headers.keyed(key, command)
-        node = self._link.node
         began_s = perf_counter()
-        leader_timeout_s = min(timeout_s, node.engine.scaled_timeout_s(LEADER_TIMEOUT_S))
         try:
-            applied = await node.propose(command, timeout_s, leader_timeout_s=leader_timeout_s)
+            applied = await self._apply(_with_headers(command, key, request.attempt), timeout_s)
         finally:
             self._link.stats.commands.observe(perf_counter() - began_s)
-        if key is not None and type(applied.result) is ErrorResult:
+        is_repeated = request.attempt is not None and request.attempt.first_sent_ms is not None
+        if (key is not None or is_repeated) and type(applied.result) is ErrorResult:
             with suppress(Refused, CommandFailed):
                 raise_error(applied.result)  # OutcomeUnknown if the first result was not kept
         return {
@@ -68,6 +74,18 @@ class CallRoutes:
             "index": applied.index,
             "result": await _encode(applied.result, request, conversion),
         }
+
+    async def _apply(self, command: bytes, timeout_s: float) -> Applied:
+        """Wait for a leader, but not for a switch, after which this member may lack the program."""
+        node, began_s = self._link.node, perf_counter()
+        try:
+            return await node.propose(command, timeout_s, leader_timeout_s=0)
+        except ProposalDropped as error:
+            left_s = timeout_s - (perf_counter() - began_s)
+            if isinstance(error, SwitchUnderWay) or left_s <= 0:
+                raise
+        leader_timeout_s = min(left_s, node.engine.scaled_timeout_s(LEADER_TIMEOUT_S))
+        return await node.propose(command, round(left_s, 2), leader_timeout_s=leader_timeout_s)
 
     async def _query(self, request: Request) -> dict[str, Any] | Response:
         """Answer a query.
@@ -80,7 +98,7 @@ class CallRoutes:
         query = await _call_of(request, conversion)
         consistency = wire.decode_consistency(request)
         check_query(self._link.node, query, request.right)
-        timeout_s = wire.decode_timeout_s(request)
+        timeout_s = _timeout_s(request)
         try:
             result = await self._link.query(query, consistency, timeout_s)
         except ConsensusError:
@@ -115,6 +133,24 @@ class CallRoutes:
             reason = "the body has another key" if key else "keys need a MethodMachine"
             request.warnings.append(f"the header Idempotency-Key was ignored: {reason}")
         return key
+
+
+def _timeout_s(request: Request) -> float:
+    timeout_s = wire.decode_timeout_s(request)
+    return timeout_s if request.attempt is None else request.attempt.timeout_s
+
+
+def _with_headers(command: bytes, key: str | None, attempt: Attempt | None) -> bytes:
+    """Return a command with the headers by which the group recognizes a repetition."""
+    if key is not None:
+        command = headers.keyed(key, command)
+    elif attempt is None or command.startswith(headers.MAGIC):  # the caller's own headers
+        return command
+    else:
+        command = attempt.call_header + command
+    if attempt is None or attempt.first_sent_ms is None:
+        return command
+    return headers.repeated(command, attempt.first_sent_ms)
 
 
 async def _call_of(request: Request, conversion: CallConversion) -> bytes:

@@ -9,7 +9,9 @@ import time
 from collections.abc import Sequence
 
 from consensus.errors import ConfigError
+from consensus.hosting.ports import forwarded
 from consensus.hosting.ports.application import ClientApplication, MonitoringApplication
+from consensus.hosting.ports.forwarding import Forwarder
 from consensus.hosting.runner import Runner
 from consensus.hosting.start.exposure import warn_if_unprotected
 from consensus.remote.server import CallServer
@@ -74,8 +76,12 @@ class ClientPort(_HttpPort):
     def __init__(
         self, runner: Runner, addresses: Sequence[str], tls: ssl.SSLContext | None = None
     ) -> None:
-        super().__init__(ClientApplication(runner), addresses, tls, "clients")
+        application = ClientApplication(runner)
+        super().__init__(application, addresses, tls, "clients")
         self._calls = CallServer(runner.link)
+        forwarder = Forwarder(runner.link)
+        forwarder.wrap(self._calls, application)
+        runner.answers[forwarded.PREFIX] = forwarder.served.answer
 
     async def start(self) -> None:
         for address in self._addresses:

@@ -49,12 +49,34 @@ def json_response(status: HTTPStatus, body: dict[str, Any]) -> Response:
     return Response(dumps_in_pieces(body, _ENCODER).encode(), status=status)
 
 
+def error_response(error: ConsensusError) -> Response:
+    """Return the response to a request that has raised ``error``."""
+    status, fields = encode_error(error)
+    return json_response(status, {"error": type(error).__name__, **fields})
+
+
+class Attempt(NamedTuple):
+    """One of the attempts that a member makes for a request; see ``Forwarder``.
+
+    Args:
+        timeout_s: the time that is left of the request's timeout.
+        call_header: lets the group recognize the repetition of a command that has no key.
+        first_sent_ms: the time of the first attempt, if an earlier attempt may have been applied.
+    """
+
+    timeout_s: float
+    call_header: bytes
+    first_sent_ms: int | None
+
+
 class Request(dict[str, Any]):
     """The body of a POST. It records which fields the route reads; any other is reported."""
 
     def __init__(self, headers: dict[str, str], right: Right, turn: asyncio.Lock | None) -> None:
         self.headers = headers
         self.right = right
+        self.body: bytes | bytearray = b""
+        self.attempt: Attempt | None = None
         self.warnings: list[str] = []
         self.known_fields: set[str] = set()
         self._turn = turn
@@ -114,19 +136,42 @@ class HttpRouter:
                 "page can remove the headers Origin and Sec-Fetch-Site",
             )
         method = "GET" if scope["method"] == "HEAD" else scope["method"]
-        route = self.routes.get((method, scope["path"]))
+        right: Right = scope["state"]["right"]
+        path: str = scope["path"]
+
+        async def call(route: Route) -> Response | dict[str, Any]:
+            if method != "POST":
+                return await route(Request(headers, right, None))
+            if (body := await _read_body(receive)) is None:
+                return _refusal(HTTPStatus.REQUEST_TIMEOUT, "the body did not arrive in time")
+            return await self._post(route, headers, right, body, None)
+
+        return await self._response_of(call, method, path, right)
+
+    async def post(
+        self, path: str, headers: dict[str, str], right: Right, body: bytes, attempt: Attempt
+    ) -> Response:
+        """Return the response to an attempt of a request that a port has received."""
+
+        async def call(route: Route) -> Response | dict[str, Any]:
+            return await self._post(route, headers, right, body, attempt)
+
+        return await self._response_of(call, "POST", path, right)
+
+    async def _response_of(
+        self,
+        call: Callable[[Route], Awaitable[Response | dict[str, Any]]],
+        method: str,
+        path: str,
+        right: Right,
+    ) -> Response:
+        route = self.routes.get((method, path))
         if route is None:
             known = ", ".join(" ".join(each) for each in self.routes)
             return _refusal(HTTPStatus.NOT_FOUND, f"unknown route; available: {known}")
-        right: Right = scope["state"]["right"]
         try:
-            require(needed_by(route), right, f"{method} {scope['path']}")
-            if method != "POST":
-                answer = await route(Request(headers, right, None))
-            elif (body := await _read_body(receive)) is None:
-                return _refusal(HTTPStatus.REQUEST_TIMEOUT, "the body did not arrive in time")
-            else:
-                answer = await self._post(route, headers, right, body)
+            require(needed_by(route), right, f"{method} {path}")
+            answer = await call(route)
             if isinstance(answer, Response):
                 return answer
             response = await outside_loop(is_large(answer), json_response, HTTPStatus.OK, answer)
@@ -134,15 +179,19 @@ class HttpRouter:
                 admit_answer(len(response.body))
             return response
         except ConsensusError as error:
-            status, fields = encode_error(error)
-            return json_response(status, {"error": type(error).__name__, **fields})
+            return error_response(error)
         except BaseException as error:  # raised by the machine's query
             raise_if_interrupted(error)
-            log.error("request failed", path=scope["path"], exc_info=without_message(error))
+            log.error("request failed", path=path, exc_info=without_message(error))
             return json_response(HTTPStatus.BAD_REQUEST, encode_failure(error))
 
     async def _post(
-        self, route: Route, headers: dict[str, str], right: Right, body: bytearray
+        self,
+        route: Route,
+        headers: dict[str, str],
+        right: Right,
+        body: bytes | bytearray,
+        attempt: Attempt | None,
     ) -> Response | dict[str, Any]:
         memory = request_memory()
         if not memory.reserve(len(body)):
@@ -150,6 +199,7 @@ class HttpRouter:
         try:
             turn = self._large_turn if len(body) > LARGE_BYTES else None
             request = Request(headers, right, turn)
+            request.body, request.attempt = body, attempt
             request.update(await request.convert(_parse_object, body))
             answer = await route(request)
         finally:
@@ -241,7 +291,7 @@ async def _read_body(receive: Receive) -> bytearray | None:
     return data if reading.when() is None else None
 
 
-def _parse_object(body: bytearray) -> dict[str, Any]:
+def _parse_object(body: bytes | bytearray) -> dict[str, Any]:
     try:
         fields = loads_in_pieces(body)
     except (ValueError, RecursionError) as error:
