@@ -95,9 +95,13 @@ def installed_shop():
 
 
 class Releases:
-    """Makes each release a changed copy of the installed shop, with other web code."""
+    """Makes each release a changed copy of the installed shop, with other web code.
 
-    def __init__(self, directory):
+    Without ``auto_switch``, only ``raftyard switch`` deploys these releases.
+    """
+
+    def __init__(self, directory, auto_switch=False):
+        self._auto_switch = auto_switch
         self._directories = (directory / f"release-{number}" for number in itertools.count(1))
 
     def __call__(
@@ -112,6 +116,7 @@ class Releases:
         init = "def __init__(self) -> None:"
         for old, new in (
             (f"label={SOURCE_LABEL}", f"label={label}, version={1 + len(migrations)}"),
+            ("auto_switch=True", f"auto_switch={self._auto_switch}"),
             (init, init + ATTRIBUTES.format(initial=initial)),
             *changes,
         ):
