@@ -13,6 +13,8 @@ from itertools import chain
 from pathlib import Path
 from typing import NamedTuple
 
+import attrs
+
 from consensus.backup.file import BackupInfo, describe_backup
 from consensus.backup.history import StoredState, stored_snapshots
 from consensus.errors import SnapshotFailed, StateUnavailable
@@ -53,6 +55,34 @@ async def backup_source(node: Node) -> BackupSource:
         stored = await in_thread(_read_stored, directory, index)
         steps = _stored_steps(node, stored)
     return await group.parts.applier.run_between_batches(steps)
+
+
+async def earlier_source(node: Node) -> BackupSource | None:
+    """Return a stored state of a member that is not current; None if the member has none.
+
+    It serves only for a trial: it can lack commands, and its machines can have different indexes.
+    """
+    directory = node.engine.data_directory
+    index = node.group.machine.restored_index
+    if directory is None or not index:
+        return None
+    try:
+        stored = await in_thread(_read_stored, directory, index)
+    except SnapshotFailed:  # a snapshot of the leader has replaced it
+        newest = max((each.position.index for each in stored_snapshots(directory)), default=index)
+        stored = await in_thread(_read_stored, directory, newest)
+    if isinstance(stored, _SnapshotFile):
+        return BackupSource(_describe(node, stored.position), stored)
+    return await node.group.parts.applier.run_between_batches(_earlier_steps(node, stored))
+
+
+def _earlier_steps(node: Node, checkpoint: Checkpoint) -> Steps[BackupSource]:
+    """After a crash, a store is ahead of the checkpoint, and the member cannot apply the log."""
+    stores = [adapter.position().index for adapter in node.group.router.on_disk.values()]
+    position = attrs.evolve(checkpoint.position, index=max([checkpoint.position.index, *stores]))
+    snapshot, missing = _with_stores(node, checkpoint, position.index)
+    snapshot = yield from freeze(snapshot)
+    return BackupSource(_describe(node, position), snapshot, missing)
 
 
 def _describe(node: Node, position: Position) -> BackupInfo:
@@ -102,12 +132,14 @@ def _stored_steps(node: Node, stored: Checkpoint | _SnapshotFile) -> Steps[Backu
     info = _describe(node, stored.position)
     if isinstance(stored, _SnapshotFile):
         return BackupSource(info, stored)
-    snapshot, missing = _with_stores(node, stored)
+    snapshot, missing = _with_stores(node, stored, stored.position.index)
     snapshot = yield from freeze(snapshot)
     return BackupSource(info, snapshot, missing)
 
 
-def _with_stores(node: Node, checkpoint: Checkpoint) -> tuple[StateSnapshot, tuple[str, ...]]:
+def _with_stores(
+    node: Node, checkpoint: Checkpoint, index: int
+) -> tuple[StateSnapshot, tuple[str, ...]]:
     """Return a checkpoint with the machines on disk that its program had, and those it lacks."""
     router = node.group.router
     contents = {part.name: b"".join(part.chunks) for part in read_sections(checkpoint.chunks)}
@@ -123,7 +155,7 @@ def _with_stores(node: Node, checkpoint: Checkpoint) -> tuple[StateSnapshot, tup
             if adapter is None:
                 missing.append(name)
                 continue
-            if adapter.position().index > checkpoint.position.index:
+            if adapter.position().index > index:
                 raise StateUnavailable("the member has not applied its log again yet")
             sections[name] = adapter.snapshot()
             on_error.callback(sections[name].release)

@@ -1,7 +1,7 @@
 """``programs.json``: which program has applied which part of a member's log.
 
-No member needs the file to apply its log. Replays, ``raftyard log`` and the retention of snapshots
-read it.
+No member needs the file to apply its log. Replays, ``raftyard log``, the retention of snapshots and
+a member with ``auto_switch`` read it.
 """
 
 from __future__ import annotations
@@ -36,6 +36,22 @@ class Period(NamedTuple):
     program: Digests
 
 
+class PreparationNote(NamedTuple):
+    """A member has started with ``auto_switch`` and a label that its group does not have.
+
+    Args:
+        label, program: the label and a hash of the member's program.
+        group_label: the group's label at the first such start.
+        began_index: the group's commit index at the beginning of the preparation. It is None after
+            a clean stop, so that the next run prepares anew.
+    """
+
+    label: str
+    program: str
+    group_label: str
+    began_index: int | None
+
+
 @attrs.frozen
 class ProgramRecord:
     """The content of the file.
@@ -44,11 +60,18 @@ class ProgramRecord:
         periods: the programs, the oldest first.
         complete_after: changes of the program before this index may be missing.
         switches: the state of the switch from each index on; None if the member does not know it.
+        preparation: releases before 0.8 ignore it, and omit it when they write the file.
     """
 
     periods: tuple[Period, ...] = ()
     complete_after: int = 0
     switches: dict[int, SwitchFields | None] = attrs.Factory(dict)
+    preparation: PreparationNote | None = None
+
+    @property
+    def last_label(self) -> str | None:
+        """The hash of the last label under which the member was current; None if it never was."""
+        return self.periods[-1].program.get("label") if self.periods else None
 
     @classmethod
     def read(cls, directory: Path | None) -> ProgramRecord:
@@ -64,7 +87,9 @@ class ProgramRecord:
             int(index): (str(state[0]), state[1], bool(state[2]), int(state[3])) if state else None
             for index, state in stored["switches"].items()
         }
-        return cls(periods, int(stored["complete_after"]), switches)
+        note = stored.get("preparation")
+        preparation = PreparationNote(*note[: len(PreparationNote._fields)]) if note else None
+        return cls(periods, int(stored["complete_after"]), switches, preparation)
 
     def write(self, directory: Path | None) -> None:
         """Replace the file. It blocks, and raises ``OSError`` if the disk fails."""

@@ -8,6 +8,7 @@
 | ``obstacles`` | the changes that a rolling restart cannot make |
 | ``clients`` | the changes that break the clients of the former program |
 | ``switch`` | replaces the program of all members at one log index |
+| ``rollout`` | begins a switch after a rolling restart, for a program with ``auto_switch`` |
 | ``versions`` | activates a machine's version, or a release of Raftyard |
 | ``recorder`` | records each change, so that no replay crosses it |
 

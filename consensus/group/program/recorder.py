@@ -16,7 +16,7 @@ from consensus.group.program.switch.entries import digest_of
 from consensus.group.program.switch.gate import ProgramGate
 from consensus.group.service import AppliedState, Service
 from consensus.runtime.logs import get_logger
-from consensus.storage.program_record import FILE, Digests, ProgramRecord
+from consensus.storage.program_record import FILE, Digests, PreparationNote, ProgramRecord
 
 log = get_logger("consensus.group.recorder")
 
@@ -102,6 +102,15 @@ class ProgramRecorder(Service):
     def close(self) -> None:
         self._is_closed = True
 
+    @property
+    def program_digest(self) -> str:
+        """A hash of the member's program, from ``start`` on."""
+        return _digest(f"{aspect}: {digest}" for aspect, digest in self._program.items())
+
+    def keep_preparation(self, note: PreparationNote | None) -> None:
+        """Store or remove the note of a rollout."""
+        self._write(attrs.evolve(self._record, preparation=note))
+
     def _update_soon(self) -> None:
         # The gate receives the state of a snapshot before the machine has the snapshot's index.
         if not self._is_closed:
@@ -116,6 +125,9 @@ class ProgramRecorder(Service):
             record = record.with_switch(None, self._applied().applied_index + 1)
         elif self._gate.is_current:
             record = self._with_own_program(record)
+        self._write(record)
+
+    def _write(self, record: ProgramRecord) -> None:
         if record == self._record:
             return
         self._record = record

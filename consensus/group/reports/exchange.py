@@ -31,6 +31,7 @@ class Exchange:
         self.started_s = time.monotonic()
         self._wanted = asyncio.Event()
         self._next_round = asyncio.Event()
+        self._was_answered = False
         self.known = asyncio.Event()
         """Set after the first exchange with a leader."""
         self.uniform = False
@@ -40,10 +41,11 @@ class Exchange:
         """Begin an exchange soon."""
         self._wanted.set()
 
-    async def refresh(self) -> None:
-        """Begin an exchange soon, and wait for its end."""
+    async def refresh(self) -> bool:
+        """Begin an exchange soon, wait for its end, and return whether a leader has answered."""
         self.request()
         await self._next_round.wait()
+        return self._was_answered
 
     def update(self) -> None:
         """Draw the conclusions from the table and the engine's status."""
@@ -70,7 +72,8 @@ class Exchange:
             self._wanted.clear()
             this_round, self._next_round = self._next_round, asyncio.Event()
             try:
-                if answered := await self._ask_leader():
+                answered = self._was_answered = await self._ask_leader()
+                if answered:
                     self.known.set()
                 self.update()
             finally:

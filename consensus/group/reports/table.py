@@ -52,6 +52,8 @@ class MemberReport(TypedDict):
     """Whether the member's last run had another program with the same label."""
     switch: NotRequired[Sequence[Any]]
     """The fields of the member's ``SwitchProgress``. The file omits them."""
+    rollout: NotRequired[Sequence[Any]]
+    """The fields of the member's ``RolloutProgress``. The file omits them."""
 
 
 class ReportTable:
@@ -105,6 +107,7 @@ class ReportTable:
         }
         for report in reports.values():
             report.pop("switch", None)
+            report.pop("rollout", None)
         return {
             "format": 1,
             "upgraded": True,

@@ -31,12 +31,21 @@ class ServiceNotifier:
         self._unsent: list[str] = []
         self._ready = False
 
+    @property
+    def is_used(self) -> bool:
+        """Whether systemd waits for the messages."""
+        return bool(self._address)
+
+    def starting(self, status: str) -> None:
+        """Say what the start waits for."""
+        self._notify(f"STATUS={' '.join(status.split())}")
+
     def ready(self, status: str) -> None:
         self._ready = True
         self._notify(f"READY=1\nSTATUS={status}")
 
-    def stopping(self) -> None:
-        self._notify("STOPPING=1\nSTATUS=Stopping")
+    def stopping(self, status: str = "Stopping") -> None:
+        self._notify(f"STOPPING=1\nSTATUS={' '.join(status.split())}")
 
     async def run(self) -> None:
         """Until cancelled, request time while the service starts, then trigger the watchdog."""

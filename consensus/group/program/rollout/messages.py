@@ -1,0 +1,154 @@
+"""What a member says while it takes part in a rollout."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import Final
+
+from consensus.group.program.rollout import rules
+from consensus.group.program.rollout.rules import AbortCause, Group, Wait
+from consensus.group.program.switch.messages import has_migrated, program
+from consensus.problems import Code, Problem, advised
+
+_WAIT: Final = "Wait before you restart the next member"
+
+
+def problem(name: str, group: Group, wait: Wait | None, cause: str) -> Problem | None:
+    """Return the problem of a member that takes part; None if that of the switch says more.
+
+    ``cause`` says why its preparation has failed.
+    """
+    label = group.switches[name].label
+    if wait is not None and wait.is_failure:
+        return _failure(name, group, wait, cause)
+    if wait is Wait.HANDOVER:
+        return handover(group)
+    if wait is Wait.NO_SOURCE:
+        return _no_source(group)
+    if wait is Wait.PREPARING:
+        text = f"this member checks {program(label)}, and tries its migrations on a copy"
+        return advised(Code.ROLLOUT_OPEN, text, remedy=_WAIT)
+    if wait is Wait.UNCHECKED:
+        text = f"this member is new, and no voter has checked {program(label)} with its data"
+        remedy = f"Restart a voter with that program, or start this member with {_former(group)}"
+        return advised(Code.ROLLOUT_OPEN, text, remedy=remedy)
+    return _prepared(label, group, wait)
+
+
+def _former(group: Group) -> str:
+    return program(group.state.label)
+
+
+def _names(members: Collection[str]) -> str:
+    return ", ".join(members)
+
+
+def _prepared(label: str, group: Group, wait: Wait | None) -> Problem:
+    serving = rules.serving_voters(group)
+    text = f"this member is prepared for {program(label)}"
+    if wait is Wait.SILENT_VOTERS:
+        members = group.silent_voters
+        text += f", and waits for an answer of {_names(members)}"
+        remedy = "Start or replace each member that is down, before you restart a further one"
+    elif wait is Wait.OTHERS_PREPARING:
+        members = rules.preparing_voters(group)
+        text += f", and waits for the preparation of {_names(members)}"
+        remedy = _WAIT
+    elif wait is Wait.LAST_SERVING:
+        members = rules.idle_voters(label, group)
+        text += f", but only {serving[0]} can apply commands"
+        remedy = _restart_first(members[0], label, group)
+    else:
+        members = rules.idle_voters(label, group) or serving
+        text += ", which the group takes when a majority is prepared"
+        remedy = f"Restart {members[0]} with that program, or this member with {_former(group)}"
+    return advised(Code.ROLLOUT_OPEN, text, members, remedy=remedy)
+
+
+def _restart_first(name: str, label: str, group: Group) -> str:
+    if group.rollouts[name].is_paused:
+        return f"Follow the status of {name}"
+    if group.switches[name].label == group.state.label:
+        return f"Wait until {name} has caught up"
+    if group.switches[name].label == label:  # a further restart would not prepare it
+        return f"Restart {name} next, with {_former(group)}"
+    return f"Restart {name} next, with {program(label)}"
+
+
+def _failure(name: str, group: Group, wait: Wait, cause: str) -> Problem:
+    go_back = f"start this member with {_former(group)}"
+    members: list[str] = []
+    if wait is Wait.FAILED:
+        remedy = f"Start this member with a corrected program, or with {_former(group)}"
+    elif wait is Wait.NO_RELEASE:
+        cause = "auto_switch needs Raftyard 0.8 on all members"
+        remedy = f"First upgrade them with {_former(group)}, or use `raftyard switch --machine`"
+    elif wait is Wait.OBSTACLE:
+        members = rules.obstructed_voters(group)
+        differs = group.rollouts[members[0]].state_differs
+        cause = f"{members[0]} {'reports differing states' if differs else 'cannot save its state'}"
+        remedy = f"First {go_back}, and follow the status of {members[0]}"
+    elif wait is Wait.NEEDS_RESTORE:
+        cause, _, remedy = has_migrated(group.switches).partition(". ")
+    else:
+        cause = f"the switch was aborted{_abort_cause(name, group)}"
+        remedy = f"To try again, restart this member. Otherwise {go_back}"
+    text = f"{program(group.switches[name].label)} was not deployed: {cause}"
+    return advised(Code.ROLLOUT_FAILED, text, members, remedy=remedy)
+
+
+def _abort_cause(name: str, group: Group) -> str:
+    latest = max(group.rollouts.values(), key=lambda progress: progress.aborted_begin)
+    has_followed = latest.abort_cause and latest.aborted_begin >= group.rollouts[name].began_index
+    return f", because {latest.abort_cause}" if has_followed else ""
+
+
+def aborted(cause: AbortCause, limit_s: float) -> str:
+    """Return the words for the cause of an Abort."""
+    return {
+        AbortCause.TRIALS_FAILED: "all trials have failed",
+        AbortCause.NOT_SAVED: "the former program could not save its state",
+        AbortCause.NO_MAJORITY: "too few voters still had the new program",
+        AbortCause.NO_PROGRESS: f"the handover has made no progress for {limit_s:g} s",
+    }[cause]
+
+
+def handover(group: Group) -> Problem | None:
+    """Return the problem of any member while an automatic Begin is due or open."""
+    state = group.state
+    label = rules.due_label(group)
+    if label is None:
+        label = state.next_label or ""
+        if not (group.holders(state.label) or group.holders(label)):
+            return _no_source(group)
+    text = f"commands wait while the group hands its state over to {program(label)}"
+    remedy = f"Start {_names(group.silent_voters)}" if group.silent_voters else _WAIT
+    return advised(Code.SWITCH_OPEN, text, group.silent_voters, remedy=remedy)
+
+
+def _no_source(group: Group) -> Problem | None:
+    silent = sorted({*group.voters, *group.everyone} - group.rollouts.keys())
+    if not silent:
+        return None
+    return advised(
+        Code.SWITCH_OPEN,
+        "commands wait, because no member that answers has applied all commands. Nothing is lost",
+        silent,
+        remedy=f"Start {_names(silent)}. After a crash, a member needs {_former(group)}",
+    )
+
+
+def waits_for_leader(label: str) -> Problem:
+    """Return the problem of a member that takes part, and has no current reports."""
+    text = f"this member has {program(label)}, and waits for the leader of its group"
+    return advised(Code.ROLLOUT_OPEN, text, remedy="Start a majority of the voters")
+
+
+def trial_failed(cause: str) -> str:
+    """Return the cause of a preparation whose trial has failed, before or after Begin."""
+    return f"its trial has failed, and has changed no data: {cause}"
+
+
+def doubted(doubts: Collection[str]) -> str:
+    """Return the cause of a preparation whose check has doubts."""
+    return f"{'; '.join(doubts)}. Only `raftyard switch --force` accepts that"

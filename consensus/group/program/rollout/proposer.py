@@ -1,0 +1,92 @@
+"""Proposes the automatic Begin and Abort while the member leads."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from typing import Final
+
+from consensus.engine import Engine
+from consensus.errors import ConsensusError
+from consensus.group.program.rollout import messages, rules
+from consensus.group.program.rollout.reports import RolloutReports
+from consensus.group.program.rollout.rules import AbortCause
+from consensus.group.program.switch import handover as handovers
+from consensus.group.program.switch.coordinator import Coordinator
+from consensus.group.program.switch.gate import ProgramGate
+from consensus.group.program.switch.handover import Handover
+from consensus.group.program.switch.requests import SwitchRequests
+from consensus.group.program.switch.rules import Action, SwitchState
+from consensus.group.program.versions.activation import Activation
+from consensus.group.reports.exchange import Exchange
+from consensus.group.service import Service
+from consensus.runtime.concurrency.supervisor import TaskSupervisor
+from consensus.runtime.logs import get_logger
+from consensus.runtime.releases import RELEASE_0_8
+
+log = get_logger("consensus.group.rollout")
+
+RETRY_S: Final = 0.05
+
+
+class RolloutProposer(Service):
+    """Follows the reports. It also runs without ``auto_switch``, which the next program may add."""
+
+    def __init__(
+        self,
+        engine: Engine,
+        gate: ProgramGate,
+        exchange: Exchange,
+        reports: RolloutReports,
+        *,
+        activation: Activation,
+        coordinator: Coordinator,
+        handover: Handover,
+        requests: SwitchRequests,
+        tasks: TaskSupervisor,
+    ) -> None:
+        self._engine = engine
+        self._gate = gate
+        self._exchange = exchange
+        self._reports = reports
+        self._activation = activation
+        self._coordinator = coordinator
+        self._handover = handover
+        self._requests = requests
+        self._tasks = tasks
+
+    def start(self) -> None:
+        if self._gate.is_enforced:
+            self._exchange.listeners.append(self._note_reports)
+
+    def _note_reports(self) -> None:
+        if self._reports.has_preparation() or self._gate.state.value.is_automatic:
+            self._tasks.run_once("propose the steps of a rollout", self._propose_due_steps)
+
+    async def _propose_due_steps(self) -> None:
+        while self._engine.status().leader == self._engine.node_id:
+            group = self._reports.group()
+            is_stalled = group.state.is_automatic and bool(self._handover.stalled_receivers())
+            with contextlib.suppress(ConsensusError):  # the next round tries again
+                if (label := rules.due_label(group)) is not None:
+                    await self._begin(label, group.state)
+                elif cause := rules.abort_cause(group, is_stalled=is_stalled):
+                    await self._abort(cause, group.state)
+                else:
+                    return
+            await asyncio.sleep(RETRY_S)
+
+    async def _begin(self, label: str, state: SwitchState) -> None:
+        gate = self._gate
+        can_activate = self._activation.next_release() >= RELEASE_0_8
+        if gate.is_settled and can_activate and not gate.has_release_0_8:
+            # No command has run since the last member's upgrade. Keep only activates the release.
+            await self._coordinator.propose_step(Action.KEEP, state.label)
+        else:
+            await self._requests.begin_automatically(label, state.step_index)
+
+    async def _abort(self, cause: AbortCause, begun: SwitchState) -> None:
+        text = messages.aborted(cause, handovers.STALL_S)
+        if self._reports.publish(abort_cause=text, aborted_begin=begun.step_index):
+            log.warning("aborting the switch", label=begun.next_label, cause=text)
+        await self._requests.abort_automatically(begun)

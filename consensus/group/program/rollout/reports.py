@@ -1,0 +1,52 @@
+"""Puts a member's ``RolloutProgress`` into its report, and reads that of the others."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from consensus.engine import Engine
+from consensus.group.program.rollout.rules import Group, RolloutProgress
+from consensus.group.program.switch.gate import ProgramGate
+from consensus.group.program.switch.rules import SwitchProgress
+from consensus.group.reports.table import ReportTable
+
+
+class RolloutReports:
+    """The key ``rollout`` of the reports in ``table``."""
+
+    def __init__(self, engine: Engine, gate: ProgramGate, table: ReportTable) -> None:
+        self._engine = engine
+        self._gate = gate
+        self._table = table
+        self.own = RolloutProgress()
+
+    def publish(self, **fields: Any) -> bool:
+        """Set fields of this member's progress, and return whether one has changed."""
+        progress = self.own._replace(**fields)
+        if progress == self.own:
+            return False
+        self.own = self._table.own["rollout"] = progress
+        self._table.own["version"] += 1
+        return True
+
+    def _all(self) -> dict[str, RolloutProgress]:
+        """Release 0.7 stores keys that it does not know, but never the key ``switch``."""
+        size = len(RolloutProgress._fields)
+        others = {
+            name: RolloutProgress(*report.get("rollout", ())[:size])
+            for name, report in self._table.others.copy().items()
+            if "switch" in report
+        }
+        return {**others, self._table.node_id: self.own}
+
+    def has_preparation(self) -> bool:
+        """Return whether any member has taken part, according to its last report."""
+        return any(progress.preparation for progress in self._all().values())
+
+    def group(self) -> Group:
+        """Return what this running member knows. Only a leader knows which members answer."""
+        answering = self._gate.answering()
+        rollouts = {name: each for name, each in self._all().items() if name in answering}
+        members = self._engine.status().members
+        everyone = {each.id: answering.get(each.id, SwitchProgress()) for each in members}
+        return Group(self._gate.members(), rollouts, self._gate.voters(), everyone)

@@ -1,0 +1,365 @@
+"""The rules of a rollout, as pure functions.
+
+A member *takes part* if its program has ``auto_switch``, and a label that is new to the member and
+to its group. It is *prepared* when its check and its early trial have passed. A voter *serves* if
+it answers, has the group's label and state, and is not paused. Invariants:
+
+1. A member that has only kept its program takes no part. So one wrong restart changes no label.
+2. No voter counts as prepared before the activation of release 0.8, or while a serving voter is
+   *obstructed*: it cannot save its state, or that state may be wrong.
+3. Begin needs a majority of voters that answer and are prepared with one label, and a *source*: an
+   answering voter with all commands that any member has applied.
+4. One voter of that majority has begun its preparation after the last Abort. A crash does not renew
+   a preparation. So each Begin that follows an Abort needs a clean stop or a changed program.
+5. The group aborts or replaces only an automatic Begin. It aborts only while a voter with the
+   group's label answers, because otherwise commands would wait after the Abort too.
+6. A member that takes part is ready only if any other member may stop: all voters answer, none is
+   preparing, no Begin is due, open or aborted, and the last serving voter is not needed for the
+   next restart.
+
+A step names the step before it, so a decision from reports that are out of date can delay commands,
+but loses none. A Begin that drops commands also needs the promises of the switch's invariant 8.
+"""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Collection, Mapping
+from typing import Final, NamedTuple
+
+from consensus.group.program.switch.rules import (
+    Members,
+    SwitchState,
+    Trial,
+    backup_holders,
+    droppable_after,
+    latest_state,
+)
+from consensus.storage.program_record import PreparationNote
+
+NEVER: Final = -1
+"""An index before all steps."""
+
+
+class Preparation(enum.StrEnum):
+    """How far a member has prepared its program."""
+
+    NONE = ""
+    """The member takes no part."""
+    RUNNING = "running"
+    PREPARED = "prepared"
+    FAILED = "failed"
+    ABORTED = "aborted"
+    """Only the status says so. The member reports ``PREPARED``, and counts for a further Begin."""
+
+
+class RolloutProgress(NamedTuple):
+    """What a member tells the others, also without ``auto_switch``. New fields come last.
+
+    Args:
+        preparation: its ``Preparation``.
+        began_index: the group's commit index at the beginning of that preparation.
+        is_new: it has never been current, so it has not checked the program with the group's data.
+        has_release: release 0.8 is active, or this member's next command would activate it.
+        is_paused: it waits before a command, for a vote or on request.
+        state_differs: it has that problem.
+        abort_cause, aborted_begin: why it has last proposed Abort, and the index of that Begin.
+    """
+
+    preparation: str = Preparation.NONE
+    began_index: int = NEVER
+    is_new: bool = False
+    has_release: bool = False
+    is_paused: bool = False
+    state_differs: bool = False
+    abort_cause: str = ""
+    aborted_begin: int = 0
+
+
+class Group(NamedTuple):
+    """What one member knows about its group.
+
+    Args:
+        switches: the last progress of each member that has reported, also if it is down.
+        rollouts: the progress of the members that answer the leader, and have reported.
+        everyone: the members that could have applied the end of the log; see ``droppable_after``.
+    """
+
+    switches: Members
+    rollouts: Mapping[str, RolloutProgress]
+    voters: Collection[str]
+    everyone: Members
+
+    @property
+    def state(self) -> SwitchState:
+        return latest_state(self.switches)
+
+    @property
+    def answering_voters(self) -> list[str]:
+        return sorted(name for name in self.voters if name in self.rollouts)
+
+    @property
+    def silent_voters(self) -> list[str]:
+        return sorted(name for name in self.voters if name not in self.rollouts)
+
+    def is_majority(self, voters: Collection[str]) -> bool:
+        return 2 * len(voters) > len(self.voters)
+
+    def holders(self, label: str) -> list[str]:
+        """Return the answering voters with a label that have the states of the latest step."""
+        state = self.state
+        return [
+            name
+            for name in self.answering_voters
+            if self.switches[name].label == label and self.switches[name].has_reached(state)
+        ]
+
+
+# -- one member's preparation ------------------------------------------------------------------
+
+
+def has_new_label(label: str, note: PreparationNote | None, *, was_current: bool) -> bool:
+    """Return whether a member with ``auto_switch`` may take part (invariant 1).
+
+    ``was_current`` says that it was last current under this label. The note of an earlier run takes
+    precedence, because a replay of the log can make a member current for a moment.
+    """
+    return not was_current or (note is not None and note.label == label)
+
+
+def takes_part(label: str, state: SwitchState, note: PreparationNote | None) -> bool:
+    """Return whether a member with a new label takes part in a rollout now (invariant 1).
+
+    It does not during an operator's switch, or if the group has taken a further label since the
+    member has first started with its program.
+    """
+    is_overtaken = note is not None and note.group_label != state.label
+    return label != state.label and not (is_overtaken or is_operators_switch(state))
+
+
+def is_operators_switch(state: SwitchState) -> bool:
+    """Return whether an operator's Begin is open."""
+    return state.next_label is not None and not state.is_automatic
+
+
+def stop_renews(preparation: Preparation, state: SwitchState) -> bool:
+    """Return whether the member prepares anew after a clean stop (invariant 4).
+
+    A supervisor's limit for a start can end a slow preparation or handover, again and again.
+    """
+    return preparation is not Preparation.RUNNING and state.next_label is None
+
+
+# -- Begin -------------------------------------------------------------------------------------
+
+
+def serving_voters(group: Group) -> list[str]:
+    """Return the voters that apply commands, or would without a switch."""
+    holders = group.holders(group.state.label)
+    return [name for name in holders if not group.rollouts[name].is_paused]
+
+
+def has_release(group: Group) -> bool:
+    """Return whether the log may have an automatic Begin (invariant 2)."""
+    return any(progress.has_release for progress in group.rollouts.values())
+
+
+def obstructed_voters(group: Group) -> list[str]:
+    """Return the voters because of which no voter is prepared (invariant 2)."""
+    return [
+        name
+        for name in serving_voters(group)
+        if group.switches[name].needs_log or group.rollouts[name].state_differs
+    ]
+
+
+def prepared_voters(label: str, group: Group) -> list[str]:
+    """Return the answering voters that are prepared with a label.
+
+    A new member counts only beside a voter that has checked the program with the group's data.
+    """
+    prepared = [
+        name
+        for name in group.answering_voters
+        if group.switches[name].label == label
+        and group.rollouts[name].preparation == Preparation.PREPARED
+    ]
+    is_checked = not all(group.rollouts[name].is_new for name in prepared)
+    return prepared if is_checked and has_release(group) and not obstructed_voters(group) else []
+
+
+def is_anew(progress: RolloutProgress, state: SwitchState) -> bool:
+    """Return whether a preparation has begun after the last Abort (invariant 4)."""
+    return progress.began_index >= state.abort_index
+
+
+def needs_restore(label: str, group: Group) -> bool:
+    """Return whether a switch back to a label would lose values that a migration has changed."""
+    holders = backup_holders(group.switches) if group.state.is_migrating else []
+    backups = [group.switches[name] for name in holders]
+    return any(each.backup_label == label and each.needs_restore for each in backups)
+
+
+def wanted_label(group: Group) -> str | None:
+    """Return the label for which Begin needs only a source (invariants 3 to 5)."""
+    state = group.state
+    labels = {group.switches[name].label for name in group.answering_voters}
+    for label in () if is_operators_switch(state) else labels - {state.label, state.next_label}:
+        voters = prepared_voters(label, group)
+        prepared = [group.rollouts[name] for name in voters]
+        is_renewed = any(is_anew(each, state) and not each.is_new for each in prepared)
+        if group.is_majority(voters) and is_renewed and not needs_restore(label, group):
+            return label
+    return None
+
+
+def due_label(group: Group) -> str | None:
+    """Return the label for which the leader proposes Begin (invariant 3)."""
+    label = wanted_label(group)
+    if label is None:
+        return None
+    has_holder = serving_voters(group) or group.holders(label)
+    return label if has_holder or droppable_after(label, group.everyone, group.voters) else None
+
+
+# -- Abort -------------------------------------------------------------------------------------
+
+
+class AbortCause(enum.Enum):
+    """Why the group aborts an automatic Begin."""
+
+    TRIALS_FAILED = enum.auto()
+    NOT_SAVED = enum.auto()
+    NO_MAJORITY = enum.auto()
+    """So many voters have restarted with other programs that the label cannot have a majority."""
+    NO_PROGRESS = enum.auto()
+
+
+def abort_cause(group: Group, *, is_stalled: bool) -> AbortCause | None:
+    """Return why the leader proposes Abort (invariant 5).
+
+    ``is_stalled`` says that a receiver has made no progress for the time limit.
+    """
+    state = group.state
+    sources = [group.switches[name] for name in group.holders(state.label)]
+    if state.next_label is None or not state.is_automatic or not sources:
+        return None
+    answering = {name: group.switches[name] for name in group.answering_voters}
+    receivers = [name for name, each in answering.items() if each.label == state.next_label]
+    if not group.is_majority([*receivers, *group.silent_voters]):
+        return AbortCause.NO_MAJORITY
+    tried = [answering[name] for name in receivers]
+    if tried and all(each.state == state and each.trial == Trial.FAILED for each in tried):
+        return AbortCause.TRIALS_FAILED
+    has_source = not all(source.error or source.needs_log for source in sources)
+    if not (has_source or group.holders(state.next_label)):
+        return AbortCause.NOT_SAVED
+    return AbortCause.NO_PROGRESS if is_stalled else None
+
+
+# -- readiness ---------------------------------------------------------------------------------
+
+
+class Wait(enum.Enum):
+    """Why a member that takes part is not ready."""
+
+    FAILED = enum.auto()
+    NO_RELEASE = enum.auto()
+    OBSTACLE = enum.auto()
+    NEEDS_RESTORE = enum.auto()
+    ABORTED = enum.auto()
+    HANDOVER = enum.auto()
+    """An automatic Begin is open or due."""
+    PREPARING = enum.auto()
+    UNCHECKED = enum.auto()
+    """The member is new, and no voter has checked its program with the group's data."""
+    NO_SOURCE = enum.auto()
+    SILENT_VOTERS = enum.auto()
+    OTHERS_PREPARING = enum.auto()
+    LAST_SERVING = enum.auto()
+
+    @property
+    def is_failure(self) -> bool:
+        """Whether the rollout cannot continue until an operator acts."""
+        return self in _FAILURES
+
+
+_FAILURES: Final = (Wait.FAILED, Wait.NO_RELEASE, Wait.OBSTACLE, Wait.NEEDS_RESTORE, Wait.ABORTED)
+
+
+def why_not_ready(name: str, group: Group) -> Wait | None:
+    """Return why the next member must not stop, for a member that takes part (invariant 6)."""
+    return _own_wait(name, group) or _wait_for_others(group.switches[name].label, group)
+
+
+def _own_wait(name: str, group: Group) -> Wait | None:
+    state = group.state
+    own = group.rollouts[name]
+    label = group.switches[name].label
+    if own.preparation == Preparation.FAILED:
+        return Wait.FAILED
+    if state.next_label is not None or due_label(group) is not None:
+        return Wait.HANDOVER
+    if serving_voters(group) and not has_release(group):
+        return Wait.NO_RELEASE
+    if obstructed_voters(group):
+        return Wait.OBSTACLE
+    if own.preparation == Preparation.RUNNING:
+        return Wait.PREPARING
+    if not has_release(group):
+        return Wait.NO_RELEASE
+    if needs_restore(label, group):
+        return Wait.NEEDS_RESTORE
+    if own.is_new and not prepared_voters(label, group):
+        return Wait.UNCHECKED
+    return None if is_anew(own, state) or wanted_label(group) == label else Wait.ABORTED
+
+
+def _wait_for_others(label: str, group: Group) -> Wait | None:
+    if group.is_majority(prepared_voters(label, group)):
+        return Wait.NO_SOURCE if wanted_label(group) == label else Wait.ABORTED
+    if group.silent_voters:
+        return Wait.SILENT_VOTERS
+    if preparing_voters(group):
+        return Wait.OTHERS_PREPARING
+    # Without a serving voter, or before Finish, commands wait whichever member stops next.
+    has_last = len(serving_voters(group)) == 1 and not group.state.is_migrating
+    return Wait.LAST_SERVING if has_last and idle_voters(label, group) else None
+
+
+def may_join_later(label: str, group: Group) -> bool:
+    """Return whether a new learner is ready, although it gets its state only after the switch."""
+    is_awaited = group.state.next_label is None and bool(prepared_voters(label, group))
+    return is_awaited and _wait_for_others(label, group) is None
+
+
+def preparing_voters(group: Group) -> list[str]:
+    """Return the answering voters whose preparation runs."""
+    voters = group.answering_voters
+    return [name for name in voters if group.rollouts[name].preparation == Preparation.RUNNING]
+
+
+def idle_voters(label: str, group: Group) -> list[str]:
+    """Return the voters that neither serve nor are prepared with a label. They restart first."""
+    return sorted({*group.voters} - {*serving_voters(group), *prepared_voters(label, group)})
+
+
+def ends_start(name: str, group: Group, *, is_repeated: bool) -> bool:
+    """Return whether a member ends its process, so that its supervisor reports a failed start.
+
+    The supervisor then starts it again and again, so the member stays while the others need its
+    vote. ``is_repeated`` says that an earlier run has ended with the same preparation. After an
+    Abort such a member stays too, because only a clean stop renews the preparation.
+    """
+    wait = why_not_ready(name, group)
+    if wait is None or not wait.is_failure or (wait is Wait.ABORTED and is_repeated):
+        return False
+    if not serving_voters(group):
+        return not is_repeated
+    staying = [
+        voter
+        for voter in group.answering_voters
+        if voter != name
+        and group.rollouts[voter].preparation not in (Preparation.RUNNING, Preparation.FAILED)
+    ]
+    return group.is_majority(staying) and group.state.next_label is None
