@@ -4,13 +4,13 @@ A member with another label than its group loads its own snapshot at its start, 
 while commands wait. Most rows are equal in both. What a load makes of a row depends only on the
 row's stored text, on the description of the program that has written it, and on the active release.
 
-The cache has one item for each row of the first snapshot, and no command changes it. It shares the
-converted texts and the indexes with the loaded state.
+The cache has one item for each row and timer of the first snapshot, and no command changes it.
+It shares the converted texts and the indexes with the loaded state.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from itertools import filterfalse
 from typing import Any, Final
 
@@ -34,6 +34,8 @@ class KnownRows:
     def __init__(self) -> None:
         self.by_pair: dict[bytes, tuple[Order, str, int]] = {}
         """The order, the text and the digest for each stored pair of key and row."""
+        self.passed_calls: Collection[str] = ()
+        """The calls of the pending timers, if the check has found nothing in them."""
         self._origin: object = None
         self._tables: dict[str, Rows] | None = None
         """By attribute, with their indexes; None until the first load has ended."""
@@ -46,7 +48,7 @@ class KnownRows:
         """Forget all rows unless the snapshot that is read now has the origin of the first one."""
         origin = described, are_models_completed()
         if origin != self._origin:
-            self.by_pair, self._origin = {}, origin
+            self.by_pair, self.passed_calls, self._origin = {}, (), origin
 
     def group_of(self, pairs: list[bytes], read: Callable[[list[bytes]], Any]) -> Any:
         """Return the ``RowGroup`` of some stored pairs. ``read`` returns that of unknown pairs."""
