@@ -426,12 +426,16 @@ class CompatibilityCheck:
             self._schedule.timers[name].pending.values() if name in self._schedule.timers else ()
         )
         passed = PassedCalls(present["classes"])
+        known, first_count = self._adapters[name].state.known_rows, self.findings.count
+        passed_before = known.passed_calls if known else ()
         for timer in timers:
-            if timer.call not in passed:
+            if timer.call not in passed_before and timer.call not in passed:
                 count, repeats = self.findings.count, timer.every_ms > 0
                 place.check_call(timer.call.encode(), self._router.skipped, repeats=repeats)
                 if self.findings.count == count:
                     passed.add(timer.call)
+        if known and not known.has_first_load and self.findings.count == first_count:
+            known.passed_calls = {timer.call for timer in timers}
         periodic_calls = {timer.method: timer.call for timer in timers if timer.every_ms}
         periodic = {decode_call(call.encode()).method for call in periodic_calls.values()}
         for method in sorted(periodic.intersection(present.get("dropped", ()))):
