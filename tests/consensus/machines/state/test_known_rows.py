@@ -1,5 +1,6 @@
 """A second load with the cache of rows gives what a load without it gives, with less work."""
 
+import json
 from functools import partial
 from random import Random
 from typing import NamedTuple
@@ -12,15 +13,20 @@ from consensus.codec.reading.fields import FieldReader
 from consensus.codec.table import rows, rowtree
 from consensus.group.descriptions.programs import describe_program
 from consensus.group.program.compatibility import CompatibilityCheck, StoredData
+from consensus.group.program.passed_calls import PassedCalls
 from consensus.group.program.switch.entries import SWITCH
 from consensus.group.program.switch.gate import SwitchSection
 from consensus.group.program.switch.rules import SwitchState
+from consensus.group.time.schedule import TIME, Schedule
 from consensus.machines.adapter import adapter_of
+from consensus.machines.calls.encoding import encode_call
 from consensus.machines.router import SingleRouter
+from consensus.machines.timers.pending import change_text
 from consensus.runtime.progress import WorkProgress
 from consensus.runtime.releases import RELEASE_0_3
 from consensus.statemachine import BytesSnapshot, GroupTime, run_steps
 from consensus.types import Position
+from tests.consensus.hosting.shop import NEW_ARGUMENT
 from tests.consensus.hosting.shop import release as release
 
 ROWS = 150
@@ -208,3 +214,26 @@ def test_only_a_member_that_awaits_a_handover_has_a_cache(release, switch, has_c
     assert member.adapter.state.known_rows is None
     member.check(chunks)
     assert (member.adapter.state.known_rows is not None) == has_cache
+
+
+def test_only_new_timers_are_checked(release, monkeypatch):
+    writer = Member(release(*BASE))
+    schedule = Schedule(writer.router, GroupTime())
+
+    def snapshot_with(*users):
+        for user in users:
+            call = encode_call("remind", {"user": user}, checked=True).decode()
+            change = change_text(str(user), call, False, 1, 0, 1)
+            schedule.apply_changes(writer.router.unnamed, 1, [change])
+        return list(writer.router.snapshot({TIME: schedule.snapshot()}).chunks())
+
+    first, second = snapshot_with("ann", "bob"), snapshot_with(5)
+    checked = []
+    monkeypatch.setattr(PassedCalls, "__contains__", lambda _, call: bool(checked.append(call)))
+    member = Member(release(*BASE, LABEL))
+    member.load(first)
+    member.load(second)
+    assert [json.loads(call)["args"]["user"] for call in checked] == ["ann", "bob", 5]
+    refusing = Member(release(*BASE, LABEL, NEW_ARGUMENT))
+    assert "2 in pending timers" in refusing.check(first).refusals()[0]
+    assert "2 in pending timers" in refusing.check(first).refusals()[0]
