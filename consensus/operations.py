@@ -68,13 +68,17 @@ class Health:
 
     Args:
         live: the member runs. If not, its process should be restarted.
-        ready: it has confirmed a read with a majority, so it can answer calls.
+        ready: it has confirmed a read with a majority, so it can answer calls. In a rolling restart
+            with ``auto_switch``, it also means that the next member may stop.
         problems: why it is not live or not ready, and everything else that needs attention.
+        serving: it is ready and has the group's label, so its own proxies work. A program that
+            contains the member routes its requests by this field. New in 0.8.
     """
 
     live: bool
     ready: bool
     problems: tuple[str, ...] = ()
+    serving: bool = attrs.Factory(lambda self: self.ready, takes_self=True)
 
     @property
     def healthy(self) -> bool:

@@ -368,6 +368,28 @@ class Code(enum.StrEnum):
     If the group should run the member's program next,
     [deploy that program](PRODUCTION.md#deploy-a-release).
     """
+    ROLLOUT_OPEN = "rollout-open", _WARNING, "Restart the next member when this member is ready."
+    """The member has a program with `auto_switch` and a new label. It prepares that program, or
+    waits for a majority of the voters. Meanwhile it votes, but applies no commands.
+
+    The status names the member to restart next.
+    """
+    ROLLOUT_FAILED = (
+        "rollout-failed",
+        _ERROR,
+        "Start the member with a corrected program, or with the group's program.",
+    )
+    """The group does not switch to the member's program, and the text says why. No data have
+    changed. After an aborted switch, a clean restart of the member tries again.
+    """
+    ROLLOUT_PAUSED = (
+        "rollout-paused",
+        _WARNING,
+        "Restart the other members with the new program, or these members with the former one.",
+    )
+    """The named members have had a new program for five minutes, and apply no commands. If the
+    other voters fail, commands wait until a member runs the former program.
+    """
     RELEASE_WAITS = "release-waits", _WARNING, "Start each with this release, or remove it."
     """The named members run an earlier release of Raftyard, or have not connected since this member
     started. The group [keeps its former behaviour](../project/UPGRADING.md#the-activation) until
@@ -563,7 +585,7 @@ class Code(enum.StrEnum):
     """
 
 
-COMMANDS_WAIT_CODES = (Code.SWITCH_OPEN, Code.LABEL_DIFFERS)
+COMMANDS_WAIT_CODES = (Code.SWITCH_OPEN, Code.LABEL_DIFFERS, Code.ROLLOUT_OPEN, Code.ROLLOUT_FAILED)
 """A member with one of these problems has its state, but applies no commands."""
 NEEDS_LOG_CODES = (Code.STATE_UNSTORABLE, Code.ATTRIBUTE_NOT_STORED)
 """With one of these problems, only the log has all data of a machine in memory."""

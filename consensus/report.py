@@ -38,6 +38,8 @@ STUCK_CONSUMER_S: Final = 30.0
 KEY_CHARACTERS_MAX: Final = 200
 ENDED_TIMER_WARNS_MS: Final = 24 * 3600 * 1000
 BACKUP_GRACE_S: Final = 10.0
+ROLLOUT_PAUSED_S: Final = 300.0
+"""A rollout that lasts for this time is a problem."""
 
 _SCALARS: Final = frozenset({int, float, str, bool, type(None)})
 
@@ -210,6 +212,9 @@ class MemberDetails:
         kept_backup: the path of the member's backup from before an open switch, or "".
         trial_omission: why the member could not try its migrations, or "". It stays after the
             switch, until the member restarts.
+        preparation: for a member with ``auto_switch`` and a new label, "running", "prepared",
+            "failed" or "aborted"; otherwise "". Such a member applies no commands. New in 0.8.
+        preparation_s: for how long this run of the member has had a ``preparation``. New in 0.8.
     """
 
     role: str
@@ -238,6 +243,8 @@ class MemberDetails:
     trial: str = ""
     kept_backup: str = ""
     trial_omission: str = ""
+    preparation: str = ""
+    preparation_s: float = 0.0
 
 
 @attrs.frozen
@@ -322,7 +329,12 @@ class GroupReport:
             return 0
         if any(voter.reachable is None for voter in voters):
             return None
-        return max(0, sum(voter.available for voter in voters) - (len(voters) // 2 + 1))
+        return max(0, self.applying_voters - (len(voters) // 2 + 1))
+
+    @property
+    def applying_voters(self) -> int:
+        """How many voters can apply commands. A rollout lowers that number. New in 0.8."""
+        return sum(voter.available for voter in self._voters())
 
     @property
     def failing_timers(self) -> tuple[FailingTimer, ...]:
@@ -366,11 +378,18 @@ class GroupReport:
                 yield Problem(Code.MEMBER_UNREACHABLE, text, [member.name])
         voters = self._voters()
         tolerated = self.tolerated_failures
-        missing = [voter.name for voter in voters if not voter.available]
+        preparing = {name: each for name, each in self._current().items() if each.preparation}
+        missing = [it.name for it in voters if not (it.available or it.name in preparing)]
         if missing and self.leader and tolerated is not None:
             further = f"only {tolerated} further" if tolerated else "no further"
             text = f"without {', '.join(missing)}, the group tolerates {further} failure"
             yield Problem(Code.REDUNDANCY_LOST, text + "s" * (tolerated > 1), missing)
+        if any(each.preparation_s >= ROLLOUT_PAUSED_S for each in preparing.values()):
+            text = (
+                f"a rollout has paused at {', '.join(preparing)}, so {self.applying_voters} of "
+                f"{len(voters)} voters can apply commands"
+            )
+            yield Problem(Code.ROLLOUT_PAUSED, text, preparing)
         latest = {(timer.machine, timer.command): timer for timer in recent_failures(self)}
         for timer in latest.values():
             call = f"{timer.machine}.{timer.command}"
@@ -420,6 +439,7 @@ class GroupReport:
         return {
             **to_json(self),
             "tolerated_failures": self.tolerated_failures,
+            "applying_voters": self.applying_voters,
             "failing_timers": to_json(self.failing_timers),
             "last_backup": backup and {"member": backup[0], "age_s": backup[1]},
             "problems": [

@@ -89,7 +89,7 @@ def try_migrations(
         for adapter, snapshot in snapshots.items():
             with contextlib.suppress(SnapshotFailed, TypeError):  # the backup shows if it matters
                 kept[adapter] = _KeptChunks(snapshot)
-    new_run = partial(_HashedRun, machine, path, skip_calls, snapshots=kept, progress=progress)
+    new_run = partial(HashedRun, machine, path, skip_calls, snapshots=kept, progress=progress)
     first = new_run()
     trial = first.run_to_end()
     if not (trial.is_complete and first.hashes):
@@ -99,10 +99,10 @@ def try_migrations(
     second.repeat(first)
     with no_garbage_collection():  # no estimate uses the duration of this run
         repeated = second.run_to_end()
-    return trial._replace(difference=_difference(first.hashes, second.hashes, repeated))
+    return trial._replace(difference=difference_of(first.hashes, second.hashes, repeated))
 
 
-def _difference(
+def difference_of(
     first: Mapping[str, bytes], second: Mapping[str, bytes], run: MigrationTrial
 ) -> str:
     if not run.is_complete:
@@ -270,7 +270,7 @@ class TrialRun:
         return MigrationTrial(_problems(router), not admission.needs_migration())
 
 
-class _HashedRun(TrialRun):
+class HashedRun(TrialRun):
     """A run of the check.
 
     Attributes:
@@ -280,7 +280,7 @@ class _HashedRun(TrialRun):
 
     hashes: Mapping[str, bytes] = {}
 
-    def repeat(self, first: _HashedRun) -> None:
+    def repeat(self, first: HashedRun) -> None:
         """Make this the second run, at the time of the first one."""
         self._clock_ms = first._clock_ms
         self._steps = REPEATING, REPEATING

@@ -206,6 +206,9 @@ def serve(machine: str, data_dir: Path | None, **options: Any) -> None:
     MODULE:MACHINE is a class or function that creates the machine. It is called without arguments,
     or with `directory` if it has that parameter. Clients use HTTP: POST /propose, POST /query, GET
     /status.
+
+    Under systemd, a member with auto_switch and a new label finishes its start when the next member
+    may stop. It exits with 1 if its check or its trial fails.
     """
     flags = {name.replace("_", "-"): value for name, value in options.items()}
     directory = data_dir or Path(f"{flags['name']}.raftyard")

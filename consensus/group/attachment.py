@@ -110,6 +110,8 @@ class Attachment:
             group.handover,
             group.coordinator,
             group.switch_requests,
+            group.rollout,
+            group.rollout_proposer,
         ]
 
     def open(self) -> None:

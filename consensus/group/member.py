@@ -23,6 +23,8 @@ from consensus.group.failures.service import FailureService
 from consensus.group.machine import GroupMachine
 from consensus.group.names import logged_name
 from consensus.group.program.recorder import ProgramRecorder
+from consensus.group.program.rollout.proposer import RolloutProposer
+from consensus.group.program.rollout.service import Rollout
 from consensus.group.program.switch.coordinator import Coordinator
 from consensus.group.program.switch.gate import ProgramGate
 from consensus.group.program.switch.handover import Handover
@@ -189,6 +191,26 @@ class GroupMember(Layer):
             migrate_index=self.kept_backup.migrate_index,
         )
         self.switch_requests = SwitchRequests(parts, self.gate, self.coordinator)
+        self.rollout = Rollout(
+            parts,
+            router,
+            self.gate,
+            self.monitor,
+            activation=self.activation,
+            recorder=self.recorder,
+            tasks=tasks,
+        )
+        self.rollout_proposer = RolloutProposer(
+            parts.engine,
+            self.gate,
+            exchange,
+            self.rollout.reports,
+            activation=self.activation,
+            coordinator=self.coordinator,
+            handover=self.handover,
+            requests=self.switch_requests,
+            tasks=tasks,
+        )
         self.timers = TimerRunner(
             parts,
             self.adapter,

@@ -20,8 +20,12 @@ class MemberOperations(Operations):
     async def wait_ready(self, timeout_s: float = TIMEOUT_S) -> None:
         """Wait until the group has a leader and this member has joined and caught up.
 
+        A member with ``auto_switch`` and a new label returns when it is prepared. Its proxies work
+        only after the group's switch; see ``Health.serving``.
+
         Raises:
-            ReadFailed: that did not happen within ``timeout_s`` seconds.
+            ReadFailed: that did not happen within ``timeout_s`` seconds, or the check or the early
+                trial of the new program has failed.
         """
 
     @abc.abstractmethod

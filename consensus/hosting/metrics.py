@@ -41,6 +41,7 @@ METRICS: Final = {
         "Problems of this member, and warnings about its group.", "code severity"
     ),
     "tolerated_failures": MetricHelp("Further voters that may fail."),
+    "voters_applying": MetricHelp("Voters that can apply commands. A rollout lowers it."),
     "member_reachable": MetricHelp("1 if the member answers its peers.", "member"),
     "member_lag": MetricHelp("Committed commands that the member has not applied.", "member"),
     "has_leader": MetricHelp("1 if the member knows a leader."),
@@ -260,6 +261,7 @@ def _group(report: GroupReport, own: MemberDetails) -> Iterator[Metric]:
     yield _family("problem", ((*labels, count) for labels, count in problems.items()))
     intervals_s = [each.backup.interval_s for each in report.details.values() if each.backup]
     yield _single("tolerated_failures", report.tolerated_failures)
+    yield _single("voters_applying", report.applying_voters)
     yield _single("timers_failing", len(recent_failures(report)))
     yield _single("leader_priority", own.leader_priority)
     yield _single("backup_age_seconds", report.last_backup[1] if report.last_backup else None)

@@ -70,7 +70,7 @@ class LocalOperations(MemberOperations):
         try:
             self._check_trial()
             if not self._joins_after_switch():
-                await runner.wait_ready(timeout_s)
+                await runner.check_ready(timeout_s)
             self._check_trial()  # the member may have applied Begin meanwhile
         except ConsensusError as error:
             status = runner.status()
@@ -80,7 +80,7 @@ class LocalOperations(MemberOperations):
         if warnings := [*runner.reporter.report().group_warnings()]:  # they may have just ended
             report = await self.report(max(CONFIRM_S, ends_s - time.monotonic()))
             warnings = [*report.group_warnings()]
-        return Health(True, True, (*runner.status().problems, *warnings))
+        return Health(True, True, (*runner.status().problems, *warnings), runner.is_serving)
 
     def _joins_after_switch(self) -> bool:
         """Whether this is a new learner with the next label, which waits for the voters' restarts.
@@ -94,6 +94,8 @@ class LocalOperations(MemberOperations):
         learners = [member.id for member in status.members if member.learner]
         if status.leader is None or status.node_id not in learners:
             return False
+        if node.group.rollout.preparation:
+            return node.group.rollout.may_join_later()
         members = gate.members()
         is_next = latest_state(members).next_label == gate.label
         return is_next and leading_label(members, gate.voters()) != gate.label

@@ -6,10 +6,13 @@ import asyncio
 import contextlib
 import ssl
 from collections.abc import Mapping, Sequence
+from functools import partial
 from types import MappingProxyType
+from typing import Final
 
 from consensus.errors import Stopped
 from consensus.group.node import Node
+from consensus.hosting.operations import LocalOperations
 from consensus.hosting.runner import Runner
 from consensus.runtime.concurrency.supervisor import TaskSupervisor, Work
 from consensus.runtime.extras import needs_extra
@@ -22,6 +25,9 @@ with needs_extra("server"):
     from consensus.hosting.ports.port import ClientPort
 
 log = get_logger(__name__)
+
+SERVING: Final = "Serving clients"
+READY_POLL_S: Final = 0.1
 
 
 async def run_process(runner: Runner, client_addresses: Sequence[str]) -> str:
@@ -40,12 +46,34 @@ async def run_process(runner: Runner, client_addresses: Sequence[str]) -> str:
             await runner.start()
             if runner.is_live:  # it may have halted while it applied its log
                 log.info("ready", name=runner.node.engine.node_id, clients=list(client_addresses))
-                systemd.ready("Serving clients")
+                if systemd.is_used and runner.node.group.rollout.delays_start:
+                    runner.tasks.start("readiness", partial(_notify_when_ready, runner, systemd))
+                else:
+                    systemd.ready(SERVING)
         reason = await runner.wait_ended()
-        systemd.stopping()
+        systemd.stopping(reason or "Stopping")
         return reason
     finally:
         await runner.stop()
+
+
+async def _notify_when_ready(runner: Runner, systemd: ServiceNotifier) -> None:
+    """Let ``systemctl restart`` return when the next member may stop, or fail with the rollout."""
+    operations = LocalOperations(runner)
+    status = ""
+    while not runner.node.group.rollout.leaves_start_to_operator():
+        health = await operations.health()
+        if health.ready:
+            break
+        if runner.node.group.rollout.ends_start():
+            runner.fail_start(runner.node.group.gate.problem().text)
+            return
+        reason = next(iter(health.problems), status)
+        if reason != status:
+            status = reason
+            systemd.starting(status)
+        await asyncio.sleep(READY_POLL_S)
+    systemd.ready(SERVING)
 
 
 class NodeServer:

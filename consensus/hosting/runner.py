@@ -17,7 +17,7 @@ from consensus.engine import Engine
 from consensus.engines.native import NativeEngine
 from consensus.errors import ConfigError, ConsensusError, Halted, ReadFailed, Stopped, StorageError
 from consensus.group import discarded
-from consensus.group.descriptions.findings import Findings
+from consensus.group.descriptions.findings import Findings, first_few
 from consensus.group.durable import MACHINES_DIRECTORY
 from consensus.group.expiries import propose_due_commands
 from consensus.group.failures import messages
@@ -177,6 +177,7 @@ class Runner:
         self._stopping = asyncio.Event()
         self._ended = asyncio.Event()
         self._failure = self._logged_failure = ""
+        self._doubts: list[str] = []
         self._last_status: NodeStatus | None = None
         self._rebuilt_s: list[float] = []
 
@@ -219,6 +220,11 @@ class Runner:
         """Stop the member. It may be called at any time, and more than once."""
         await asyncio.shield(self.begin_stop())
 
+    def fail_start(self, reason: str) -> None:
+        """Stop the member because its rollout has failed. Unlike a clean stop, that renews none."""
+        self._failure = self._logged_failure = reason
+        self.begin_stop()
+
     def begin_stop(self) -> asyncio.Task[None]:
         """Return the task that stops the member."""
         self._stopping.set()
@@ -245,11 +251,29 @@ class Runner:
             raise Halted(self._failure)
         if problem := self.node.queries.problem():
             raise ReadFailed(problem)
+        if await self.node.group.rollout.wait_prepared(ends_s - time.monotonic()):
+            return
         if not self.node.group.gate.is_settled:
             left_s = max(POLL_S, ends_s - time.monotonic())
             if await self.node.group.coordinator.awaits_other_members(left_s):
                 return
         await self.node.read_index(max(POLL_S, round(ends_s - time.monotonic(), 2)))
+
+    async def check_ready(self, timeout_s: float) -> None:
+        """Like ``wait_ready``, but a prepared member is ready only if the next member may stop."""
+        ends_s = time.monotonic() + timeout_s
+        if not self.is_catching_up and await self.node.group.rollout.check_ready(timeout_s):
+            return
+        await self.wait_ready(max(POLL_S, round(ends_s - time.monotonic(), 2)))
+        group = self.node.group
+        if group.rollout.preparation:  # an Abort, for example, has come in between
+            raise ReadFailed(group.gate.problem())
+
+    @property
+    def is_serving(self) -> bool:
+        """Whether a member that is ready runs the group's program."""
+        gate = self.node.group.gate
+        return gate.is_current and gate.can_read and not self.is_catching_up
 
     async def wait_for_state(self, timeout_s: float) -> None:
         """Wait until a backup has all acknowledged commands. It needs no end of a switch."""
@@ -335,6 +359,7 @@ class Runner:
         for name, work in self.background.items():
             self.tasks.start(name, work)
         findings = self._check_program()
+        self._doubts = first_few(findings.doubts()) if findings else []
         await self._start_node()
         if findings is not None:  # they replace what the monitor has found without the data
             self.node.group.reported.warn("class", findings.causes(PENDING_TIMERS))
@@ -365,7 +390,9 @@ class Runner:
                 await self._provider.started(node, self._node_tasks)
                 self._node_tasks.start("timers", partial(propose_due_commands, node))
                 if data is not None:
-                    trials = TrialRunner(node, data, gate, node.group.router, self._trial_timeout_s)
+                    trials = TrialRunner(
+                        node, data, gate, node.group.router, self._trial_timeout_s, self._doubts
+                    )
                     self._node_tasks.start("trials", trials.run)
                 self._node_tasks.start("report", self.reporter.run)
                 if (backups := self.backups) is not None:
@@ -471,6 +498,8 @@ class Runner:
             cleanup.push_async_callback(self._stop_ports)
             if self._supervising is not None:
                 await self._supervising
+                if not self._failure:
+                    self.node.group.rollout.note_clean_stop()
                 if not self.node.group.gate.state.value.is_open:  # in a switch, all members stop
                     await transfer_before_stop(self.node)
                 self.node.group.admission.end_switch_waits()  # the ports wait for their calls

@@ -106,7 +106,7 @@ class MonitoringApplication(HttpRouter):
     async def _health(self, verdict: str, _: Request, *, strict: bool = False) -> Response:
         """Return the member's health, with the status 200 or 503.
 
-        Response: ``live``, ``ready``, ``healthy``, ``problems``, ``problem_details``,
+        Response: ``live``, ``ready``, ``healthy``, ``serving``, ``problems``, ``problem_details``,
         ``election_timeout_s``; with a leader also ``name`` and ``directory_ids``
 
         The field ``verdict`` decides the status. With ``strict``, a member with a warning is not
@@ -115,6 +115,7 @@ class MonitoringApplication(HttpRouter):
         health = await self._operations.health()
         is_healthy = health.healthy and not (strict and health.problems)
         fields = {"live": health.live, "ready": health.ready, "healthy": is_healthy}
+        fields["serving"] = health.serving
         election_timeout_s = self._runner.node.engine.election_timeout_s
         for_clients = {**problem_fields(health.problems), "election_timeout_s": election_timeout_s}
         details = for_clients | self._identity() if self._shows_problems else {}

@@ -31,7 +31,7 @@ from consensus.group.program.compatibility import CompatibilityCheck, StoredData
 from consensus.group.program.received import keep_states, try_loading
 from consensus.group.reports import table as reports
 from consensus.machines.adapter import Adapter, adapter_of
-from consensus.machines.labels import label_of
+from consensus.machines.labels import has_auto_switch, label_of
 from consensus.machines.machine_set import MachineSet
 from consensus.machines.router import Router, SingleRouter
 from consensus.machines.source.sources import ignored_files, source_files
@@ -319,6 +319,9 @@ def _check(
         raise IncompatibleProgram("\n- ".join([first, *refusals]))
     findings.changes_label = check.changes_label
     if preview is None:  # the member starts
+        if check.changes_label and has_auto_switch(router.adapters.values()):
+            check.check_types()  # no operator checks this program
+            try_loading(findings)
         keep_states(findings, stored.index)
         return findings
     check.check_types()

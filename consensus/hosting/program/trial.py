@@ -3,6 +3,9 @@
 The member first writes a backup of that state, and the trial migrates a copy of the backup. The
 outcome goes to the gate, and from there to the leader. Only a trial that is running is noted on
 disk, so each start tries again.
+
+A member with ``auto_switch`` also runs an *early trial*, before Begin and on an earlier state. That
+trial stands for the check of ``raftyard switch``, so it migrates twice, and it keeps no backup.
 """
 
 from __future__ import annotations
@@ -15,15 +18,17 @@ import json
 import math
 import shutil
 import time
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from consensus.backup.saving import on_disk, save_backup
-from consensus.backup.stored_state import BackupSource, backup_source
+from consensus.backup.stored_state import BackupSource, backup_source, earlier_source
 from consensus.errors import ConfigError, ConsensusError, ReadFailed, StateUnavailable, StorageError
 from consensus.group.durable import CHECKPOINT_FILE, MACHINES_DIRECTORY
 from consensus.group.node import Node
+from consensus.group.program.rollout import messages as rollout_messages
 from consensus.group.program.switch import messages
 from consensus.group.program.switch.gate import ProgramGate
 from consensus.group.program.switch.kept_backup import BackupNote
@@ -53,6 +58,7 @@ POLL_S: Final = 0.05
 ABANDON_S: Final = 1.0
 """For so long the member waits for the thread of an abandoned trial."""
 DIRECTORY: Final = "trial"
+BACKUP: Final = "state.backup"
 NOTE: Final = JsonFile("trial.json")
 
 Outcome = tuple[Trial, str]
@@ -75,10 +81,17 @@ class TrialRunner:
         data: the member's data directory.
         gate: says when a trial is due, and takes its outcome. Its ``trials`` must be expected.
         router: has the member's machines, and their descriptions.
+        doubts: the findings of the start's check for which a deployment needs ``--force``.
     """
 
     def __init__(
-        self, node: Node, data: Path, gate: ProgramGate, router: Router, timeout_s: float
+        self,
+        node: Node,
+        data: Path,
+        gate: ProgramGate,
+        router: Router,
+        timeout_s: float,
+        doubts: Sequence[str] = (),
     ) -> None:
         self._node = node
         self._group = node.group
@@ -87,6 +100,8 @@ class TrialRunner:
         self._timeout_s = timeout_s
         self._data = data
         self._directory = data / DIRECTORY
+        self._doubts = doubts
+        self._has_tried_early = False
 
     async def run(self) -> None:
         """Run a trial for each Begin in which the member takes part, until cancelled."""
@@ -103,6 +118,8 @@ class TrialRunner:
                     await self._remove_note()
                 elif gate.trial is Trial.RUNNING:
                     await self._try_while_open(state, is_retry=interrupted == self._note(state))
+                elif self._group.rollout.allows_trial and not self._has_tried_early:
+                    await self._prepare_while_due(state, is_retry=interrupted == self._note(state))
                 else:
                     await gate.wait_changed()
         finally:
@@ -112,33 +129,42 @@ class TrialRunner:
     async def _try_while_open(self, begun: SwitchState, *, is_retry: bool) -> None:
         """Return when the member no longer takes part in this Begin, and abandon its trial."""
         gate = self._gate
+        report = partial(gate.trials.note, begun)
         async with asyncio.TaskGroup() as tasks:
-            trying = tasks.create_task(self._try_and_report(begun, is_retry=is_retry))
+            trial = self._try_and_report(partial(self._try, begun), report, is_retry=is_retry)
+            trying = tasks.create_task(trial)
             while gate.state.value == begun and gate.trial is not Trial.NONE:
                 await gate.wait_changed()
             trying.cancel()
         await self._remove_note()
 
-    async def _try_and_report(self, begun: SwitchState, *, is_retry: bool) -> None:
+    async def _try_and_report(
+        self,
+        attempt: Callable[[], Awaitable[Outcome]],
+        report: Callable[[Trial, str], None],
+        *,
+        is_retry: bool,
+        if_impossible: Trial = Trial.OMITTED,
+    ) -> None:
         if is_retry and self._timeout_s:
             cause = f"the process has ended during it; next try in {RETRY_S:g} s"
             log.error("the last run has ended during the trial of the migrations")
-            self._gate.trials.note(begun, Trial.FAILED, messages.lacks_resources(cause))
+            report(Trial.FAILED, messages.lacks_resources(cause))
             await asyncio.sleep(RETRY_S)
         began_s = time.monotonic()
         try:
-            trial, cause = await self._try(begun)
+            trial, cause = await attempt()
         except (ConsensusError, OSError) as error:
-            trial, cause = Trial.OMITTED, cause_of(error)
+            trial, cause = if_impossible, cause_of(error)
         except Exception as error:  # of the program's constructor, whose message may quote data
-            trial, cause = Trial.OMITTED, f"copying the machines raised {type(error).__name__}"
+            trial, cause = if_impossible, f"copying the machines raised {type(error).__name__}"
         finally:
             await self._remove_copy()
         await self._remove_note()
         seconds = round(time.monotonic() - began_s, 3)
-        report = log.warning if cause else log.info
-        report("the trial has ended", outcome=trial.value, cause=cause, seconds=seconds)
-        self._gate.trials.note(begun, trial, cause)
+        write = log.warning if cause else log.info
+        write("the trial has ended", outcome=trial.value, cause=cause, seconds=seconds)
+        report(trial, cause)
 
     async def _try(self, begun: SwitchState) -> Outcome:
         from consensus.backup.migrations import TrialRun  # most members never need a replay
@@ -150,13 +176,72 @@ class TrialRunner:
         skip_calls = self._group.context.skipped_calls
         snapshots = await self._snapshots(begun) if backup else {}
         run = TrialRun(self._node.machine, backup, skip_calls, self._directory, snapshots=snapshots)
+        return await self._first_outcome(run, begun)
+
+    async def _first_outcome(self, run: TrialRun, state: SwitchState) -> Outcome:
         if obstacle := self._obstacle(run):
             return Trial.OMITTED, obstacle
         # A migration can write each page of a database to its write-ahead log.
         self._check_space(2 * self._store_bytes(), "the copy of the data")
-        await on_disk(NOTE.write, self._data, self._note(begun))
+        await on_disk(NOTE.write, self._data, self._note(state))
         log.info("trying the migrations on a copy of the data", label=self._gate.label)
         return await self._outcome_of(run)
+
+    # -- the early trial -----------------------------------------------------------------------
+
+    async def _prepare_while_due(self, state: SwitchState, *, is_retry: bool) -> None:
+        """Return when the preparation has an outcome. A Begin for its label abandons it."""
+        async with asyncio.TaskGroup() as tasks:
+            preparing = tasks.create_task(self._prepare(state, is_retry=is_retry))
+            while self._group.rollout.allows_trial and not self._has_tried_early:
+                await self._gate.wait_changed()
+            preparing.cancel()
+        await self._remove_note()
+
+    async def _prepare(self, state: SwitchState, *, is_retry: bool) -> None:
+        rollout = self._group.rollout
+
+        def report(trial: Trial, cause: str) -> None:
+            has_failed = trial is Trial.FAILED
+            rollout.note_trial(rollout_messages.trial_failed(cause) if has_failed else "")
+
+        if self._doubts:
+            rollout.note_trial(rollout_messages.doubted(self._doubts))
+        elif self._timeout_s and self._group.admission.needs_migration():
+            attempt = partial(self._try_early, state)
+            await self._try_and_report(
+                attempt, report, is_retry=is_retry, if_impossible=Trial.FAILED
+            )
+        else:
+            rollout.note_trial("")
+        self._has_tried_early = True
+        self._gate.wake()
+
+    async def _try_early(self, state: SwitchState) -> Outcome:
+        from consensus.backup.migrations import HashedRun, difference_of
+
+        self._directory.mkdir(0o700, exist_ok=True)
+        self._check_backup_space()
+        backup = None
+        if (source := await earlier_source(self._node)) is not None:
+            backup = self._directory / BACKUP
+            await _save(source, backup)
+        skip_calls = self._group.context.skipped_calls
+        new_run = partial(HashedRun, self._node.machine, backup, skip_calls, self._directory)
+        first = new_run()
+        trial, cause = await self._first_outcome(first, state)
+        if trial is not Trial.PASSED or not first.hashes:
+            return trial, cause
+        second = new_run()
+        second.repeat(first)
+        trial, cause = await self._outcome_of(second)
+        if trial is not Trial.PASSED:
+            return trial, f"in a second run, {cause}"
+        if difference := difference_of(first.hashes, second.hashes, second.result()):
+            return Trial.FAILED, f"a second run of the migrations on the same data {difference}"
+        return Trial.PASSED, ""
+
+    # -- a run ---------------------------------------------------------------------------------
 
     async def _snapshots(self, begun: SwitchState) -> dict[Adapter, StateSnapshot]:
         """Return the states in memory that are to be migrated, if they are those of the backup.
@@ -211,7 +296,7 @@ class TrialRunner:
             return None
         # After Migrate, the kept backup has an earlier state than the member.
         if kept.note is None or begun.is_migrating:
-            path = self._directory / "state.backup"
+            path = self._directory / BACKUP
             is_complete = await self._write_backup(path)
             # That thread may still delete the backup of an earlier switch.
             await asyncio.wrap_future(self._group.files.submit(lambda: None))
@@ -226,13 +311,9 @@ class TrialRunner:
 
     async def _write_backup(self, path: Path) -> bool:
         """Return whether the backup has all machines."""
-        states = [*sorted(self._data.glob("snap/*.snap"))[-1:], *self._data.glob(CHECKPOINT_FILE)]
-        state_bytes = max((state.stat().st_size for state in states), default=0)
-        # The backup must leave space for the write-ahead logs of the migrations themselves.
-        self._check_space(state_bytes + 2 * self._store_bytes(), "the backup")
+        self._check_backup_space()
         source = await self._source()
-        with releasing(source.snapshot):
-            await save_backup(path, encode_blocks(source))
+        await _save(source, path)
         if source.missing:
             log.warning("no backup is kept: the program lacks machines", machines=source.missing)
         return not source.missing
@@ -255,6 +336,12 @@ class TrialRunner:
         stores = (self._data / MACHINES_DIRECTORY).glob("*")
         files = [file for at in stores if at.suffix != ".discarded" for file in at.rglob("*")]
         return sum(file.stat().st_size for file in files if file.is_file())
+
+    def _check_backup_space(self) -> None:
+        states = [*sorted(self._data.glob("snap/*.snap"))[-1:], *self._data.glob(CHECKPOINT_FILE)]
+        state_bytes = max((state.stat().st_size for state in states), default=0)
+        # The backup must leave space for the write-ahead logs of the migrations themselves.
+        self._check_space(state_bytes + 2 * self._store_bytes(), "the backup")
 
     def _check_space(self, needed_bytes: int, purpose: str) -> None:
         usage = shutil.disk_usage(self._data)
@@ -280,6 +367,11 @@ class TrialRunner:
     async def _remove_copy(self) -> None:
         if self._directory.exists():
             await on_disk(partial(shutil.rmtree, self._directory, ignore_errors=True))
+
+
+async def _save(source: BackupSource, path: Path) -> None:
+    with releasing(source.snapshot):
+        await save_backup(path, encode_blocks(source))
 
 
 def _scripts(adapter: Adapter) -> list[bytes]:

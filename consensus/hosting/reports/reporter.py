@@ -283,6 +283,8 @@ class Reporter:
             trial=node.group.gate.trial.value,
             trial_omission=node.group.gate.trials.omission,
             kept_backup=node.group.gate.progress.backup_path,
+            preparation=node.group.rollout.shown_preparation.value,
+            preparation_s=node.group.rollout.preparation_s,
             log_sync_seconds=_histogram(node.engine.stats().log_syncs),
         )
 
@@ -308,7 +310,8 @@ class Reporter:
 def _has_stopped(details: MemberDetails, silence_s: float) -> bool:
     """Return whether a member applies no commands. A vote pauses a member only for a moment."""
     has_other_label = any(problem.code is Code.LABEL_DIFFERS for problem in details.problems)
-    return bool(details.halted) or has_other_label or details.paused_s > silence_s
+    is_paused = details.paused_s > silence_s
+    return bool(details.halted or details.preparation) or has_other_label or is_paused
 
 
 def without_timer_keys(report: GroupReport) -> GroupReport:
