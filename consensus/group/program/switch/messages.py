@@ -25,6 +25,23 @@ def program(label: str) -> str:
     return f"the program {label!r}" if label else "the program without a label"
 
 
+def needed_label(members: Members, answering: Collection[str]) -> str | None:
+    """Return the label without which none of the ``answering`` members can continue its log."""
+    if not members.keys() >= {*answering}:
+        return None
+    members = {name: members[name] for name in answering}
+    if state_holders(members):
+        return None
+    progress = members[_furthest(members)]
+    return None if progress.has_other_levels else progress.needed_label
+
+
+def _furthest(members: Members) -> str:
+    """Return a member with the newest state. Other members may need even earlier programs."""
+    state = latest_state(members)
+    return min(name for name, progress in members.items() if progress.state == state)
+
+
 def problem(
     name: str,
     members: Members,
@@ -42,7 +59,7 @@ def problem(
     own = members[name]
     state = latest_state(members)
     if own.is_blocked and not state_holders(members):
-        return _no_state(state, members, _way_back(members) if lacks_finish else "")
+        return _no_state(members, _way_back(members) if lacks_finish else "")
     if leads and own.has_other_levels:
         return _needs_migrated_state()
     if leads and own.is_blocked and own.needed_label != own.label:
@@ -74,9 +91,8 @@ def _label_differs(own_label: str, state: SwitchState, *, has_failed: bool) -> P
     return advised(Code.LABEL_DIFFERS, cause, remedy=remedy)
 
 
-def _no_state(state: SwitchState, members: Members, way_back: str) -> Problem:
-    """Name the member with the newest state. Other members may need even earlier programs."""
-    name = min(name for name, progress in members.items() if progress.state == state)
+def _no_state(members: Members, way_back: str) -> Problem:
+    name = _furthest(members)
     if members[name].has_other_levels:
         return _needs_migrated_state(way_back)
     return _needs_program(name, members[name].needed_label, way_back)
