@@ -16,8 +16,10 @@ __all__ = ["Code", "Problem", "Severity"]
 
 _WARNING_PREFIX: Final = "warning: "
 
-HOW_TO_DEPLOY: Final = "Deploy corrected code with `raftyard switch --machine`."
+HOW_TO_DEPLOY: Final = "Deploy the correction (without auto_switch: `raftyard switch --machine`)."
 """Part of each remedy that changes the code. ``labels.how_to_deploy_fix`` has the exception."""
+_HOW_TO_SWITCH: Final = "Deploy corrected code with `raftyard switch --machine`."
+"""No switch begins by itself while the states differ."""
 
 
 class Severity(enum.StrEnum):
@@ -136,13 +138,11 @@ class Code(enum.StrEnum):
     STATE_DISCARDED = (
         "state-discarded",
         _ERROR,
-        "If all members report this, stop them, copy their directories, and start one with "
-        "--force-new-cluster or restore a backup.",
+        "Start the other members, and wait. If all report this, stop them, copy their directories, "
+        "and start one with --force-new-cluster or restore a backup.",
     )
     """The member is being [rebuilt](MEMBERS.md#rebuild-a-member), and waits for the state of an
     intact member. The text names the cause and the directories with the member's earlier files.
-
-    Otherwise wait, or start a member whose state is intact.
 
     A member that [continues alone](MEMBERS.md#recover-from-a-lost-majority) rebuilds the state from
     its own snapshot and log. If they are incomplete, only a backup helps.
@@ -271,7 +271,7 @@ class Code(enum.StrEnum):
         "state-differs",
         _ERROR,
         "`raftyard diff` shows the values. The majority is not always right, so back up every "
-        f"member. {HOW_TO_DEPLOY} Then rebuild those that differ.",
+        f"member. {_HOW_TO_SWITCH} Then rebuild those that differ.",
     )
     """The named attribute has different values on the members. Usually a command has used the
     clock, random numbers, a file or the order of a set, or a query has changed the state. Or the
@@ -289,7 +289,7 @@ class Code(enum.StrEnum):
     STATE_CHANGED_OUTSIDE = (
         "state-changed-outside",
         _ERROR,
-        f"Make the change in a method with @command. {HOW_TO_DEPLOY} Then rebuild the member. "
+        f"Make the change in a method with @command. {_HOW_TO_SWITCH} Then rebuild the member. "
         "checking=True names such a query.",
     )
     """A query, or code that uses the machine's object instead of its proxy, has changed an
@@ -298,9 +298,8 @@ class Code(enum.StrEnum):
     REPLAY_DIFFERS = (
         "replay-differs",
         _ERROR,
-        "If the program has changed, restart this member with the former program. If commands "
-        "have run since, also rebuild it. Otherwise find the code that is not deterministic with "
-        "checking=True.",
+        "If the program has changed, restart this member with the former program, and then "
+        "rebuild it. Otherwise find the code that is not deterministic with checking=True.",
     )
     """After a crash, the member has applied its log again, and has reached another state than
     before. Code or a constant has changed, `__init__` or a command is not deterministic, or the
@@ -329,7 +328,7 @@ class Code(enum.StrEnum):
         "code-differs",
         _WARNING,
         "If an effect has changed, a call makes the states differ: give the program a new label, "
-        "and deploy it with `raftyard switch`.",
+        "and deploy it (without auto_switch: `raftyard switch --machine`).",
     )
     """Two members run different code for one command. That is expected during an upgrade, and ends
     with the upgrade.
@@ -339,14 +338,14 @@ class Code(enum.StrEnum):
     REPLAYED_WITH_NEW_CODE = (
         "replayed-with-new-code",
         _ERROR,
-        "If that code is a fix or has the same effect, restart the member. Otherwise restart it "
-        "with the former program, and then rebuild it if commands have run since.",
+        "If that code has the same effect, restart the member. Otherwise restart it with the "
+        "former program, and then rebuild it.",
     )
     """The member has not saved its state before an upgrade, so it has applied old calls of a
     command with changed code. See also [`replay-differs`](#replay-differs).
 
-    After a [fix under the group's label](PRODUCTION.md#fix-a-release-that-has-started), that is
-    expected. Repeat the deployment, or on Kubernetes run `kubectl rollout restart`.
+    After a halt or an unstorable state, a [fix](PRODUCTION.md#fix-a-release-that-has-started) has
+    to apply these calls, so the member only logs a warning.
     """
     ENVIRONMENT_DIFFERS = (
         "environment-differs",
@@ -419,7 +418,7 @@ class Code(enum.StrEnum):
     ATTRIBUTES_RENAMED = (
         "attributes-renamed",
         _WARNING,
-        f"If an attribute was renamed, declare it in __renamed_fields__. {HOW_TO_DEPLOY} Then "
+        f"If an attribute was renamed, declare it in __renamed_fields__. {_HOW_TO_SWITCH} Then "
         "rebuild this member.",
     )
     """The snapshot has an attribute that the machine does not use, and lacks another. Commands may
@@ -427,11 +426,13 @@ class Code(enum.StrEnum):
 
     The [rebuild](MEMBERS.md#rebuild-a-member) needs a leader without this problem.
     """
-    SLOTS_MISSING = "slots-missing", _ERROR, "If the attributes are not new, restore their data."
+    SLOTS_MISSING = (
+        "slots-missing",
+        _ERROR,
+        "Restore the data of the attributes. If they are new, restart the member after a command.",
+    )
     """A snapshot from before release 0.4 lacks attributes that the class declares as slots. See
     [Upgrading](../project/OLDER_RELEASES.md#from-010).
-
-    If the attributes are new, a restart after the next command ends the problem.
     """
     TYPE_NOT_RESTORED = (
         "type-not-restored",

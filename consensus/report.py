@@ -298,6 +298,8 @@ class GroupReport:
         switch_index: the index at which ``label`` or ``next_label`` was last set.
         is_migrating: whether the open switch has passed Migrate, so that no abort undoes it.
         switch_open_s: for how long commands have waited for the open switch, or 0.
+        needed_label: the label of the program that a member must run before commands continue,
+            because no member that answers can apply the rest of the log. It is usually None.
     """
 
     reporter: str
@@ -315,6 +317,7 @@ class GroupReport:
     switch_index: int = 0
     is_migrating: bool = False
     switch_open_s: float = 0.0
+    needed_label: str | None = None
 
     @property
     def details(self) -> dict[str, MemberDetails]:

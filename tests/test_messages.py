@@ -107,6 +107,8 @@ def test_messages_are_short_and_name_only_installed_files(package: str) -> None:
 def composed_for_failures() -> Iterator[str]:
     for indexes, label in itertools.product([range(7, 8), range(7, 9)], ["", "v1"]):
         yield f"{messages.halted(indexes)}. {messages.halt_remedy(indexes, label)}"
+        automatic = messages.halt_remedy(indexes, label, is_automatic=True)
+        yield f"{messages.halted(indexes)}. {automatic}"
         yield messages.not_stopped_at(6, indexes)
     for obstacle in "", "X":
         yield messages.needs_state(7, "X", obstacle)

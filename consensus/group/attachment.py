@@ -34,6 +34,7 @@ from consensus.group.machine import GroupMachine, PlainGroupMachine
 from consensus.group.plain import plain_files, storage_directory
 from consensus.group.service import Service
 from consensus.machines.adapter import Adapter
+from consensus.machines.labels import has_auto_switch
 from consensus.machines.machine_set import MachineSet
 from consensus.machines.state.machine_record import MachineRecord
 from consensus.runtime.logs import get_logger
@@ -120,6 +121,7 @@ class Attachment:
         self._router.open(self._record, group.context.skipped_calls)
         group.prepare = group.prepare_command
         group.failures.gate = group.gate
+        group.failures.has_auto_switch = has_auto_switch(adapters)
         group.large_checks.is_allowed = not any(each.own.prepare_command for each in adapters)
         group.time.has_timers = group.failures.expects_votes = True
 

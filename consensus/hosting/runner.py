@@ -301,7 +301,7 @@ class Runner:
         failing = (*self.tasks.failing, *self._node_tasks.failing)
         problems = (
             *status.problems,
-            *self._repair_problems(),
+            *self._repair_problems(status.engine.leader),
             *membership.problems(self.node.engine),
             *self._space.problems,
             *self._provider.problems.values(),
@@ -312,13 +312,13 @@ class Runner:
         )
         return attrs.evolve(status, problems=problems, halted=self._failure or status.halted)
 
-    def _repair_problems(self) -> list[str]:
+    def _repair_problems(self, leader: str | None) -> list[str]:
         engine = self.node.engine
         if not (isinstance(engine, NativeEngine) and (damage := engine.awaited_repair)):
             return []
         directory = engine.data_directory
         kept = discarded.kept_directories(directory / MACHINES_DIRECTORY) if directory else []
-        return [messages.awaits_repair(damage, kept)]
+        return [messages.awaits_repair(damage, kept, leader)]
 
     def begin_rebuild(self, reason: str) -> None:
         """Discard the state on an operator's request, however often that has happened."""

@@ -21,19 +21,22 @@ def override_label(label: str) -> None:
     _overriding_label = label
 
 
-def how_to_deploy_fix(label: str, *, has_halted: bool = False) -> str:
+def how_to_deploy_fix(label: str, *, has_halted: bool = False, is_automatic: bool = False) -> str:
     """Return the advice for a program with this label that halts, or cannot save its state.
 
     The fix must apply that program's log, which only a program with the same label does. A switch
-    would need a saved state.
+    would need a saved state. ``is_automatic`` says that the program has ``auto_switch``.
     """
     if not label or _overriding_label is not None:
         return "Deploy corrected code by restarting the members"
     literal = json.dumps(label, ensure_ascii=False)
-    command = "`raftyard switch --machine`"
+    flag = "--allow-down " if has_halted else ""
+    step = f"deploy it with `raftyard switch {flag}--machine`"
+    if is_automatic:
+        step = f"restart {'all members at once' if has_halted else 'the members'} with it"
     if has_halted:  # a rolling update would wait for its first pod, which has no majority
-        command = "`raftyard switch --allow-down --machine`; on Kubernetes, then delete the pods"
-    return f"Give corrected code label={literal}, and deploy it with {command}"
+        step += "; on Kubernetes, then delete the pods"
+    return f"Give corrected code label={literal}, and {step}"
 
 
 def check_label(label: object) -> None:

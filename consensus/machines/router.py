@@ -45,9 +45,9 @@ def missing_machine_parts(name: str) -> tuple[str, str]:
     """Return the cause and the remedy for a machine that the group has and this program lacks."""
     return (
         f"the group has a machine {name!r} that this program does not have",
-        "Check that this member runs the group's program. A renamed machine keeps "
-        f'name="{name}". Only if the machine was removed on purpose, discard its state with '
-        f'skip_calls=["{name}"] (--skip-call {name}) on every member',
+        "Check that this member runs the group's program. Give `raftyard` a MachineSet with all "
+        f'machines. A renamed machine keeps name="{name}". Only if it was removed on purpose, '
+        f'discard its state with skip_calls=["{name}"] (--skip-call {name}) on every member',
     )
 
 

@@ -96,10 +96,6 @@ class Operator(contextlib.ExitStack):
         """Wait until the status has a problem, and return the status."""
         return self.repeat("status", until=lambda _, output: f" {code} on " in output)
 
-    def restart_after_replay(self, fix):
-        assert "If that code is a fix" in self.advice("replayed-with-new-code")
-        self.deploy(fix)
-
     def is_well(self, price):
         """The group takes commands, has each acknowledged sale, and passes the strict check."""
         assert self.load.price() == price
@@ -137,7 +133,6 @@ def keeps_state_in_a_class_attribute(operator):
     operator.changes += [("self.ticks = 0", "self.ticks = 0; self.sold = []"), *using("self")]
     fix = operator.release(3, label=printed_label(advice))
     operator.deploy(fix)
-    operator.restart_after_replay(fix)
     operator.is_well(price=3)
     sold = [number for number, price in operator.load.acknowledged.copy() if price == 3]
     assert json.loads(operator.run("query", "list_sold"))[: len(sold)] == sold
@@ -159,7 +154,6 @@ def halts_the_members(operator):
     operator.changes += [audit("orders")]
     fix = operator.release(4, label=printed_label(advice))
     operator.deploy(fix, *ALLOW_DOWN)
-    operator.restart_after_replay(fix)
     operator.is_well(price=4)
 
 
@@ -187,7 +181,7 @@ def fails_to_migrate_on_one_host(operator):
         migrations.append(PASSES)
 
 
-@pytest.mark.drill("state-unstorable", "member-halted", "replayed-with-new-code")
+@pytest.mark.drill("state-unstorable", "member-halted")
 @pytest.mark.drill("PRODUCTION.md#fix-a-release-that-has-started")
 def test_fixes_under_the_label_of_the_group(tmp_path):
     """The second bad release has ``source_label`` again, so it follows the fix by a switch."""

@@ -4,6 +4,7 @@ import contextlib
 import importlib.util
 import itertools
 import sys
+import tempfile
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -201,6 +202,10 @@ class Drill:
         return index
 
     def deploy(self, release):
+        """Follow the advice to deploy the correction."""
+        self.switch(release)
+
+    def switch(self, release):
         """Follow the advice to deploy corrected code with ``raftyard switch --machine``."""
         self.raftyard("switch", "--machine", f"{release.__name__}:Shop")
         self.restart(self.group.names, release, wait=False)
@@ -270,10 +275,17 @@ def _showing(last):
         raise AssertionError(f"last seen: {last}") from None
 
 
+def _run_here(function, time_limit_s):
+    """Spare each check a new interpreter. The tests of ``cli/deploy`` use the child process."""
+    with tempfile.TemporaryDirectory() as directory:
+        return function(Path(directory))
+
+
 @pytest.fixture
 def drill(tmp_path, monkeypatch):
     monkeypatch.setattr("consensus.group.checks.hashing.INTERVAL_MS_MAX", 1024)
     monkeypatch.setattr("consensus.group.reports.exchange.INTERVAL_S", 0.5)
+    monkeypatch.setattr("consensus.cli.deploy.checker.run_in_child", _run_here)
     monkeypatch.syspath_prepend(tmp_path)  # for the commands that import a release in a child
     with contextlib.ExitStack() as cleanup:
         yield Drill(tmp_path, monkeypatch, cleanup)

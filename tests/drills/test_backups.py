@@ -96,7 +96,7 @@ def test_the_databases_are_damaged(drill, tmp_path, remedy):
         (database,) = directory.rglob("state-*.sqlite")
         database.write_bytes(b"damaged" * 1000)
     group.start(*damaged, wait=False)
-    drill.advice("state-discarded", "intact", "--force-new-cluster or restore a backup")
+    drill.advice("state-discarded", "Start the other members", "--force-new-cluster or restore")
     if remedy == "force":
         group.stop()
         group.forget("b")

@@ -24,6 +24,10 @@ PLAN = adding("""
 """)
 
 
+def member_problems(drill):
+    return drill.group.replicas["a"].status().problems
+
+
 def ends_with_the_right_total(drill):
     drill.ends_well()
     assert drill.shop().revenue() == len(drill.acknowledged)
@@ -83,7 +87,8 @@ def test_a_changed_program_replays_the_log(drill, code, change, size):
         drill.shop("b").add("meanwhile")
         drill.acknowledged.append("meanwhile")
         drill.group.settle()
-    drill.advice(code, "with the former program", "rebuild it")
+    drill.advice(code, "with the former program" + ", and then rebuild it" * (size > 1))
+    assert ("rebuild" in str(member_problems(drill))) == (size > 1)
     drill.restart("a", former)
     if size > 1:
         drill.raftyard("member", "rebuild", "a")
@@ -104,25 +109,24 @@ def test_a_rolling_restart_with_the_same_effect_begins_with_a_crash(drill, tmp_p
 
 
 @pytest.mark.drill("timers-differ")
-@pytest.mark.parametrize("remedy", ["set again", "rebuild"])
-def test_a_member_has_other_timers(drill, remedy):
+def test_a_member_has_other_timers(drill):
     right = drill.release(PLAN)
     drill.found(right)
-    drill.restart("c", drill.under_label(PLAN, OTHER_PRICE))
-    drill.shop().plan()
-    drill.advice("timers-differ", "set them again, or rebuild")
-    drill.restart("c", right)
-    if remedy == "rebuild":
-        drill.raftyard("member", "rebuild", "c")
-    else:
+    wrong = drill.under_label(PLAN, OTHER_PRICE)
+    for remedy in drill.shop().plan, lambda: drill.raftyard("member", "rebuild", "c"):
+        drill.restart("c", wrong)
         drill.shop().plan()
-    drill.ends_well()
-    assert len({each.list_timers() for each in drill.group.replicas.values()}) == 1
+        drill.advice("timers-differ", "set them again, or rebuild")
+        drill.restart("c", right)
+        remedy()
+        drill.ends_well()
+        assert len({each.list_timers() for each in drill.group.replicas.values()}) == 1
 
 
 @pytest.mark.drill("rule-broken")
 def test_the_checking_mode_finds_a_mistake(drill):
-    drill.found(drill.release(adding("@command\n    def stamp(self): time.time()")), checking=True)
+    wrong = drill.release(adding("@command\n    def stamp(self): time.time()"))
+    drill.found(wrong, checking=True, size=1)
     with contextlib.suppress(CommandFailed):
         drill.shop().stamp()
     drill.advice("rule-broken", "Correct the method", DEPLOY)
@@ -157,8 +161,6 @@ def test_a_command_changes_an_object_of_the_class(drill):
     in_init = "self.total = 0", "self.total = 0; self.seen = []"
     fix = drill.under_label(in_init, adding(see.format("self")))
     drill.deploy(fix)
-    drill.advice("replayed-with-new-code", "is a fix or has the same effect, restart the member")
-    drill.restart("a")
     assert drill.shop().see() == 2
     drill.ends_well()
 
@@ -168,7 +170,7 @@ def test_load_state_leaves_another_type(drill):
     own = """def dump_state(self): return dict(vars(self), counts=dict(self.counts))
     def load_state(self, state): vars(self).update(state, counts={}(state["counts"]))"""
     counts = "self.total = 0", "self.total = 0; self.counts = collections.Counter()"
-    drill.found(drill.release(counts, adding(own.format("dict"))))
+    drill.found(drill.release(counts, adding(own.format("dict"))), size=1)
     drill.restart("a")
     drill.advice("type-not-restored", "must convert it to a Counter", DEPLOY)
     drill.deploy(drill.release(counts, adding(own.format("collections.Counter"))))
@@ -189,9 +191,9 @@ def test_a_new_member_has_renamed_an_attribute(drill):
 
 
 def test_a_new_slot_is_no_problem(drill):
-    drill.found(drill.release())
+    drill.found(drill.release(), size=1)
     slot = adding('__slots__ = ("note",)'), ("self.total = 0", "self.total = 0; self.note = ''")
-    drill.restart("abc", drill.under_label(*slot))
+    drill.restart("a", drill.under_label(*slot))
     drill.ends_well()
 
 
@@ -201,8 +203,8 @@ def test_stored_values_have_another_type(drill, remedy):
     def typed(annotation):
         return "self.total = 0", f"self.total = 0; self.codes: list[{annotation}] = [7]"
 
-    drill.found(drill.release(typed("int")))
-    drill.restart("abc", drill.under_label(typed("str")))
+    drill.found(drill.release(typed("int")), size=1)
+    drill.restart("a", drill.under_label(typed("str")))
     drill.advice("program-changed", "Accept both types, or declare a version", DEPLOY)
     if remedy == "migrate":
         version = with_arguments("version=2")

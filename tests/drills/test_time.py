@@ -36,33 +36,31 @@ def test_one_clock_is_wrong(drill):
 
 
 @pytest.mark.drill("group-time-ahead", "TIME.md#correct-a-wrong-time")
-@pytest.mark.parametrize("remedy", ["set the clocks", "correct the time"])
-def test_the_clocks_were_set_back(drill, remedy):
+def test_the_clocks_were_set_back(drill):
     clocks = RunningClocks()
     drill.found(drill.release(), clock=clocks)
-    clocks.ahead_s.update(dict.fromkeys("abc", -3600))
-    drill.advice("group-time-ahead", "set them", "`raftyard correct-time`")
-    if remedy == "set the clocks":
-        clocks.ahead_s.clear()
-    else:
-        drill.raftyard("correct-time")
-    drill.ends_well()
+    for remedy in clocks.ahead_s.clear, lambda: drill.raftyard("correct-time"):
+        clocks.ahead_s.update(dict.fromkeys("abc", -3600))
+        drill.advice("group-time-ahead", "set them", "`raftyard correct-time`")
+        remedy()
+        drill.ends_well()
 
 
 @pytest.mark.drill("timer-failing")
-@pytest.mark.parametrize("key", ["item", "None"])
-def test_a_failed_timer_is_set_again_after_a_switch(drill, key):
+def test_failed_timers_are_set_again_after_a_switch(drill):
     def release(variable):
         commands = f"""
     @command
-    def plan(self, item: str): context.schedule(self.deliver, item, after=0, key={key})
+    def plan(self, item: str):
+        context.schedule(self.deliver, item, after=0, key=item if item == "keyed" else None)
     @command
     def deliver(self, item: str): self.add({variable})"""
         return drill.release(adding(commands))
 
     drill.found(release("itme"))
-    drill.shop().plan("planned")
-    drill.acknowledged.append("planned")
+    for item in "keyed", "unkeyed":
+        drill.shop().plan(item)
+    wait_until_sync(lambda: len(drill.group.replicas["a"].report().failing_timers) == 2, WAIT_S)
     drill.advice(
         "timer-failing",
         "Correct the command",
@@ -70,10 +68,13 @@ def test_a_failed_timer_is_set_again_after_a_switch(drill, key):
         "Then set the timer again",
     )
     drill.deploy(release("item"))
-    assert '{"item": "planned"}' in drill.raftyard("timers")
-    (failed,) = json.loads(drill.raftyard("timers", "--json"))["failing"]
-    drill.shop().plan(**json.loads(failed["arguments"]))
-    wait_until_sync(lambda: "planned" in drill.shop().read(), WAIT_S)
+    assert '{"item": "unkeyed"}' in drill.raftyard("timers")
+    for failed in json.loads(drill.raftyard("timers", "--json"))["failing"]:
+        arguments = json.loads(failed["arguments"])
+        drill.shop().plan(**arguments)
+        drill.acknowledged.append(arguments["item"])
+        wait_until_sync(lambda: drill.shop().read() == drill.acknowledged, WAIT_S)
+    assert {"keyed", "unkeyed"} < set(drill.acknowledged)
     drill.ends_well()
 
 
@@ -86,7 +87,7 @@ def test_a_release_that_has_added_the_command_of_a_timer_is_rolled_back(drill, r
     @command
     def remind(self): pass"""
     commands = commands.replace("every=1", "after=3600") if remedy == "drop" else commands
-    drill.found(drill.release(adding(commands)))
+    drill.found(drill.release(adding(commands)), size=1)
     drill.shop().plan()
     rollback = "switch", "--machine", f"{drill.release().__name__}:Shop", "--timeout", WAIT_S
     refusal = drill.invoke(*rollback)
@@ -132,29 +133,26 @@ def test_a_host_lacks_the_zone_of_a_timer(drill, monkeypatch):
     assert "Shop.wake" in drill.raftyard("timers")
 
 
-def consume(drill, **options):
-    return [event.value for event in subscribe(drill.shop(), name="mail", idle_s=1, **options)]
+def consume(drill, name="mail", **options):
+    return [event.value for event in subscribe(drill.shop(), name=name, idle_s=1, **options)]
 
 
 @pytest.mark.drill("consumer-stuck", "consumer-behind")
-@pytest.mark.parametrize("remedy", ["run", "move", "remove"])
-def test_a_consumer_does_not_run(drill, monkeypatch, remedy):
+def test_consumers_do_not_run(drill, monkeypatch):
     monkeypatch.setattr("consensus.group.events.history.EVENTS_MAX", 2)
     monkeypatch.setattr("consensus.group.events.history.UNCONSUMED_MAX", 10)
     drill.found(drill.release())
-    consume(drill)
+    for name in "run", "moved", "removed":
+        consume(drill, name)
     for _ in range(8):
         drill.add()
     with monkeypatch.context() as impatient:
         impatient.setattr("consensus.report.STUCK_CONSUMER_S", 0.5)
         drill.advice("consumer-stuck", "Start the consumer", "skip an event or remove it")
         drill.advice("consumer-behind", "Run the consumer, or remove it")
-        if remedy == "run":
-            assert consume(drill) == drill.acknowledged[1:]
-        elif remedy == "move":
-            drill.raftyard("consumer", "move", "mail", "--after", "now")
-        else:
-            drill.raftyard("consumer", "remove", "mail")
+        assert consume(drill, "run") == drill.acknowledged[1:]
+        drill.raftyard("consumer", "move", "moved", "--after", "now")
+        drill.raftyard("consumer", "remove", "removed")
         wait_until_sync(lambda: not drill.group.replicas["a"].report().problems, WAIT_S)
     drill.ends_well()
 

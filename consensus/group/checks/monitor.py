@@ -11,6 +11,7 @@ from functools import partial
 from typing import Any, Final
 
 from consensus.errors import InvalidCommand, SnapshotFailed
+from consensus.group.checks.fixes import FixRecord
 from consensus.group.checks.hashing import StateHasher
 from consensus.group.checks.observer import (
     UNSTORABLE,
@@ -19,7 +20,7 @@ from consensus.group.checks.observer import (
     unstorable_problem,
 )
 from consensus.group.checks.problems import Problems
-from consensus.group.checks.replay import ReplayCheck
+from consensus.group.checks.replay import ReplayCheck, way_back
 from consensus.group.descriptions.programs import (
     Program,
     changed_attributes,
@@ -42,7 +43,7 @@ from consensus.group.service import AppliedState, Service
 from consensus.machines.adapter import Adapter
 from consensus.machines.calls.encoding import decode_call
 from consensus.machines.durable import durable_adapters
-from consensus.machines.labels import how_to_deploy_fix
+from consensus.machines.labels import has_auto_switch, how_to_deploy_fix
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.router import Router
 from consensus.node.parts import NodeParts
@@ -98,6 +99,7 @@ class Monitor(Service):
         )
         self.differences = StateDifferences()
         self.replay = ReplayCheck(self.reported)
+        self._fix = FixRecord()
         self.changed_commands: set[tuple[str, str]] = set()
         """The commands, with their machines, whose code has changed since the member's last run."""
         self.previous: Program = {}
@@ -113,11 +115,14 @@ class Monitor(Service):
         if (directory := self._engine.data_directory) is not None:
             self.previous = self._table.load(directory)
             self.replay.load(directory, program)
+            self._fix.load(directory, self._table.needed_fix)
         if self._table.has_new_label:  # this run applies no command that the last run has applied
             self.replay.cancel()
         else:
             self.changed_commands = set(changed_commands(self.previous, program))
             self._table.own["has_changed"] = bool(self.previous) and self.previous != program
+            self.replay.has_changed_program = self._table.own["has_changed"]
+        self.replay.has_peers = bool(self._table.others)
         for name, adapter in self._adapters.items():
             adapter.description = program[name]
         changes = changed_classes(self.previous, program)
@@ -181,10 +186,19 @@ class Monitor(Service):
         return self._table.original is not None
 
     def _report(self, machine: str, topic: str, problem: str) -> None:
+        topic = f"{topic} of {machine}"
         if isinstance(problem, Problem) and problem.code in NEEDS_LOG_CODES:
-            remedy = f"{problem.remedy} {how_to_deploy_fix(self._gate.label)}"
-            problem = advised(problem.code, problem.cause, remedy=remedy)
-        self.reported.report(f"{topic} of {machine}", problem)
+            is_automatic = has_auto_switch(self._adapters.values())
+            fix = how_to_deploy_fix(self._gate.label, is_automatic=is_automatic)
+            remedy = f"{problem.remedy} {fix}"
+            self.reported.report(topic, advised(problem.code, problem.cause, remedy=remedy))
+            self._save_table()
+        else:
+            self.reported.report(topic, problem)
+
+    def _fix_fields(self) -> dict[str, int]:
+        is_unstorable = any(each.code in NEEDS_LOG_CODES for each in self.reported.texts())
+        return self._fix.fields(self._applied().applied_index, is_unstorable=is_unstorable)
 
     def _former_index(self) -> float:
         """Return the highest index whose result an earlier run may have given to a caller."""
@@ -193,7 +207,8 @@ class Monitor(Service):
     def stopped_cleanly(self, applied_index: int) -> None:
         """Tell the next run that this member has acknowledged no command after that index."""
         if (directory := self._engine.data_directory) is not None:
-            content = self._table.file_content(stopped_at=max(applied_index, self._former_index()))
+            stopped_at = max(applied_index, self._former_index())
+            content = self._table.file_content(stopped_at=stopped_at, needed_fix=self._fix_fields())
             self._files.submit(reports.FILE.write, directory, content)
 
     def check_replay(self, machine: str, entries: Sequence[Entry]) -> None:
@@ -205,14 +220,22 @@ class Monitor(Service):
                 method = decode_call(entry.command).method
                 if (machine, method) in self.changed_commands:
                     self.changed_commands.remove((machine, method))
-                    self._table.original = self.previous
-                    self._save_table()
-                    problem = advised(
-                        Code.REPLAYED_WITH_NEW_CODE,
-                        f"the code of {machine}.{method} has changed, and its calls from index "
-                        f"{entry.index} on were applied again with the new code",
-                    )
-                    self._report(machine, f"replay: {method}", problem)
+                    self._report_replay(machine, method, entry.index)
+
+    def _report_replay(self, machine: str, method: str, index: int) -> None:
+        code = Code.REPLAYED_WITH_NEW_CODE
+        cause = (
+            f"the code of {machine}.{method} has changed, and its calls from index {index} on were "
+            "applied again with the new code"
+        )
+        if self._fix.is_expected:
+            log.warning(f"{cause}. That is expected of a fix", code=code.value)
+            return
+        self._table.original = self.previous
+        self._save_table()
+        otherwise = way_back(has_peers=self.replay.has_peers)
+        remedy = f"If that code has the same effect, restart the member. Otherwise {otherwise}"
+        self._report(machine, f"replay: {method}", advised(code, cause, remedy=remedy))
 
     def _trace(self, index: int, call: str, before: int, after: int) -> None:
         self._traced.append((index, call, before, after))
@@ -284,11 +307,12 @@ class Monitor(Service):
         if not self._gate.is_current:  # the former program may return
             return
         table = self._table
-        content = table.programs(), table.original, sorted(table.with_own_label())
+        fix = self._fix_fields()
+        content = table.programs(), table.original, sorted(table.with_own_label()), fix
         directory = self._engine.data_directory
         if content != self._saved_table and directory is not None and not self._is_closed:
             self._saved_table = content  # if the write fails, the members report again later
-            self._files.submit(reports.FILE.write, directory, self._table.file_content())
+            self._files.submit(reports.FILE.write, directory, table.file_content(needed_fix=fix))
 
     def ask_machines(self) -> None:
         """Update the problems that the machines report themselves."""

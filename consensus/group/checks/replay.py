@@ -20,6 +20,12 @@ from consensus.storage.json_file import JsonFile
 FILE: Final = JsonFile("hashes.json", is_synced=False)
 
 
+def way_back(*, has_peers: bool) -> str:
+    """Return the advice for a member that has applied its log with the wrong program."""
+    restart = "restart this member with the former program"
+    return f"{restart}, and then rebuild it" if has_peers else restart
+
+
 class ReplayCheck:
     """Compares the state with the hashes of the member's last run."""
 
@@ -31,6 +37,10 @@ class ReplayCheck:
         """The index after which ``compare`` must be called."""
         self.log_index = math.inf
         """The index up to which the log is from before this start."""
+        self.has_changed_program = False
+        """Whether the last run has certainly had another program. A constant may go unnoticed."""
+        self.has_peers = False
+        """Whether another member can supply the state for a rebuild."""
         self._clock_ms = 0
         self._hashes: StateHashes = {}
         self._has_differed = False
@@ -80,8 +90,18 @@ class ReplayCheck:
                 f"the log was applied again, and at index {self.index} {', '.join(names)} is not "
                 "as before the restart"
             )
-            self._problems.report("replay", advised(Code.REPLAY_DIFFERS, text, names))
+            problem = advised(Code.REPLAY_DIFFERS, text, names, remedy=self._remedy())
+            self._problems.report("replay", problem)
         self.cancel()
+
+    def _remedy(self) -> str:
+        restart = way_back(has_peers=self.has_peers)
+        if self.has_changed_program:
+            return f"The program has changed, so {restart}"
+        return (
+            f"If a constant or a library has changed, {restart}. Otherwise find the code that is "
+            "not deterministic with checking=True"
+        )
 
     def can_be_undone(self, applied_index: int) -> bool:
         """Return whether the state is wrong, and only the log leads back to the former one."""

@@ -71,13 +71,14 @@ def learner_skipping(index: int, obstacle: str) -> Problem:
     )
 
 
-def awaits_repair(damage: str, kept: Collection[Path]) -> Problem:
+def awaits_repair(damage: str, kept: Collection[Path], leader: str | None = None) -> Problem:
     """Return the problem of a member that has discarded its state and has no other yet."""
     files = f". Its earlier files are kept in {', '.join(map(str, kept))}" if kept else ""
     return advised(
         Code.STATE_DISCARDED,
         "this member has discarded its state, and waits for that of an intact member: "
         f"{damage.rstrip('.')}{files}",
+        remedy=f"Wait until the leader, {leader}, has sent its state" if leader else "",
     )
 
 
@@ -128,9 +129,9 @@ def halted(indexes: range) -> str:
     return f"the state machine failed {place} index {indexes[0]}: {{}}"
 
 
-def halt_remedy(indexes: range, label: str) -> str:
+def halt_remedy(indexes: range, label: str, *, is_automatic: bool = False) -> str:
     """Return what follows the text of ``halted``, for a program with this label."""
-    fix = how_to_deploy_fix(label, has_halted=True)
+    fix = how_to_deploy_fix(label, has_halted=True, is_automatic=is_automatic)
     if len(indexes) > 1:
         return f"{fix}. {after_halt(indexes)}"
     # With a label, the message has no room for pause_at.

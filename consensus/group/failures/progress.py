@@ -20,11 +20,15 @@ LAST_COMMANDS: Final = 16
 
 
 class ReplayProgress:
-    """The record in ``directory``, whose log ended at ``log_index`` when the member started."""
+    """The record in ``directory``, whose log ended at ``log_index`` when the member started.
 
-    def __init__(self, directory: Path | None, log_index: int) -> None:
+    ``fix`` says how to deploy a correction of this member's program.
+    """
+
+    def __init__(self, directory: Path | None, log_index: int, fix: str) -> None:
         self._directory = directory
-        recorded = read_applying(directory)
+        self._fix = fix
+        self._unreached = recorded = read_applying(directory)
         self.last_index = 0 if directory is None else max(log_index, recorded.stop - 1)
         """Later commands are not recorded, unless they stop the member with an exception."""
         self._singles = (recorded, range(self.last_index - LAST_COMMANDS + 1, self.last_index + 1))
@@ -46,3 +50,14 @@ class ReplayProgress:
     def record(self, indexes: range) -> None:
         """Record that the member is applying these commands, or none."""
         write_applying(self._directory, indexes)
+
+    def begin(self, indexes: range) -> None:
+        """Record that these commands are about to run."""
+        if len(indexes) == 1 and indexes == self._unreached:
+            # Only now is it certain that the command belongs to a program with this label.
+            self._unreached = range(0)
+            log.warning(
+                f"the command at index {indexes[0]} runs again. If it stops all members, prefer a "
+                f"fix to a skip, after which a periodic timer would run again. {self._fix}"
+            )
+        self.record(indexes)

@@ -17,6 +17,7 @@ from consensus.group.failures.voter import REQUEST, Voter
 from consensus.group.failures.votes import PREFIX, Vote
 from consensus.group.gate import Gate
 from consensus.group.service import Service
+from consensus.machines.labels import how_to_deploy_fix
 from consensus.machines.outcomes.errors import UncertainFailure
 from consensus.node.layer import Pause
 from consensus.node.parts import NodeParts
@@ -37,6 +38,8 @@ class FailureService(Service):
     request = REQUEST
     expects_votes = False
     """Whether a member that receives no commands asks the leader if the group is voting."""
+    has_auto_switch = False
+    """Whether the program is deployed by restarts, for the advice after a halt."""
 
     def __init__(self, parts: NodeParts, pause_at: int = 0, time: GroupTime | None = None) -> None:
         self._parts = parts
@@ -68,6 +71,10 @@ class FailureService(Service):
     def _record(self, indexes: range) -> None:
         if self._progress is not None:
             self._progress.record(indexes)
+
+    def _fix(self) -> str:
+        label = self.gate.label if self.gate else ""
+        return how_to_deploy_fix(label, has_halted=True, is_automatic=self.has_auto_switch)
 
     # -- Service -------------------------------------------------------------------------------
 
@@ -101,7 +108,9 @@ class FailureService(Service):
         indexes = range(entries[0].index, entries[-1].index + 1)
         if (progress := self._progress) is None:
             directory = self._parts.engine.data_directory
-            progress = self._progress = ReplayProgress(directory, self._at_start.log_index)
+            progress = self._progress = ReplayProgress(
+                directory, self._at_start.log_index, self._fix()
+            )
             yield from self.resolver.open_steps(self._at_start, indexes[0] - 1)
         marked = self._decisions.marked
         part = progress.next_part(indexes, marked)
@@ -114,9 +123,10 @@ class FailureService(Service):
 
     def apply_part(self, entries: Sequence[Entry]) -> Steps[list[Any]]:
         part = range(entries[0].index, entries[-1].index + 1)
-        is_replay = self._progress is not None and part[0] <= self._progress.last_index
-        if is_replay:
-            self._record(part)
+        progress = self._progress
+        is_replay = progress is not None and part[0] <= progress.last_index
+        if progress is not None and is_replay:
+            progress.begin(part)
         results: list[Any] = [None]
         try:
             if entries[0].command.startswith(PREFIX):
@@ -140,7 +150,8 @@ class FailureService(Service):
         self.stopped_at = indexes
         self._record(indexes)
         cause = error.error if isinstance(error, UncertainFailure) else error
-        remedy = messages.halt_remedy(indexes, self.gate.label if self.gate else "")
+        label = self.gate.label if self.gate else ""
+        remedy = messages.halt_remedy(indexes, label, is_automatic=self.has_auto_switch)
         self._parts.state.halt_after(cause, messages.halted(indexes), remedy)
 
     async def record_stop(self) -> None:

@@ -69,6 +69,8 @@ class ReportTable:
         """Whether the program of the last run had another label."""
         self.stopped_at = math.inf
         """After a clean stop: the highest index that earlier runs may have acknowledged."""
+        self.needed_fix: Mapping[str, int] = {}
+        """Why the program of the last run has needed a fix; see ``FixRecord``."""
 
     def load(self, directory: Path) -> Program:
         """Read the file, if there is one; return this member's program of its last run."""
@@ -77,6 +79,7 @@ class ReportTable:
     def _parse(self, stored: dict[str, Any]) -> Program:
         self.receive(stored)
         self.stopped_at = float(stored.get("stopped_at", math.inf))
+        self.needed_fix = {name: int(it) for name, it in dict(stored.get("needed_fix", {})).items()}
         last_run = stored["reports"].get(self.node_id, self.own)
         self.has_new_label = not self._has_own_label(last_run)
         previous: Program = last_run["program"]
@@ -99,7 +102,7 @@ class ReportTable:
     def programs(self) -> dict[NodeId, Program]:
         return {name: report["program"] for name, report in self._reports().items()}
 
-    def file_content(self, **more: float) -> dict[str, Any]:
+    def file_content(self, **more: object) -> dict[str, Any]:
         """Return a copy for ``FILE.write``. Format 1 has the constant key ``upgraded``."""
         reports = {
             name: {**report, "hashes": [], "trace": [], "timers": []}

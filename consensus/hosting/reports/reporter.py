@@ -17,6 +17,7 @@ import attrs
 
 from consensus import __version__
 from consensus.errors import ConsensusError
+from consensus.group.program.switch.messages import needed_label
 from consensus.group.program.switch.rules import latest_state
 from consensus.group.service import LeaderRequest
 from consensus.hosting.reports.failing_timers import failing_timers
@@ -121,7 +122,9 @@ class Reporter:
             members = tuple(
                 attrs.evolve(member, details=self._details_of(member.name)) for member in members
             )
-        switch = latest_state(node.group.gate.members())
+        progress = node.group.gate.members()
+        switch = latest_state(progress)
+        answering = {member.name for member in members if member.reachable is not False}
         return GroupReport(
             status.node_id,
             status.leader,
@@ -142,6 +145,7 @@ class Reporter:
             switch_index=switch.step_index,
             is_migrating=switch.is_migrating,
             switch_open_s=node.group.gate.open_s(),
+            needed_label=needed_label(progress, {status.node_id, *answering}),
         )
 
     def timers(self, offset: int, limit: int) -> tuple[PendingTimer, ...]:

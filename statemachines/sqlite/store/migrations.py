@@ -81,8 +81,8 @@ class Migrations:
             yield advised(
                 Code.MIGRATION_FAILED,
                 self.why_pending(applied),
-                remedy="Correct the data and restart, or deploy a corrected script with "
-                "`raftyard switch --machine`",
+                remedy="Correct the data and restart, or deploy a corrected script "
+                "(without auto_switch: `raftyard switch --machine`)",
             )
         if len(applied) > len(self._scripts):
             yield advised(

@@ -1,6 +1,7 @@
 """The verdict follows from the votes in the log."""
 
 import pytest
+from structlog.testing import capture_logs
 
 from consensus.group.failures.progress import LAST_COMMANDS, ReplayProgress
 from consensus.group.failures.votes import Ballot, Outcome, Vote
@@ -50,13 +51,23 @@ def parts(progress, indexes, marked=()):
     return found
 
 
+def test_the_fix_is_named_before_the_recorded_command_runs_again(tmp_path):
+    ReplayProgress(tmp_path, 100, "").record(range(7, 8))
+    progress = ReplayProgress(tmp_path, 100, "Give corrected code the label")
+    with capture_logs() as logs:
+        progress.begin(range(1, 7))
+        assert logs == []
+        progress.begin(range(7, 8))
+    assert "periodic timer would run again. Give corrected code the label" in logs[0]["event"]
+
+
 def test_a_replay_narrows_down_the_commands_at_which_it_has_ended(tmp_path):
-    progress = ReplayProgress(tmp_path, 100)
+    progress = ReplayProgress(tmp_path, 100, "")
     found = parts(progress, range(1, 121), {110})
     assert found[0] == range(1, 101 - LAST_COMMANDS)
     assert [len(part) for part in found[1:]] == [1] * LAST_COMMANDS + [9, 1, 10]
     progress.record(range(20, 23))
-    assert [len(part) for part in parts(ReplayProgress(tmp_path, 100), range(1, 50))] == [
+    assert [len(part) for part in parts(ReplayProgress(tmp_path, 100, ""), range(1, 50))] == [
         19,
         1,
         1,

@@ -59,7 +59,7 @@ def test_one_warning_for_a_member_advises_a_switch():
         group.start("c", machines=[Hotfix])
         wait_until_sync(warnings, 60)
         (text,) = warnings()
-        assert "and 1 more" in text and "a new label, and deploy it with `raftyard switch`" in text
+        assert "and 1 more" in text and "a new label, and deploy it" in text
         group.switch(Labelled)
         group.proxy(Labelled).buy()
         assert group.proxy(Labelled).read() == 3
