@@ -70,6 +70,9 @@ def check(
 ) -> None:
     """Check whether a program can use stored data, and how to deploy it. Nothing is changed.
 
+    Name all machines of the program, as in `raftyard check shop:Shop statemachines:Locks`, or a
+    function that returns their MachineSet.
+
     Against a backup or a group, the new scripts and migrations run on a temporary copy.
 
     The last line is the verdict: "cannot start" (exit code 1), "needs a switch or a version" (a

@@ -1,7 +1,8 @@
 """What a rollout does next. These functions read no clock, send no request and print nothing.
 
-An abort helps only while a majority runs the former program. Otherwise the switch stays open, so
-that either the former or a corrected program can follow.
+A rollout aborts only while a majority has the former program, and one of these voters runs.
+Otherwise the switch stays open, so that either the former or a corrected program can follow. A
+voter that has been down since before the deployment counts as one with the former program.
 
 A *third label* is neither the former nor the next one. A member that the deploy command has started
 with a third label never becomes ready, so the command would wait for it. But a failed release also
@@ -59,6 +60,8 @@ class RolloutState(NamedTuple):
     """For how long the migrations have failed on all voters that have the label."""
     had_majority: bool = False
     """Whether a majority has had the label after the command."""
+    has_migrated: bool = False
+    """Whether any member has reported that the group has passed Migrate with the label."""
 
     def voters(self, report: GroupReport) -> Voters:
         """Return the voters that have reported after the last start or end of the command."""
@@ -114,20 +117,29 @@ class Voters:
     def are_majority(self, names: Iterable[str]) -> bool:
         return len(self._voters.intersection(names)) > len(self._voters) // 2
 
+    def down(self) -> set[str]:
+        """Return the voters that do not answer."""
+        silent = {member.name for member in self.report.members if member.reachable is False}
+        return silent & self._voters
+
     def take_commands(self, label: str) -> bool:
         """Return whether the leader and a majority have the group's ``label``, and do not wait."""
+        return self.leader_takes_commands(label) and self.are_majority(self._settled(label))
+
+    def leader_takes_commands(self, label: str) -> bool:
+        """Return whether commands run, for which the other voters need only keep their logs."""
         report = self.report
         if report.label != label or report.next_label is not None:
             return False
-        leader = self.with_label(label).get(report.leader or "")
-        if leader is None or leader.paused_index:
-            return False
-        settled = [
-            name
+        leader = self._settled(label).get(report.leader or "")
+        return leader is not None and not leader.paused_index
+
+    def _settled(self, label: str) -> dict[str, MemberDetails]:
+        return {
+            name: details
             for name, details in self.with_label(label).items()
             if _problem(details, *COMMANDS_WAIT_CODES) is None
-        ]
-        return report.leader in settled and self.are_majority(settled)
+        }
 
 
 def _problem(details: MemberDetails, *codes: Code) -> Problem | None:
@@ -254,6 +266,11 @@ def have_all_failed(goal: Goal, voters: Voters, state: RolloutState) -> bool:
     return 0 < len(failed_migrations(goal, voters, state)) == len(voters.with_label(goal.label))
 
 
+def has_migrated(goal: Goal, report: GroupReport) -> bool:
+    """Return whether this deployment has changed the group's label, so that no abort helps."""
+    return goal.before is not None and goal.before.label != report.label == goal.label
+
+
 def _is_stuck(goal: Goal, voters: Voters, state: RolloutState) -> bool:
     return have_all_failed(goal, voters, state) and state.trials_failed_s >= TRIAL_GRACE_S
 
@@ -261,7 +278,11 @@ def _is_stuck(goal: Goal, voters: Voters, state: RolloutState) -> bool:
 def _can_abort(goal: Goal, voters: Voters) -> bool:
     report = voters.report
     is_own = report.next_label == goal.label
-    return is_own and not report.is_migrating and voters.have_majority(report.label)
+    former = voters.with_label(report.label)
+    if not (is_own and former) or report.is_migrating:
+        return False
+    never_started = voters.down() & Voters(goal.before).down() if goal.before else set()
+    return voters.are_majority({*former, *never_started})
 
 
 def _lateness(goal: Goal) -> str:

@@ -4,6 +4,9 @@
 |---|---|
 | rejects the client | fails |
 | has no leader | fails. With ``allows_down``, runs the command, and then decides again |
+| has activated a later Raftyard | fails |
+| needs this label to apply its log | runs the command |
+| needs another label for that | fails |
 | switches to this label | joins that switch |
 | switches from this label | aborts that switch |
 | has this label | checks the program |
@@ -22,7 +25,12 @@ import click
 
 from consensus.cli.deploy.checker import Check, CheckOutcome, CheckResult
 from consensus.cli.deploy.decision import START_GRACE_S, STILL_OPEN, Goal, Voters
-from consensus.cli.deploy.notices import reasons_to_wait, warnings_before
+from consensus.cli.deploy.notices import (
+    downgrade_refusal,
+    reasons_to_wait,
+    upgrade_warning,
+    warnings_before,
+)
 from consensus.cli.deploy.progress import shown_step
 from consensus.cli.deploy.rollout import (
     POLL_S,
@@ -74,6 +82,7 @@ class Deployment:
         goal = Goal(self.label, self.wait_s, aborts_late=True, before=report)
         rollout = Rollout(self.client, self.command, goal)
         if report:
+            _check_library(report)
             warn_about(report)
             index = self._prepare(report)
         else:
@@ -126,6 +135,12 @@ class Deployment:
 
     def _prepare(self, report: GroupReport) -> int:
         """Make it safe to restart the members; return the index of the last step of a switch."""
+        if report.needed_label == self.label:  # no member has a state for a check or a Begin
+            click.echo(f"the members need {program(self.label)} to apply their logs")
+            return report.switch_index
+        if report.needed_label is not None and not Voters(report).with_label(self.label):
+            reasons = [*reasons_to_wait(report).values(), "No switch can begin"]
+            raise DeploymentFailed(Exit.REFUSED, "\n".join(reasons))
         if self._needs_check(report):
             self._check(report)
             report = self._find_group(self.timeout_s) or report  # a check can take minutes
@@ -201,6 +216,14 @@ class Deployment:
             if report is None or report.label != self.label:
                 raise
             return report.switch_index  # another run has been faster
+
+
+def _check_library(report: GroupReport) -> None:
+    """Compare the group's release of Raftyard with that of this installation."""
+    if refusal := downgrade_refusal(report):
+        raise DeploymentFailed(Exit.REFUSED, refusal)
+    if warning := upgrade_warning(report):
+        click.echo(warning, err=True)
 
 
 def warn_about(report: GroupReport | None) -> None:

@@ -11,6 +11,7 @@ from collections import defaultdict
 from collections.abc import Hashable
 from typing import Final
 
+from consensus import __version__
 from consensus.cli.deploy.decision import (
     QUIET_S,
     Goal,
@@ -24,13 +25,19 @@ from consensus.group.program.switch.messages import program
 from consensus.group.program.switch.rules import Trial
 from consensus.problems import Code, Problem
 from consensus.report import GroupReport, MemberDetails
+from consensus.runtime.releases import NEWEST_RELEASE, parse_release, release_name
 
 REMINDER_S: Final = 30.0
 
 NO_LEADER: Final = (
-    "no leader answers, which is normal during restarts and migrations. If the new program does "
-    "not start, deploy the former program with `raftyard switch --machine` and --allow-down. If a "
-    "migration ends the members, start them again: their logs name the way back"
+    "no leader answers, which is normal during restarts and migrations. If it lasts, follow the "
+    "members' logs. Only if the new program has never started, deploy the former program with "
+    "`raftyard switch --allow-down --machine`"
+)
+NO_LEADER_AFTER_MIGRATE: Final = (
+    "no leader answers, and the group has taken the new program, so the former program cannot "
+    "continue. If that lasts, a command or a migration has halted or ended the members. Start "
+    "them again, and follow their logs"
 )
 
 SEE_STATUS: Final = "`raftyard status` shows whether these errors last, and their remedies"
@@ -49,7 +56,7 @@ def notices(goal: Goal, report: GroupReport | None, state: RolloutState) -> Noti
         # A group that was down has no leader until the command has restarted a majority.
         is_expected = goal.before is None and state.since_command_s is None
         is_due = state.unanswered_s >= QUIET_S and not is_expected
-        return (reasons_to_wait(None) if is_due else {}) | _reminder(goal, None, state)
+        return (without_leader(state) if is_due else {}) | _reminder(goal, None, state)
     voters = state.voters(report)
     lines = _new_errors(goal, report)
     for name, problem in failed_migrations(goal, voters, state).items():
@@ -70,10 +77,14 @@ def notices(goal: Goal, report: GroupReport | None, state: RolloutState) -> Noti
     return lines | _reminder(goal, voters, state)
 
 
-def reasons_to_wait(report: GroupReport | None) -> Notices:
+def without_leader(state: RolloutState) -> Notices:
+    """Return the advice for a group that gives no report."""
+    line = NO_LEADER_AFTER_MIGRATE if state.has_migrated else NO_LEADER
+    return {line: line}
+
+
+def reasons_to_wait(report: GroupReport) -> Notices:
     """Return a line for each problem that can keep a group from taking commands."""
-    if report is None:
-        return {NO_LEADER: NO_LEADER}
     return {
         _key(problem, with_remedy=True): _line(problem.text, members)
         for problem, members in report.problems.items()
@@ -83,12 +94,41 @@ def reasons_to_wait(report: GroupReport | None) -> Notices:
 
 def warnings_before(report: GroupReport | None) -> list[str]:
     """Return the warnings about a group to which a program is about to be deployed."""
-    if not _has_differences(report):
-        return []
-    return [
-        "warning: the states of the members differ, and a deployment does not repair them. "
-        "Afterwards, rebuild the members that differ; `raftyard diff` shows them"
-    ]
+    warnings = []
+    if _has_differences(report):
+        warnings.append(
+            "warning: the states of the members differ, and a deployment does not repair them. "
+            "Afterwards, rebuild the members that differ; `raftyard diff` shows them"
+        )
+    if report and (down := ", ".join(sorted(Voters(report).down()))):
+        warnings.append(
+            f"warning: the voters {down} do not answer. Unless they start with this program, the "
+            "deploy command must continue with the other members, and commands may wait for each "
+            "restart"
+        )
+    return warnings
+
+
+def upgrade_warning(report: GroupReport) -> str:
+    """Return the warning for a program that is installed with a later Raftyard, or ""."""
+    if not report.active_release or parse_release(report.active_release) >= NEWEST_RELEASE:
+        return ""
+    return (
+        f"warning: this deployment also upgrades Raftyard {report.active_release} to "
+        f"{release_name(NEWEST_RELEASE)}, which cannot be undone once all members have it. For a "
+        f"rollback, install the former program with Raftyard {__version__}"
+    )
+
+
+def downgrade_refusal(report: GroupReport) -> str:
+    """Return why no member can start with the Raftyard of this installation, or ""."""
+    if parse_release(report.active_release) <= NEWEST_RELEASE:
+        return ""
+    return (
+        f"the group has activated Raftyard {report.active_release}, so no member starts with "
+        f"Raftyard {__version__}. Install this program with Raftyard {report.active_release}, and "
+        "deploy that installation"
+    )
 
 
 def closing_notices(goal: Goal, report: GroupReport) -> Notices:

@@ -26,9 +26,16 @@ from consensus.cli.deploy.decision import (
     Voters,
     decide,
     decide_by_time,
+    has_migrated,
     have_all_failed,
 )
-from consensus.cli.deploy.notices import Notices, closing_notices, notices, reasons_to_wait
+from consensus.cli.deploy.notices import (
+    Notices,
+    closing_notices,
+    notices,
+    reasons_to_wait,
+    without_leader,
+)
 from consensus.cli.deploy.progress import erase_progress, shown_step
 from consensus.errors import ReadFailed, SwitchRefused
 from consensus.group.program.switch.messages import program
@@ -59,10 +66,13 @@ class DeploymentFailed(Exception):
 
 def leaders_report(client: SyncClient) -> GroupReport | None:
     """Return the group's report, unless no member answers that is in contact with a leader."""
+    report = _any_report(client)
+    return report if report and report.from_leader else None
+
+
+def _any_report(client: SyncClient) -> GroupReport | None:
     with contextlib.suppress(ReadFailed):
-        report = client.report()
-        if report.from_leader:
-            return report
+        return client.report()
     return None
 
 
@@ -140,6 +150,7 @@ class Rollout:
         self._trials_failed_at_s = math.inf
         self._stop_cause = ""
         self._had_majority = False
+        self._has_migrated = False
         self._printed: set[Hashable] = set()
 
     def run(self, index: int) -> None:
@@ -169,8 +180,11 @@ class Rollout:
             self._command.wait(POLL_S)
 
     def _report(self) -> GroupReport | None:
-        report = leaders_report(self._client)
-        return report if report and report.switch_index >= self._index else None
+        report = _any_report(self._client)
+        if report is None or report.switch_index < self._index:
+            return None
+        self._has_migrated |= has_migrated(self._goal, report)
+        return report if report.from_leader else None
 
     def _state(self) -> RolloutState:
         now_s = time.monotonic()
@@ -184,6 +198,7 @@ class Rollout:
             unanswered_s=now_s - self._answered_at_s,
             trials_failed_s=max(0.0, now_s - self._trials_failed_at_s),
             had_majority=self._had_majority,
+            has_migrated=self._has_migrated,
         )
 
     def _step(self) -> bool:
@@ -199,7 +214,7 @@ class Rollout:
             self._abort(decision.text)
             decision = decide_by_time(self._goal, report, state)
         if decision.explains:
-            self._print_once(reasons_to_wait(report))
+            self._print_once(reasons_to_wait(report) if report else without_leader(state))
         match decision.step:
             case NextStep.STOP_COMMAND:
                 self._stop_cause = decision.text
@@ -234,7 +249,7 @@ class Rollout:
         began_s = time.monotonic()
         while time.monotonic() - began_s < START_GRACE_S:
             report = self._report()
-            if report and Voters(report, time.monotonic() - began_s).take_commands(label):
+            if report and Voters(report, time.monotonic() - began_s).leader_takes_commands(label):
                 text = f"{cause}. The group continues with {program(label)}: deploy that program"
                 return DeploymentFailed(Exit.ABORTED, text)
             time.sleep(POLL_S)

@@ -11,19 +11,24 @@ from consensus.cli.deploy.decision import (
     NextStep,
     RolloutState,
     decide,
+    has_migrated,
 )
 from consensus.cli.deploy.notices import (
     NO_LEADER,
+    NO_LEADER_AFTER_MIGRATE,
     REBUILD,
     REMINDER_S,
     SEE_STATUS,
     closing_notices,
+    downgrade_refusal,
     notices,
     reasons_to_wait,
+    upgrade_warning,
     warnings_before,
 )
 from consensus.problems import Code, Problem, advised
 from consensus.report import GroupReport, MemberDetails, MemberView
+from consensus.runtime.releases import NEWEST_RELEASE, release_name
 
 RUNNING = RolloutState(rollout_s=20)
 ENDED = RolloutState(rollout_s=20, since_command_s=5, waited_s=5)
@@ -234,3 +239,31 @@ def test_a_missing_leader_is_explained_unless_the_group_was_down():
     reminder = "the deploy command has run for 20 s, and no leader answers"
     assert lines(None, state) == [NO_LEADER, reminder]
     assert lines(None, state, GOAL._replace(before=None)) == [reminder]
+
+
+def test_no_rollback_is_advised_after_migrate():
+    assert has_migrated(GOAL, group("v2", "v2", "v1", **DONE))
+    assert not has_migrated(GOAL, group("v2", "v2", "v1"))
+    assert not has_migrated(GOAL._replace(label="v1"), GOAL.before)
+    state = RUNNING._replace(unanswered_s=QUIET_S, has_migrated=True)
+    assert lines(None, state)[0] == NO_LEADER_AFTER_MIGRATE
+
+
+def test_a_voter_that_cannot_start_is_announced_and_prevents_no_abort():
+    goal = GOAL._replace(before=group("v1", None, "v1", next_label=None))
+    (warning,) = warnings_before(goal.before)
+    assert "b do not answer" in warning
+    assert decide(goal, group("v2", None, "v1"), FAILED).step is NextStep.ABORT
+    for members in ("v2", "v2", "v1"), ("v2", None, "v2"):
+        assert decide(goal, group(*members), FAILED).step is NextStep.WAIT
+    assert decide(GOAL, group("v2", None, "v1"), FAILED).step is NextStep.WAIT
+
+
+@pytest.mark.parametrize(
+    ("active", "warns", "refuses"),
+    [("", 0, 0), ("0.5", 1, 0), (release_name(NEWEST_RELEASE), 0, 0), ("99.0", 0, 1)],
+)
+def test_the_releases_of_the_library_are_compared(active, warns, refuses):
+    report = group("v1", "v1", "v1", active_release=active)
+    assert ("install the former program with Raftyard" in upgrade_warning(report)) == warns
+    assert ("Install this program with Raftyard 99.0" in downgrade_refusal(report)) == refuses

@@ -1,0 +1,70 @@
+"""Drills for deployments that have gone wrong."""
+
+import contextlib
+
+import pytest
+from structlog.testing import capture_logs
+
+from consensus import ConsensusError, with_options
+from tests.drills.shop import WAIT_S, adding, with_arguments
+from tests.drills.shop import drill as drill
+from tests.waiting import wait_until_sync
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+
+STRICT = with_arguments("halt_on_error=True")
+
+
+def audit(attribute):
+    return adding(f"@command\n    def audit(self): return len(self.{attribute})")
+
+
+def halt(drill):
+    """Call the wrong command until it has halted a majority."""
+
+    def have_halted():
+        running = [name for name, it in drill.group.replicas.items() if not it.status().halted]
+        for name in running:
+            with contextlib.suppress(ConsensusError):
+                with_options(drill.shop(name), timeout_s=2, idempotency_key="audit").audit()
+        return 2 * len(running) < len(drill.group.names)
+
+    wait_until_sync(have_halted, WAIT_S)
+
+
+@pytest.mark.drill("label-differs", "member-halted")
+def test_a_halting_release_is_fixed_after_an_attempt_to_roll_back(drill):
+    former = drill.release(STRICT, audit("items"))
+    drill.found(former)
+    drill.deploy(drill.release(STRICT, audit("itmes")))
+    halt(drill)
+    drill.restart("abc", former, wait=False)
+    drill.advice("label-differs", f"with the program {drill.label!r}")
+    report = drill.group.replicas["a"].report
+    wait_until_sync(lambda: report().needed_label == drill.label, WAIT_S)
+
+    new_label = drill.release(STRICT, audit("orders"))
+    refusal = drill.invoke("switch", "--machine", f"{new_label.__name__}:Shop", "--force")
+    assert (refusal.exit_code, repr(drill.label) in refusal.output) == (1, True), refusal.output
+    drill.switch(drill.under_label(STRICT, audit("orders")))
+    drill.ends_well()
+
+
+@pytest.mark.drill("member-halted", "replayed-with-new-code")
+def test_a_fix_needs_one_deployment_also_if_the_last_run_has_not_reached_the_command(drill):
+    drill.found(drill.release(STRICT, audit("itmes")), size=1)
+    halt(drill)
+    drill.advice("member-halted", f'label="{drill.label}"')
+    index = drill.group.replicas["a"].status().applied_index
+    drill.group.stop()
+    drill.group.start(pause_at=index, wait=False)
+    drill.advice("paused-on-request")
+    applying = drill.group.replicas["a"].directory / "applying.json"
+    drill.group.stop(crash=True)
+    applying.unlink()  # it is not synced
+    with capture_logs() as logs:
+        drill.group.start(machines=(drill.under_label(STRICT, audit("orders")).Shop,), pause_at=0)
+    drill.ends_well()
+    assert "expected of a fix" in str(logs)
+    drill.switch(drill.release(STRICT, audit("items")))
+    drill.ends_well()
