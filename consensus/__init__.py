@@ -1,6 +1,6 @@
 """Replicated state machines.
 
-Write a ``MethodMachine`` and run it in a ``Replica``; see ``examples/four_machines.py``. ``Node``,
+Write a ``MethodMachine`` and run it in a ``Replica``; see ``examples/product``. ``Node``,
 ``StateMachine`` and ``Engine`` are the layer below.
 """
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 
 class ConsensusError(Exception):
-    """Base class of this package's exceptions."""
+    """Base class of this package's exceptions, except ``Refused``."""
 
 
 class ProposalDropped(ConsensusError):
@@ -135,7 +135,7 @@ class CommandTooLarge(ConsensusError, ValueError):
 class Refused(Exception):
     """Raise it in a command to refuse the command. The caller gets it; the members continue.
 
-    Raise it before any change of the state.
+    Raise it before any change of the state. It is not a ``ConsensusError``.
     """
 
 

@@ -31,6 +31,7 @@ from consensus.types import (
     PromoteMember,
     RemoveMember,
     UpdateMember,
+    as_problems,
 )
 
 if TYPE_CHECKING:
@@ -77,13 +78,13 @@ class Health:
 
     live: bool
     ready: bool
-    problems: tuple[str, ...] = ()
+    problems: tuple[Problem, ...] = attrs.field(default=(), converter=as_problems)
     serving: bool = attrs.Factory(lambda self: self.ready, takes_self=True)
 
     @property
     def healthy(self) -> bool:
         """Whether the member is ready and has no problems other than warnings."""
-        return self.ready and all(Problem.of(each).is_warning for each in self.problems)
+        return self.ready and all(each.is_warning for each in self.problems)
 
     def __bool__(self) -> bool:
         return self.healthy

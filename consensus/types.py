@@ -7,10 +7,12 @@ each command or log entry are named tuples, which are created four times as fast
 from __future__ import annotations
 
 import enum
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple, Protocol
 
 import attrs
+
+from consensus.problems import Problem
 
 NodeId = str
 """Identifies a member. It is unique in its group and never used again for another member."""
@@ -268,6 +270,7 @@ class EngineStatus:
         feature_level: lowest level that any member has declared (see ``Node.propose``). Members
             that have not been connected yet count as the oldest release that may run in the group.
         details: further values of this engine.
+        log_term: term of the last entry in this member's log; 0 if the engine does not tell it.
     """
 
     node_id: NodeId
@@ -280,6 +283,7 @@ class EngineStatus:
     has_quorum: bool
     feature_level: int = 0
     details: Mapping[str, Any] = attrs.field(factory=dict)
+    log_term: int = 0
 
 
 @attrs.frozen(slots=True)
@@ -293,6 +297,11 @@ class MachineVersion:
 
     active: int
     declared: int
+
+
+def as_problems(texts: Iterable[str]) -> tuple[Problem, ...]:
+    """Convert plain texts, such as those of a machine, so that each problem has a code."""
+    return tuple(map(Problem.of, texts))
 
 
 @attrs.frozen(slots=True)
@@ -318,6 +327,6 @@ class NodeStatus:
     pending_proposals: int
     halted: str = ""
     removed: bool = False
-    problems: tuple[str, ...] = ()
+    problems: tuple[Problem, ...] = attrs.field(default=(), converter=as_problems)
     paused_index: int = 0
     versions: Mapping[str, MachineVersion] = attrs.field(factory=dict, hash=False)

@@ -33,6 +33,7 @@ BLOCK_BYTES: Final = 512 * 1024
 INTERVAL_S: Final = 3600.0
 KEEP: Final = 24
 
+POLL_S: Final = 0.1
 RETRY_S: Final = 1.0
 RETRY_S_MAX: Final = 300.0
 """The pause after a failure, which doubles with each further one. It is at most the interval."""
@@ -118,16 +119,24 @@ class BackupSchedule:
             found.append(Problem(Code.BACKUP_OVERDUE, text))
         return found
 
-    async def run(self, node: Node, wait_ready: Callable[[float], Awaitable[None]]) -> None:
+    async def run(
+        self,
+        node: Node,
+        wait_ready: Callable[[float], Awaitable[None]],
+        is_catching_up: Callable[[], bool] = lambda: False,
+    ) -> None:
         """Save backups of a started node until the task is cancelled. No failure ends it.
 
         Args:
             wait_ready: returns when the node has applied all acknowledged commands.
+            is_catching_up: whether it joins or is rebuilt. A backup waits for the end of that.
         """
         series = self._series or await self._open(node)
         retry_s, pause_s = -math.inf, RETRY_S
         while True:
             await asyncio.sleep(max(self._due_s, retry_s) - time.monotonic())
+            while is_catching_up():  # noqa: ASYNC110
+                await asyncio.sleep(POLL_S)
             try:
                 await wait_ready(node.engine.scaled_timeout_s(READ_TIMEOUT_S))
                 await self._save(node, series)

@@ -73,6 +73,7 @@ class Replica(ThreadedMember):
     ``create`` and ``open`` keep the name and the addresses in the data directory instead.
 
     Its own blocking methods can be awaited in the same way: ``await replica.backup.aio(path)``.
+    The exceptions are ``start`` and ``stop``, which ``async with`` awaits, and the class methods.
 
     Args:
         name: this member's address, "host:port"; or its name if ``members`` is a dictionary.
