@@ -81,6 +81,11 @@ class Route(abc.ABC):
     attempt_error: type[Exception] = Exception
     """The exceptions that are the outcome of an attempt. Others come from the caller's thread."""
 
+    @property
+    def awaits_switch(self) -> bool:
+        """Whether it is known that no command runs before a switch of the program has ended."""
+        return False
+
     @abc.abstractmethod
     async def choose(self, timeout_s: float) -> Link:
         """Return a link; raise ``ProposalDropped`` if no member can be reached."""

@@ -396,9 +396,10 @@ class Runner:
                     self._node_tasks.start("trials", trials.run)
                 self._node_tasks.start("report", self.reporter.run)
                 if (backups := self.backups) is not None:
-                    self._node_tasks.start(
-                        "backups", partial(backups.run, node, self.wait_for_state)
+                    save = partial(
+                        backups.run, node, self.wait_for_state, lambda: self.is_catching_up
                     )
+                    self._node_tasks.start("backups", save)
                 group = node.group
                 watch = PendingCallWatch(
                     group.router, group.machine.schedule, group.machine, group.monitor

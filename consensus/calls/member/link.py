@@ -82,6 +82,10 @@ class NodeLink(Link):
             while self._reads:
                 self._reads.pop().reschedule(0)
 
+    @property
+    def awaits_switch(self) -> bool:
+        return not self.node.group.gate.is_settled
+
     def member_queries(self, portal: Portal, read: Read) -> MemberQueries:
         return MemberQueries(self, portal, read)
 

@@ -266,6 +266,7 @@ class RunningMember:
             has_quorum=core.leader is not None,
             feature_level=self.peers.feature_level,
             details={"leader_priority": priority} if priority else {},
+            log_term=core.log.last_term,
         )
 
     def stats(self) -> EngineStats:

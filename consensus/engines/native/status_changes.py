@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 
 from consensus.engines.native.driver import Driver
+from consensus.engines.native.membership.change_log import ChangeLog
 from consensus.engines.native.reads import LeaderRequests
 from consensus.runtime.logs import get_logger
 from consensus.types import Role
@@ -20,6 +21,7 @@ class StatusChanges:
         self._leader_requests = leader_requests
         self._repairing = driver.core.repairing
         self._wants_state = driver.core.wants_state
+        self._change_log = ChangeLog(driver.core)
         self._published: tuple[object, ...] = ()
         self.changed = asyncio.Event()
         """Set at the next change, and then replaced."""
@@ -33,6 +35,7 @@ class StatusChanges:
         if self._wants_state and not core.wants_state and self._driver.has_state:
             log.info("this member no longer waits for the state of the leader")
         self._wants_state = core.wants_state
+        self._change_log.follow(core)
         now = (core.role, core.term, core.leader, core.configuration, core.transfer_target)
         if now != self._published:
             if core.role is Role.LEADER and self._published[:1] != (Role.LEADER,):

@@ -61,6 +61,8 @@ def describe(status: NodeStatus, notes: Sequence[str] = ()) -> dict[str, Any]:
         "leader": engine.leader,
         "has_quorum": engine.has_quorum,
         "commit_index": engine.commit_index,
+        "log_term": engine.log_term,
+        "log_index": engine.log_index,
         "applied_index": status.applied_index,
         "pending_proposals": status.pending_proposals,
         "halted": status.halted,
@@ -170,6 +172,7 @@ class ClientApplication(MonitoringApplication):
         """Return this member's status.
 
         Response: ``name``, ``role``, ``term``, ``leader``, ``has_quorum``, ``commit_index``,
+        ``log_term`` and ``log_index`` (of the end of its log),
         ``applied_index``, ``pending_proposals``, ``halted``, ``versions``, ``paused_index``,
         ``problems`` (texts), ``problem_details`` (with codes), ``members``, ``engine``, ``notes``,
         ``election_timeout_s``, ``time_ms``, ``clock_deviation_s``, ``group_id``; with a leader also

@@ -126,7 +126,9 @@ class CallRoutes:
             in_header = in_header[1:-1]
         key: str | None = request.get("idempotency_key")
         if key is None:
-            key = in_header if in_header and has_keys else None
+            key = in_header if "idempotency-key" in request.headers and has_keys else None
+            if key == "":
+                raise wire.BadRequest("the header Idempotency-Key is empty: send a key, or omit it")
         elif not (isinstance(key, str) and key and has_keys):
             raise wire.BadRequest("'idempotency_key' must be a text, and needs a MethodMachine")
         if in_header and in_header != key:

@@ -103,6 +103,12 @@ def test_the_header_is_an_idempotency_key(http):
     assert "warnings" not in first and "Idempotency-Key" in both["warnings"][0]
 
 
+@pytest.mark.parametrize("header", ["", '""'])
+def test_an_empty_key_in_the_header_is_refused(http, header):
+    assert http.post("/propose", json=BOOK, headers={"Idempotency-Key": header}).status_code == 400
+    assert http.post("/propose", json=BOOK).json()["result"] == 1
+
+
 def test_keys_in_latin_1_stay_different(http):
     keys = [key.encode("latin-1") for key in ("caf\xe9", "caf\xe8", "caf\xc3\xa9", "caf\xe9")]
     answers = [http.post("/propose", json=BOOK, headers={b"Idempotency-Key": key}) for key in keys]

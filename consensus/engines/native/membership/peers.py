@@ -177,6 +177,8 @@ class Peers:
             wanted.update((peer.id, peer.address) for peer in configuration.peers)
         wanted = {node: self._redirected.get(node, address) for node, address in wanted.items()}
         wanted.pop(core.node_id, None)
+        own_address = self._config.transport.address  # a former member may have had it
+        wanted = {node: address for node, address in wanted.items() if address != own_address}
         for node in core.configuration.removed:
             if self.was_removed(node):
                 wanted.pop(node, None)
