@@ -11,14 +11,13 @@ from collections.abc import AsyncIterator, Callable, Iterator
 from functools import partial
 from typing import Any, Final, Literal, Self
 
-from consensus.errors import ConsensusError, InvalidCommand, Refused
+from consensus.errors import ConsensusError, InvalidCommand, OutcomeUnknown, Refused
 from consensus.runtime.concurrency.threads import Flag
 from consensus.runtime.logs import get_logger
 from statemachines.checks import DELAY_MS_MAX, TTL_MS_MAX
 from statemachines.queue import Queue
 from statemachines.recipes.fallback import call_newest, is_checked
 from statemachines.recipes.leases import (
-    RETRY_S,
     TTL_S,
     UNAVAILABLE,
     Lease,
@@ -32,6 +31,7 @@ from statemachines.recipes.leases import (
     portal_of,
     until,
 )
+from statemachines.recipes.outages import Outage, awaits_rollout, retry_s, wait_briefly
 
 log = get_logger(__name__)
 
@@ -93,11 +93,13 @@ class Job(Lease):
         deliveries: how often it was claimed, including this time.
     """
 
-    def __init__(self, queue: Queue, ttl_s: float) -> None:
+    def __init__(self, queue: Queue, ttl_s: float, closed: Flag | None = None) -> None:
         super().__init__("the claim of a job", ttl_s)
         self.item: Any = None
         self.id = self.deliveries = 0
         self._queue = queue
+        self._closed = Flag() if closed is None else closed
+        """Set by ``Consumer.close``."""
         self._portal = portal_of(queue)
         self._worker: dict[str, str] = {}
         """The argument that names the worker, if the group accepts it."""
@@ -156,8 +158,10 @@ class Job(Lease):
     async def _claim(self, queue: Queue, deliveries_max: int) -> bool:
         """Claim an item. After a cancellation the claim continues, and ``_send`` returns it."""
         self._claiming = self._portal.spawn(self._request_claim(queue, deliveries_max))
-        await asyncio.wait([self._claiming])
-        return self._claiming.result()
+        if await wait_briefly(queue, self._claiming, self._closed):
+            return self._claiming.result()
+        self._start_settling()
+        return False
 
     async def _request_claim(self, queue: Queue, deliveries_max: int) -> bool:
         ttl_ms, worker = math.ceil(self._ttl_s * 1000), new_owner()
@@ -187,8 +191,12 @@ class Job(Lease):
                 "jobs are finished elsewhere",
                 id=self.id,
             )
-        error = await asyncio.shield(self._start_settling(decision, delay_s))
-        if error and decision != "release":
+        settling = self._start_settling(decision, delay_s)
+        if decision == "release":
+            await wait_briefly(self._queue, settling)
+        elif not await wait_briefly(self._queue, settling, self._closed):
+            raise OutcomeUnknown("the consumer is closed, and its group has not answered yet")
+        elif error := settling.result():
             raise error
 
     def _start_settling(
@@ -273,6 +281,7 @@ class Consumer:
         self._deliveries_max = deliveries_max
         self._unacked_max = unacked_max
         self._closed = Flag()
+        self._outage = Outage()
 
     def close(self) -> None:
         """End the loop after the current job. Any thread and any signal handler may call it."""
@@ -308,7 +317,7 @@ class Consumer:
 
     @contextlib.contextmanager
     def _next_job(self) -> Iterator[Job]:
-        job = Job(self._queue, self._ttl_s)
+        job = Job(self._queue, self._ttl_s, self._closed)
         try:
             yield job
         except BaseException:
@@ -330,10 +339,13 @@ class Consumer:
                     unacked.add(job)
                     return True
             except UNAVAILABLE as error:
-                if self._idle_s is not None:
+                if self._idle_s is not None and not awaits_rollout(error):
                     raise
-                log.warning("a consumer waits for its group", reason=str(error))
-                await asyncio.sleep(RETRY_S)
+                if self._outage.begins():
+                    log.warning("a consumer waits for its group", reason=str(error))
+                await self._closed.wait_async(retry_s(error))
+                if ends_s is not None and asyncio.get_running_loop().time() >= ends_s:
+                    raise
         return False
 
 

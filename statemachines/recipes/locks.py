@@ -14,11 +14,12 @@ from typing import Any, Final
 
 from consensus.calls.proxies import channel_of, with_options
 from consensus.errors import ConsensusError, InvalidCommand, Refused, Stopped
+from consensus.runtime.concurrency.threads import Flag
+from consensus.runtime.logs import get_logger
 from consensus.types import Consistency
 from statemachines.lock import Locks
 from statemachines.recipes.fallback import call_newest, is_checked
 from statemachines.recipes.leases import (
-    RETRY_S,
     TTL_S,
     UNAVAILABLE,
     Lease,
@@ -31,7 +32,10 @@ from statemachines.recipes.leases import (
     portal_of,
     until,
 )
+from statemachines.recipes.outages import Outage, awaits_rollout, retry_s, wait_briefly
 from statemachines.semaphore import Semaphores
+
+log = get_logger(__name__)
 
 PLACE_S: Final = 120.0
 """Seconds that a place in the queue of a lock lasts; a waiting process renews it after half."""
@@ -57,6 +61,9 @@ def hold(
 
         with hold(locks, "report") as lock:
             storage.write(report, fence=lock.token)
+
+    The end of the block waits at most three seconds for the release, which then continues in the
+    background.
 
     For a distant group, raise ``ttl_s`` and the proxy's timeout. The rules for ``timeout_s`` also
     apply to ``idle_s`` of ``consume``.
@@ -171,6 +178,7 @@ class Request(abc.ABC):
         self._ttl_ms = math.ceil(ttl_s * 1000)
         self._answer_s = answer_s(proxy, ttl_s)
         self._answered = False
+        self._outage = Outage()
         self._is_current = False
         """Whether the group has accepted the arguments that a subclass may lack."""
         self._may_overtake = False
@@ -210,6 +218,10 @@ class Request(abc.ABC):
                 return await call(self._name, self.lease.token, self._owner, *args)
         return None
 
+    async def wait_briefly(self, call: asyncio.Task[Any], stop: Flag | None = None) -> bool:
+        """See ``outages.wait_briefly``."""
+        return await wait_briefly(self._proxy, call, stop)
+
     async def _leave(self) -> None:
         self._closing.set()
         await self._ended.wait()
@@ -221,9 +233,8 @@ class Request(abc.ABC):
         try:
             if turn is not own_turn and await self._try(0):
                 return True
-        except UNAVAILABLE:
-            if not self._answered:
-                raise
+        except UNAVAILABLE as error:
+            await self._pause_after(error)
         async with asyncio.timeout(None if ends_s == math.inf else ends_s - time.monotonic()):
             await turn.acquire()
         try:
@@ -246,16 +257,22 @@ class Request(abc.ABC):
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(min(ends_s - time.monotonic(), PLACE_S / 2)):
                         await self._wait_for_turn()
-            except UNAVAILABLE:
-                if not self._answered:
-                    raise
-                await asyncio.sleep(RETRY_S)
+            except UNAVAILABLE as error:
+                await self._pause_after(error)
             if time.monotonic() >= ends_s:
                 return False
 
+    async def _pause_after(self, error: ConsensusError) -> None:
+        """Wait before the next attempt; raise ``error`` if the group may not exist."""
+        if not (self._answered or awaits_rollout(error)):
+            raise error
+        if awaits_rollout(error) and self._outage.begins():
+            log.warning("a lock waits for the switch", lock=self.what, reason=str(error))
+        await asyncio.sleep(retry_s(error))
+
     async def release(self) -> None:
-        """Give up the grant, or the wait for it. Cancelling the caller does not interrupt that."""
-        await asyncio.shield(self._start_release())
+        """Give up the grant, or the wait for it. That continues if the caller stops waiting."""
+        await self.wait_briefly(self._start_release())
 
     def release_soon(self) -> None:
         """Begin ``release`` from any thread."""

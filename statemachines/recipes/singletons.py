@@ -10,14 +10,13 @@ import threading
 from collections.abc import Callable, Iterator
 from typing import Any, Final, Self
 
-from consensus.errors import ConsensusError, PermissionDenied, Refused
+from consensus.errors import ConsensusError, Halted, PermissionDenied, Refused, Removed
 from consensus.runtime.annotations import signature_of
 from consensus.runtime.concurrency.threads import Flag
 from consensus.runtime.logs import get_logger
 from statemachines.checks import DELAY_MS_MAX, check_text
 from statemachines.lock import Locks
 from statemachines.recipes.leases import (
-    RETRY_S,
     TTL_S,
     UNAVAILABLE,
     Lease,
@@ -26,6 +25,7 @@ from statemachines.recipes.leases import (
     until,
 )
 from statemachines.recipes.locks import Request, new_request
+from statemachines.recipes.outages import Outage, retry_s
 
 log = get_logger(__name__)
 
@@ -51,7 +51,8 @@ def singleton(
     The process that holds the lock calls ``function(lease)`` in a thread; a coroutine function runs
     as a task of an ``async with`` block. When the lock is lost or the block ends, ``lease.lost``
     becomes true and a coroutine is cancelled. An exception, also ``SystemExit``, is logged and
-    passes the lock on.
+    passes the lock on. On a member that was removed from its group, the singleton logs that once
+    and stops.
 
     Args:
         locks: a proxy.
@@ -97,6 +98,7 @@ class Singleton:
         self._task: asyncio.Task[None] | None = None
         self._ended = Flag()
         self._denied: PermissionDenied | None = None
+        self._outage = Outage()
 
     def __enter__(self) -> Self:
         if inspect.iscoroutinefunction(self._function):
@@ -151,19 +153,22 @@ class Singleton:
             lease = await until(self._stopping.wait_async(), request.acquire())
         except PermissionDenied as error:  # no further attempt can succeed
             self._denied = error
-            self._stopping.set()
-            log.error("a singleton cannot run", lock=request.what, reason=str(error))
+            self._give_up(request, error)
             return None
         if lease is not None and self._interval_s is not None:
             await until(lease.wait_lost_async(), _wait_for_next_run(request, self._interval_s))
         return lease
 
+    def _give_up(self, request: Request, error: ConsensusError) -> None:
+        self._stopping.set()
+        log.error("a singleton cannot run", lock=request.what, reason=str(error))
+
     async def _finish_run(self, request: Request) -> None:
         """Record the return of the function, and wait for the next run."""
         if self._interval_s is not None:
-            with contextlib.suppress(TimeoutError, Refused, *UNAVAILABLE):
-                async with asyncio.timeout(max(request.lease._left_s(), 0)):
-                    await request.call_as_holder("finish_run")
+            recording = request.portal.spawn(_record_run(request))
+            if await request.wait_briefly(recording, self._stopping):
+                recording.result()
         await request.lease.wait_lost_async(self._interval_s)
 
     async def _call_async(self, lease: Lease) -> bool:
@@ -219,7 +224,11 @@ class Singleton:
         try:
             yield
         except ConsensusError as error:
-            if not (self._stopping or request.portal.closed):
+            if self._stopping or request.portal.closed:
+                return
+            if isinstance(error, Removed):
+                self._give_up(request, error)
+            elif not isinstance(error, (Halted, *UNAVAILABLE)) or self._outage.begins():
                 log.warning("a singleton was interrupted", lock=request.what, reason=str(error))
         except BaseException as error:
             endings = asyncio.CancelledError, KeyboardInterrupt, GeneratorExit
@@ -228,12 +237,18 @@ class Singleton:
             log.error("a singleton failed", lock=request.what, exc_info=error)
 
 
+async def _record_run(request: Request) -> None:
+    with contextlib.suppress(TimeoutError, Refused, *UNAVAILABLE):
+        async with asyncio.timeout(max(request.lease._left_s(), 0)):
+            await request.call_as_holder("finish_run")
+
+
 async def _wait_for_next_run(request: Request, interval_s: float) -> None:
     while True:
         try:
             found = await request.call_as_holder("next_run", math.ceil(interval_s * 1000))
-        except UNAVAILABLE:
-            await asyncio.sleep(RETRY_S)
+        except UNAVAILABLE as error:
+            await asyncio.sleep(retry_s(error))
         else:
             await asyncio.sleep(found["wait_ms"] / 1000 if found else 0)
             return

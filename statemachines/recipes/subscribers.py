@@ -8,6 +8,7 @@ import json
 import math
 import shlex
 import sys
+import time
 from collections import deque
 from collections.abc import AsyncIterator, Iterator
 from typing import Any, Final, Generic, Literal, NamedTuple, TypeVar, overload
@@ -38,6 +39,7 @@ from statemachines.recipes.leases import (
     portal_of,
     until,
 )
+from statemachines.recipes.outages import Outage, awaits_rollout, wait_briefly
 
 log = get_logger(__name__)
 
@@ -241,24 +243,32 @@ class _Reader:
         self._position = self._stored_position = 0
         """Of the last event that was delivered or skipped, and of the last one in the group."""
         self._releasing: asyncio.Task[None] | None = None
+        self._outage = Outage()
 
     async def next(self) -> Delivery[Any] | None:
         """Store the position of the last delivery; return the next one, or None at the end."""
-        await self._store_position()
+        proxy, idle_s = self._settings.proxy, self._settings.idle_s
+        storing = self.portal.spawn(self._store_position())
+        if await wait_briefly(proxy, storing, self._closed):
+            storing.result()
+        ends_s = math.inf if idle_s is None else time.monotonic() + idle_s
         while not self._closed:
             try:
                 return await until(self._closed.wait_async(), self._receive())
             except UNAVAILABLE as error:
-                if self._settings.idle_s is not None:
+                if idle_s is not None and not awaits_rollout(error):
                     raise
-                log.warning("a consumer waits for its group", reason=str(error))
+                if self._outage.begins():
+                    log.warning("a consumer waits for its group", reason=str(error))
                 await self._closed.wait_async(RETRY_S)
+                if time.monotonic() >= ends_s:
+                    raise
         return None
 
     async def release(self) -> None:
         """Let another process continue at once."""
         if releasing := self._start_release():
-            await asyncio.shield(releasing)
+            await wait_briefly(self._settings.proxy, releasing)
 
     def release_soon(self) -> None:
         """Begin ``release`` from any thread."""

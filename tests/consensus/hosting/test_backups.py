@@ -1,5 +1,6 @@
 """Members save backups at an interval, and delete only their own."""
 
+import asyncio
 import bz2
 import errno
 import gzip
@@ -19,6 +20,7 @@ from consensus.backup.file import open_backup
 from consensus.backup.saving import save_backup
 from consensus.errors import ConfigError, DataDamaged, ReadFailed, StorageError
 from consensus.hosting import backups
+from consensus.hosting.start import joining
 from consensus.problems import Code, Problem
 from consensus.testing.clock import HostClocks
 from tests.consensus.hosting.hosts import addresses, raftyard
@@ -336,3 +338,18 @@ def test_the_flags_of_serve_and_a_backup_to_a_pipe(tmp_path, saved):
         assert b"Broken pipe" in line and unread.returncode == 1
     refused = raftyard("serve", "statemachines:Counter", flags[0], "--backup-interval=hourly")
     assert "is not a time such as" in refused.stderr
+
+
+def test_a_member_that_joins_slowly_has_no_failed_backup(hosts, saved, monkeypatch):
+    async def join_late(*arguments):
+        monkeypatch.setattr(backups, "READ_TIMEOUT_S", 0)  # an attempt would fail at once
+        await asyncio.sleep(3 * backups.POLL_S)
+        monkeypatch.setattr(backups, "READ_TIMEOUT_S", WAIT_S)
+        await join(*arguments)
+
+    join, at = joining.join, addresses("ab")
+    monkeypatch.setattr(joining, "join", join_late)
+    hosts.start("a", {"a": at["a"]})
+    hosts.start("b", {"b": at["b"]}, join=at["a"], backup_directory=saved)
+    first_backup(hosts["b"])
+    assert status(hosts["b"]).failures == 0

@@ -197,7 +197,7 @@ def test_members_move_and_keep_their_new_addresses(product):
 
 
 @pytest.mark.slow
-def test_a_lost_host_is_replaced_and_a_lost_majority_is_recovered(product):
+def test_a_lost_host_is_replaced_and_a_lost_majority_is_recovered(product, caplog):
     product.install("abc")
     lost = product["a"].name
     product.stop("a")
@@ -209,6 +209,7 @@ def test_a_lost_host_is_replaced_and_a_lost_majority_is_recovered(product):
     product["a"].wait_ready(TIMEOUT_S)
     assert lost not in product.voters("a")
     assert len(product.voters("a")) == 3
+    assert f"{product['a'].name} has a wrong address" not in caplog.text
     product.stop()
     assert product.start("a", force_new_cluster=True).add("second") == 2
     product.stop()

@@ -1,0 +1,139 @@
+"""While commands cannot run, recipes stop quickly and log little.
+
+Grants and calls last an hour here, so a recipe that waits for either of them hangs.
+"""
+
+import threading
+
+import pytest
+
+from consensus import MethodMachine, Removed, command, context, with_options
+from statemachines import Locks, Queue, Semaphores, consume, hold, singleton, subscribe
+from statemachines.recipes import outages, singletons
+from tests.waiting import wait_until_sync
+
+HOUR_S = 3600
+PATIENCE_S = 60
+
+pytestmark = pytest.mark.timeout(120)
+
+
+class Bell(MethodMachine, label="one"):
+    @command
+    def ring(self) -> None:
+        context.emit("ring")
+
+
+MACHINES = Bell, Locks, Queue, Semaphores
+
+
+def proxies(group, member="a"):
+    return [with_options(each, timeout_s=HOUR_S) for each in group.callers[member]]
+
+
+def messages(caplog):
+    """Return what the recipes have logged."""
+    return [it.getMessage() for it in caplog.records if it.name.startswith("statemachines")]
+
+
+@pytest.fixture(params=["switch", "no majority"])
+def outage(request, replica_group, monkeypatch):
+    """Return a group, and a function after which its member "a" runs no commands."""
+    is_switch = request.param == "switch"
+    group = replica_group(*MACHINES, size=1 if is_switch else 2)
+    monkeypatch.setattr(outages, "ANSWER_S", HOUR_S if is_switch else 0.05)
+    member = group.replicas["a"]
+    yield group, lambda: member.begin_switch("two") if is_switch else group.stop("b", crash=True)
+    group.problems()
+    group.stop(crash=True)
+
+
+def test_holders_and_singletons_leave_without_their_release(outage, monkeypatch):
+    group, begin_outage = outage
+    _, locks, _, semaphores = proxies(group)
+    semaphores.configure("permits", 1)
+    running = threading.Event()
+
+    def work(lease):
+        running.set()
+        lease.wait_lost()
+
+    with (
+        hold(locks, "taken", ttl_s=HOUR_S),
+        singleton(locks, "taken", work, ttl_s=HOUR_S),
+        singleton(locks, "free", work, interval_s=1, ttl_s=HOUR_S),
+    ):
+        assert running.wait(PATIENCE_S)
+        with hold(semaphores, "permits", ttl_s=HOUR_S):
+            begin_outage()
+        monkeypatch.setattr(outages, "ANSWER_S", HOUR_S)  # the first recipe has used that time
+
+
+@pytest.mark.parametrize("end", ["close", "break"])
+@pytest.mark.parametrize("recipe", ["consume", "subscribe"])
+@pytest.mark.slow_variants
+def test_a_loop_ends_without_its_last_calls(outage, recipe, end):
+    group, begin_outage = outage
+    bell, _, jobs, _ = proxies(group)
+    bell.ring()
+    jobs.push("job")
+    loops = {
+        "consume": consume(jobs, ttl_s=HOUR_S),
+        "subscribe": subscribe(bell, name="ear", ttl_s=HOUR_S),
+    }
+    received = 0
+    for _ in loops[recipe]:
+        received += 1
+        begin_outage()
+        if end == "break":
+            break
+        loops[recipe].close()
+    assert received == 1
+
+
+def test_a_claim_that_waits_at_the_close_is_returned_after_the_outage(replica_group):
+    group = replica_group(*MACHINES, size=1)
+    member, (_, _, jobs, _) = group.replicas["a"], proxies(group)
+    jobs.push("job")
+    member.begin_switch("two")
+    consumer = consume(jobs, ttl_s=HOUR_S)
+    closing = threading.Thread(
+        target=lambda: (wait_until_sync(lambda: is_claiming(member), PATIENCE_S), consumer.close())
+    )
+    closing.start()
+    assert list(consumer) == []
+    closing.join()
+    member.abort_switch()
+    assert next(iter(consume(jobs))).item == "job"
+
+
+def is_claiming(member):
+    return bool(member._get_dispatcher()._running)
+
+
+@pytest.mark.slow
+def test_recipes_end_with_one_message_on_a_removed_member(replica_group, caplog, monkeypatch):
+    monkeypatch.setattr(singletons, "RESTART_S", 0)
+    group = replica_group(*MACHINES)
+    bell, locks, jobs, _ = proxies(group, "c")
+    ran = threading.Event()
+    with singleton(locks, "job", lambda _: (ran.set(), bell.ring()), interval_s=0.01) as running:
+        assert ran.wait(PATIENCE_S)
+        group.replicas["a"].remove_member("c")
+        assert running._ended.wait(PATIENCE_S)
+    for recipe in consume(jobs), subscribe(bell, name="ear"):
+        with pytest.raises(Removed):
+            list(recipe)
+    with pytest.raises(Removed), hold(locks, "other"):
+        pass
+    (message,) = messages(caplog)
+    assert "a singleton cannot run" in message and "removed" in message
+    group.problems()
+    group.forget("c")
+
+
+def test_an_outage_is_logged_once(monkeypatch):
+    outage = outages.Outage()
+    assert [outage.begins() for _ in range(3)] == [True, False, False]
+    monkeypatch.setattr(outages, "QUIET_S", -1)
+    assert outage.begins()
