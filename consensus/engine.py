@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import abc
 import enum
-from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final, Protocol
 
@@ -287,6 +287,29 @@ class Engine(abc.ABC):
             return is_at_least(__version__, release)
         known = {**(self.peer_releases() or {}), self.node_id: __version__}
         return all(is_at_least(known.get(each.id, ""), release) for each in self.status().members)
+
+    def _control_transfers(
+        self, may_send: Callable[[NodeId, bool], bool], commands_wait: Callable[[], bool]
+    ) -> None:
+        """Let the host decide about the snapshots that this member sends.
+
+        Args:
+            may_send: receives a member, and whether that member has requested the state.
+            commands_wait: returns whether a transfer need not leave time for commands.
+        """
+        return
+
+    def _received_bytes(self) -> int:
+        """Return how much this member has of the snapshot that it receives now."""
+        return 0
+
+    def _has_long_log(self) -> bool:
+        """Return whether the log is due for a compaction."""
+        return False
+
+    async def _compact_with_leaders_state(self) -> None:
+        """Like ``request_state``, and then remove the log up to that snapshot."""
+        raise Unsupported(f"{type(self).__name__} cannot take the state of another member")
 
     def _answering_members(self) -> set[NodeId]:
         """Return a leader and the members that answer it, also those that wait for a state."""

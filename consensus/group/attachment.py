@@ -109,6 +109,7 @@ class Attachment:
             group.schedule_service,
             group.version_service,
             group.handover,
+            group.drops,
             group.coordinator,
             group.switch_requests,
             group.rollout,

@@ -231,7 +231,8 @@ class DurableGroupMachine(GroupMachine):
     def restore_steps(self, chunks: Iterable[bytes], position: Position) -> Iterator[Step]:
         self._waiting = None
         self._replacements += 1
-        if position.index <= self._applied.index:  # a start would prefer the checkpoint
+        # A start would prefer the checkpoint to the snapshot, and a blocked member may write none.
+        if position.index <= self._applied.index or self._gate.progress.is_blocked:
             yield self._writing
             self._remove_checkpoint()
         yield from super().restore_steps(chunks, position)

@@ -10,8 +10,7 @@ from pathlib import Path
 
 from consensus.group.durable import CHECKPOINT_FILE, Checkpoint, read_checkpoint
 from consensus.group.machine import GroupMachine
-from consensus.group.program.switch.entries import SWITCH, read_section
-from consensus.machines.state.frames import read_sections
+from consensus.group.program.switch.entries import peek_section
 from consensus.statemachine import run_steps
 from consensus.storage.durable import sync_directory
 from consensus.storage.files import RealFileSystem
@@ -24,9 +23,8 @@ def former_checkpoint(directory: Path, own_label: str) -> Checkpoint | None:
     checkpoint = read_checkpoint(directory)
     if checkpoint is None:
         return None
-    first = next(read_sections(checkpoint.chunks))
-    label = read_section(first.chunks).label if first.name == SWITCH else ""
-    return None if label == own_label else checkpoint
+    state, _ = peek_section(checkpoint.chunks)
+    return None if state.label == own_label else checkpoint
 
 
 class FormerCheckpointMachine(GroupMachine):

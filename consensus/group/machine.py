@@ -18,7 +18,6 @@ from consensus.group.calls import headers
 from consensus.group.checks.capture import StateCapture
 from consensus.group.events.history import EventHistory
 from consensus.group.failures.votes import NO_EFFECT, UNKNOWN_EFFECT, effect_of
-from consensus.group.program.switch.gate import OtherProgram
 from consensus.group.runs import PLAIN_CODEC, Run, RunBuilder
 from consensus.group.service import Service
 from consensus.group.time.schedule import TIME
@@ -26,6 +25,7 @@ from consensus.machines.adapter import Adapter
 from consensus.machines.outcomes.errors import UncertainFailure
 from consensus.machines.outcomes.large import LARGE_BYTES, has_many_objects, thread_steps
 from consensus.machines.outcomes.results import load_result
+from consensus.machines.storage import ReplaceState
 from consensus.machines.timers.pending import CHANGE
 from consensus.runtime.releases import RELEASE_0_5
 from consensus.statemachine import (
@@ -369,23 +369,29 @@ class GroupMachine(StateMachine):
 
     def restore_steps(self, chunks: Iterable[bytes], position: Position) -> Iterator[Step]:
         self._begun_index = position.index
+        read = partial(self._read_steps, position)
+        replace = yield from self._group.handover.read_steps(chunks, position.index, read)
+        replace()
+
+    def _read_steps(self, position: Position, chunks: Iterable[bytes]) -> Steps[ReplaceState]:
+        """Read a snapshot, and return the function that replaces all states in one step."""
         states: dict[Service, Any] = {service: service.new_state() for service in self._with_state}
         readers = {service.section: state.load_steps for service, state in states.items()}
         stored_time = states[self._activation].time
         steps = self._router.prepare_restore(chunks, position, readers)
-        try:
-            replace_machines = yield from snapshot_reading_steps(stored_time, steps)
-        except OtherProgram as snapshot:
-            self._gate.skip_snapshot(snapshot.state)
-            return
-        # A machine loads its state by the rules of the snapshot's release.
-        self._activation.replace_state(states.pop(self._activation))
-        with reading_snapshot(stored_time):
-            replace_machines()
-        states[self._gate] = states.pop(self._gate)  # its listeners see all other states
-        for service, state in states.items():
-            service.replace_state(state)
-        self.continue_at(position)
+        replace_machines = yield from snapshot_reading_steps(stored_time, steps)
+
+        def replace() -> None:
+            # A machine loads its state by the rules of the snapshot's release.
+            self._activation.replace_state(states.pop(self._activation))
+            with reading_snapshot(stored_time):
+                replace_machines()
+            states[self._gate] = states.pop(self._gate)  # its listeners see all other states
+            for service, state in states.items():
+                service.replace_state(state)
+            self.continue_at(position)
+
+        return replace
 
     def discard(self) -> None:
         for adapter in self._router.adapters.values():

@@ -26,6 +26,8 @@ from consensus.group.program.recorder import ProgramRecorder
 from consensus.group.program.rollout.proposer import RolloutProposer
 from consensus.group.program.rollout.service import Rollout
 from consensus.group.program.switch.coordinator import Coordinator
+from consensus.group.program.switch.drops import Drops
+from consensus.group.program.switch.entries import has_step
 from consensus.group.program.switch.gate import ProgramGate
 from consensus.group.program.switch.handover import Handover
 from consensus.group.program.switch.kept_backup import KeptBackup
@@ -55,7 +57,7 @@ from consensus.runtime.concurrency.threadpool import ThreadPool
 from consensus.runtime.logs import get_logger
 from consensus.runtime.releases import RELEASE_0_3
 from consensus.statemachine import GroupTime, NodeContext, StateMachine
-from consensus.types import MachineVersion
+from consensus.types import Committed, MachineVersion
 
 log = get_logger(__name__)
 
@@ -175,22 +177,26 @@ class GroupMember(Layer):
         )
         self.handover = Handover(
             parts,
+            router,
             self.gate,
             exchange,
+            tasks,
             needs_log=lambda: self.attachment.needs_log(self.machine.applied_index),
         )
+        self.drops = Drops(parts, self.gate, exchange, self.failures.resolver, tasks)
         self.coordinator = Coordinator(
             parts,
             self.gate,
             exchange,
             self.admission,
+            self.handover,
             tasks,
             save_state=lambda index: self.attachment.save_up_to(index),
             changed_index=self._changed_index,
             is_skipped=self.failures.resolver.is_skipped,
             migrate_index=self.kept_backup.migrate_index,
         )
-        self.switch_requests = SwitchRequests(parts, self.gate, self.coordinator)
+        self.switch_requests = SwitchRequests(parts, self.gate, self.coordinator, self.drops)
         self.rollout = Rollout(
             parts,
             router,
@@ -415,6 +421,10 @@ class GroupMember(Layer):
     def close(self) -> None:
         with self._resources:
             self.machine.close()
+
+    def delivered_in_pause(self, batch: Sequence[Committed]) -> None:
+        if any(has_step(run.commands) for run in batch):  # commands may wait for this member
+            self.monitor.exchange.request()
 
     def damage(self, after_index: int) -> str:
         lost_index, reason = self.machine.lost_state

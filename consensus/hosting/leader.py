@@ -11,6 +11,7 @@ from typing import Final
 
 from consensus import errors
 from consensus.group.node import Node
+from consensus.group.program.switch import rules
 from consensus.hosting.reports.reporter import REQUEST, Reporter
 from consensus.node.voters import CATCH_UP_S, current_voters, voters_of
 from consensus.runtime.logs import get_logger
@@ -52,7 +53,7 @@ class LeaderService:
             return ""
         # The group accepts no commands during a transfer, so it must not wait for a stopped member.
         ready = await current_voters(node.engine, without=leader)
-        chosen = target or next(iter(ready), "")
+        chosen = target or next(iter(_successors(node, ready) or ready), "")
         if chosen not in ready:
             return f"{target or 'every other voter'} is not connected, or is behind"
         if self._transfer is None or self._transfer.done():
@@ -76,6 +77,13 @@ class LeaderService:
         return ""
 
 
+def _successors(node: Node, voters: list[str]) -> list[str]:
+    """Return the voters that can use the group's state. Others would only hand over again."""
+    members = node.group.gate.members()
+    state = rules.latest_state(members)
+    return [it for it in voters if it not in members or rules.can_succeed(members[it], state)]
+
+
 async def _try_transfer(node: Node, target: str) -> None:
     with contextlib.suppress(errors.ConsensusError):  # the member that asked sees who leads
         await node.transfer_leadership(target, node.engine.scaled_timeout_s(CHANGE_TIMEOUT_S))
@@ -83,7 +91,8 @@ async def _try_transfer(node: Node, target: str) -> None:
 
 async def transfer_to_current_voter(node: Node, reason: str) -> None:
     """Try once to transfer this leader's leadership to a voter that is up to date, if any is."""
-    if others := await current_voters(node.engine, without=node.engine.node_id):
+    voters = await current_voters(node.engine, without=node.engine.node_id)
+    if others := _successors(node, voters) or voters:
         log.warning("this member transfers its leadership", reason=reason, target=others[0])
         # The transfer is then not an operator's, so priorities apply when this member recovers.
         node.engine.set_machine_stalled(True)
@@ -100,10 +109,11 @@ async def transfer_before_stop(node: Node) -> None:
         if not (engine.capabilities.leadership_transfer and engine.match_indexes()):
             return
         others = await current_voters(engine, without=engine.node_id)
-        if 2 * len(others) > len(voters_of(engine)):
+        successors = _successors(node, others)
+        if successors and 2 * len(others) > len(voters_of(engine)):
             # The transfer is then not an operator's, so priorities apply after the next start.
             engine.set_machine_stalled(True)
-            await node.transfer_leadership(others[0], engine.scaled_timeout_s(STOP_TRANSFER_S))
+            await node.transfer_leadership(successors[0], engine.scaled_timeout_s(STOP_TRANSFER_S))
 
 
 async def _ask(node: Node, *request: str | None) -> str:

@@ -106,6 +106,8 @@ class Applier:
             if any(map(bytes.startswith, run.commands, _VOTE_PREFIXES)):
                 self._read_votes(run)
         self.scheduler.submit(batch)
+        if self.paused.is_set():
+            self.layer.delivered_in_pause(batch)
 
     def continue_at(self, position: Position) -> None:
         """Note that the machine has the state after ``position``, and wake those who wait."""

@@ -16,7 +16,7 @@ from typing import Any, Final, Protocol
 from consensus.errors import ConsensusError
 from consensus.problems import Problem
 from consensus.statemachine import StateMachine, Steps
-from consensus.types import Entry, MachineVersion
+from consensus.types import Committed, Entry, MachineVersion
 
 VOTE_PREFIX: Final = b"\xffRYv raftyard vote 1 "
 """Begins the log entries of the ``FailureHandler``. No caller may propose such an entry."""
@@ -127,6 +127,9 @@ class Layer:
 
     def close(self) -> None:
         """Close the machine, after the engine has stopped."""
+
+    def delivered_in_pause(self, batch: Sequence[Committed]) -> None:
+        """Take note of committed commands that wait behind a pause."""
 
     def damage(self, after_index: int) -> str:
         """See ``EngineHost.damage``."""

@@ -159,6 +159,7 @@ class NodeLifecycle:
 
     async def _finish_commands(self) -> None:
         await self._proposals.wait_idle(STOP_WAIT_S)
+        self._applier.is_stopping = True  # so the saved state has every command that was applied
         await self._applier.wait_delivered()
         self._proposals.fail_sent(OutcomeUnknown(_STOPPED))
 

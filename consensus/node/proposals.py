@@ -181,7 +181,7 @@ class ProposalQueue:
         return [*map(batch.outcomes.__getitem__, sequences)]
 
     async def propose_vote(self, vote: bytes) -> None:
-        """Replicate an entry of the ``FailureHandler``; raise the errors of a proposal."""
+        """Replicate a vote, or another entry that may end a pause; raise as a proposal does."""
         self._votes.add(vote)
         try:
             timeout_s = self._engine.scaled_timeout_s(VOTE_TIMEOUT_S)

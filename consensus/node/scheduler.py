@@ -83,6 +83,10 @@ class Scheduler:
         """Return the submitted commands that are not completely applied, in log order."""
         return [run for batch in (self.applying, *self._deferred) for run in batch]
 
+    def next_run(self) -> Committed | None:
+        """Return the first run of the next batch, if any waits."""
+        return self._deferred[0][0] if self._deferred else None
+
     def submit(self, batch: Batch) -> None:
         """Apply a batch after the other work. Without other work, its first step runs at once."""
         if self._tasks or self._deferred:

@@ -30,7 +30,7 @@ from consensus.engines.native.proposals.batches import (
 from consensus.engines.native.proposals.index_map import IndexMap
 from consensus.engines.native.proposals.pending import PendingProposals
 from consensus.engines.native.retention import Retention
-from consensus.engines.native.snapshots.file import SnapshotFile
+from consensus.engines.native.snapshots.file import SnapshotContents, SnapshotFile
 from consensus.engines.native.snapshots.incoming import IncomingSnapshots
 from consensus.engines.native.snapshots.outgoing import KEPT_SHARE, OutgoingSnapshots
 from consensus.engines.native.snapshots.request import StateRequest
@@ -119,7 +119,7 @@ class Driver:
         self._position = start.position
         self.core.sends_state = config.sends_state and start.position.index > 0
         self.snapshot_bytes = 0
-        """The size of the last snapshot that this process has written."""
+        """The size of the last snapshot that this process has written, or compacted with."""
         self._processing = False
         # A leader remembers the numbers of forwarded proposals, also across this member's restart.
         self._request_ids = count(((storage.incarnation & 0xFFFF_FFFF) << 32) + 1)
@@ -137,6 +137,8 @@ class Driver:
         self._withholds = start.wanted_index is not None
         """Whether the machine was discarded, so that no command is delivered before a restore."""
         self._had_state = self._is_replacing = False
+        self._request_compacts = False
+        """Whether the requested snapshot only replaces the log, and no state that is wrong."""
         if start.wanted_index is not None:
             self.state_request.open(start.wanted_index)
         self.incoming = IncomingSnapshots(
@@ -193,11 +195,12 @@ class Driver:
             self._had_state = self.core.applied_index > 0
         return self._had_state
 
-    def request_state(self, index: int) -> None:
+    def request_state(self, index: int, *, compacts: bool = False) -> None:
         """Begin to replace the machine's state with the leader's; see ``Engine.request_state``.
 
         ``Core.wants_state`` is set until that is done. No snapshot of the machine may be in work.
         """
+        self._request_compacts = compacts and not self.core.wants_state
         self.state_request.open(max(index, self._position.index))
 
     def cancel_state_request(self) -> None:
@@ -208,7 +211,9 @@ class Driver:
     def _send_state(self, request: RequestState) -> None:
         core = self.core
         is_intact = not (core.wants_state or self.restoring)
-        if core.is_leader and is_intact and self._position.index >= max(1, request.command_index):
+        has_index = self._position.index >= max(1, request.command_index)
+        may_send = core.is_leader and is_intact and has_index
+        if may_send and self.outgoing.may_send(request.sender, True):
             self._send(InstallSnapshot(core.node_id, request.sender, core.term, core.log.snapshot))
 
     def _continue_state_request(self) -> None:
@@ -560,7 +565,7 @@ class Driver:
     def _begin_restore(self, stored: StoredMeta) -> None:
         self.outgoing.release_kept()  # they are of the state that is being replaced
         position = Position(stored.command_index, stored.raft.term, stored.clock_ms)
-        steps = self._host.restore_steps(position, self.snapshots.contents(stored.raft))
+        steps = self._host.restore_steps(position, SnapshotContents(self.snapshots, stored.raft))
         if self._is_replacing or self.state_request.is_wanted(stored):
             self._is_replacing = True
             steps = self._replace_steps(stored, steps)
@@ -577,9 +582,16 @@ class Driver:
         yield from restore
         if self._host.is_halted():
             return
-        yield from self._job_steps(partial(self.snapshots.remove_before, stored.raft.index))
+        compacts = self._request_compacts
+        if not compacts:  # the retention removes a log only together with an older snapshot
+            yield from self._job_steps(partial(self.snapshots.remove_before, stored.raft.index))
         yield from self._job_steps(partial(self._set_rebuild_reason, ""))
         self._withholds = self._is_replacing = False
+        if compacts:
+            # The limit keeps the log in memory short, also beside a large state on disk.
+            size = self.incoming.installed_bytes
+            self.snapshot_bytes = min(size, self._config.log_bytes_max or size)
+            self.compact_log(stored.command_index)
         if self.state_request.is_wanted(stored):
             self.state_request.close()
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Unpack
 
@@ -163,6 +163,12 @@ class NativeEngine(Engine):
 
     async def request_state(self, index: int) -> None:
         """Ask the leader for a snapshot until one is restored."""
+        await self._request_state(index, compacts=False)
+
+    async def _compact_with_leaders_state(self) -> None:
+        await self._request_state(0, compacts=True)
+
+    async def _request_state(self, index: int, *, compacts: bool) -> None:
         member = self._running()
         driver = member.driver
         if set(driver.core.configuration.all_voters) <= {self.node_id}:
@@ -170,13 +176,26 @@ class NativeEngine(Engine):
         await member.background.wait_compacted()
         self._state_requests += 1
         try:
-            self._running().driver.request_state(index)
+            self._running().driver.request_state(index, compacts=compacts)
             member.wake()
             await member.changes.until(lambda: not driver.core.wants_state)
         finally:
             self._state_requests -= 1
             if not self._state_requests:
                 driver.cancel_state_request()
+
+    def _control_transfers(
+        self, may_send: Callable[[NodeId, bool], bool], commands_wait: Callable[[], bool]
+    ) -> None:
+        outgoing = self.member.driver.outgoing
+        outgoing.may_send = may_send
+        outgoing.commands_wait = commands_wait
+
+    def _received_bytes(self) -> int:
+        return self.member.driver.incoming.received_bytes
+
+    def _has_long_log(self) -> bool:
+        return self.member.driver.needs_compaction
 
     def require_release(self, release: str) -> None:
         self._oldest_release = release

@@ -119,11 +119,33 @@ class Resolver:
         return None
 
     def block_steps(self, index: int, describe: Callable[[], Problem]) -> Steps[Pause]:
-        """Return a pause before an entry of another program. Only a snapshot ends that pause."""
+        """Return a pause before an entry of another program; see ``unblock_steps``."""
         decisions = self._decisions
         # The log grows meanwhile. After a restart the member must still be able to abstain.
         yield from decisions.store_steps(int(max(decisions.applied_max, index - 1)))
         return self._pause(PausedAt(index, NO_EFFECT, "another program", other_program=describe))
+
+    @property
+    def is_blocked(self) -> bool:
+        """Whether the member is paused before an entry of another program."""
+        paused = self._pauses.current
+        return paused is not None and paused.other_program is not None
+
+    @property
+    def applied_max(self) -> int | None:
+        """The last command that a blocked member may have applied; None if votes follow it."""
+        has_votes = max(self.marked, default=0) >= self._pauses.index
+        return self._decisions.notes.applied_max if self.is_blocked and not has_votes else None
+
+    def unblock_steps(self) -> Steps[None]:
+        """End the pause of a blocked member without a snapshot, because the gate lets it pass."""
+        if not self.is_blocked:
+            return
+        paused = self._pauses.current
+        yield from self._decisions.store_steps(None)
+        if self._pauses.current is paused:
+            self._pauses.wake()
+            self._resume()
 
     def settle(
         self,

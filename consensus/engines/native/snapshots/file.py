@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import contextlib
+from collections.abc import Iterator
 from concurrent.futures import Future
 from functools import partial
 from typing import Final
 
 from consensus.errors import StorageError
+from consensus.raft.messages import SnapshotMeta
 from consensus.storage.jobs import Job, RunJob
 from consensus.storage.snapshots import SnapshotStore, SnapshotWriter, StoredMeta
 
@@ -78,3 +80,14 @@ class SnapshotFile:
         if writer is not None:
             with contextlib.suppress(OSError):  # the next start removes the file
                 writer.abort()
+
+
+class SnapshotContents:
+    """The data of a verified snapshot in the store. Each iteration reads the file again."""
+
+    def __init__(self, store: SnapshotStore, meta: SnapshotMeta) -> None:
+        self._store = store
+        self._meta = meta
+
+    def __iter__(self) -> Iterator[bytes]:
+        return self._store.contents(self._meta)

@@ -96,6 +96,13 @@ class IncomingSnapshots:
     _is_wanted: Callable[[StoredMeta], bool] = lambda meta: False
     _current: SnapshotReceiver | None = attrs.field(default=None, init=False)
     _finishing: deque[SnapshotReceiver] = attrs.field(factory=deque, init=False)
+    installed_bytes: int = attrs.field(default=0, init=False)
+    """The size of the last complete snapshot."""
+
+    @property
+    def received_bytes(self) -> int:
+        """How much has arrived of an unfinished snapshot."""
+        return 0 if self._current is None else self._current.offset
 
     @property
     def is_receiving(self) -> bool:
@@ -149,6 +156,7 @@ class IncomingSnapshots:
         if self._finishing and self._finishing[0].file.future.done():
             receiver = self._finishing.popleft()
             receiver.file.future.result()
+            self.installed_bytes = receiver.offset
             self._install(self._message(receiver.header), receiver.header.meta)
 
     def discard(self) -> None:

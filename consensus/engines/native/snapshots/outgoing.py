@@ -18,6 +18,7 @@ from typing import Final
 
 import attrs
 
+from consensus.errors import ReadFailed
 from consensus.raft.core import Core
 from consensus.statemachine import StateSnapshot, Step
 from consensus.storage.snapshots import StoredMeta
@@ -63,6 +64,7 @@ class OutgoingSnapshots:
         freeze: freezes the state machine; may raise ``ReadFailed``.
         command_index_at: returns the index of the last command up to a log index.
         commands_within: returns the number of applied commands in a share of the log's byte limit.
+        may_send, commands_wait: see ``Engine._control_transfers``.
     """
 
     _core: Core
@@ -70,6 +72,8 @@ class OutgoingSnapshots:
     _freeze: Callable[[], tuple[StoredMeta, StateSnapshot]]
     _command_index_at: Callable[[int], int]
     _commands_within: Callable[[float], int]
+    may_send: Callable[[NodeId, bool], bool] = lambda peer, is_requested: True
+    commands_wait: Callable[[], bool] = lambda: False
     _number: int = attrs.field(default=0, init=False)
     _closed: bool = attrs.field(default=False, init=False)
     _snapshots: dict[NodeId, OutgoingSnapshot] = attrs.field(factory=dict, init=False)
@@ -100,7 +104,9 @@ class OutgoingSnapshots:
         return KEPT_SHARE
 
     def is_urgent(self) -> bool:
-        """Whether the log soon cannot keep the entries that follow the snapshots being sent."""
+        """Whether commands wait, or the log soon cannot keep those that follow the snapshots."""
+        if self.commands_wait():
+            return True
         return self.held_commands > min(HELD_COMMANDS_MAX // 2, self._commands_within(KEPT_SHARE))
 
     def open(self, peer: NodeId) -> OutgoingSnapshot:
@@ -109,7 +115,7 @@ class OutgoingSnapshots:
         Each call must be followed by ``broke``, ``refused`` or ``arrived``.
 
         Raises:
-            ReadFailed: this member's own state machine is being restored.
+            ReadFailed: this member's own state machine is being restored, or must not be sent.
         """
         kept = self._snapshots.get(peer)
         if kept is not None:
@@ -117,6 +123,8 @@ class OutgoingSnapshots:
                 kept.ended = None
                 return kept
             self._forget(peer)
+        if not self.may_send(peer, False):
+            raise ReadFailed("this member's state must not replace that member's log")
         meta, frozen = self._freeze()
         self._number += 1
         snapshot_id = f"{self._core.node_id}/{self._incarnation}/{self._number}".encode()

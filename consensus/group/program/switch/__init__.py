@@ -10,7 +10,9 @@ A program has a *label*, and the label of the group is replicated state::
 | ``entries`` | the formats in the log and in snapshots |
 | ``gate`` | applies the rules to the entries, calls and snapshots of one member |
 | ``coordinator`` | saves the state, proposes the steps, and moves the leadership |
-| ``requests`` | an operator's Begin and Abort |
+| ``requests`` | the requests for Begin and Abort |
+| ``handover`` | moves the leader's state to members that cannot apply the log |
+| ``drops``, ``promises`` | let a Begin drop the commands that no member has applied |
 | ``trials`` | has the outcome of the member's last trial |
 | ``kept_backup`` | keeps the state of Begin until the group takes commands again |
 | ``layouts`` | hashes the names that a program stores |

@@ -3,9 +3,9 @@
 | the member | does |
 |---|---|
 | is current, and has applied Begin | saves its state |
-| is blocked, and has the group's label | requests the leader's state |
+| is blocked, or lacks a migration that the leader has | requests the state; see ``handover`` |
 | has applied a migration after Migrate | saves its state |
-| lacks a migration that the leader has | requests the leader's state |
+| leads, and voters with the next label take its state | keeps the leadership |
 | leads, and another voter is more suitable or has migrated further | transfers the leadership |
 | leads with the next label, like a majority, after its trial | proposes Migrate |
 | leads after Migrate, and may repeat a migration | proposes Adopt |
@@ -28,6 +28,7 @@ from consensus.errors import ConsensusError, ReadFailed, StateUnavailable
 from consensus.group.program.switch import messages, rules
 from consensus.group.program.switch.entries import encode_migration, encode_step
 from consensus.group.program.switch.gate import ProgramGate
+from consensus.group.program.switch.handover import Handover
 from consensus.group.program.switch.rules import Action, SwitchState, SwitchStep, Trial
 from consensus.group.program.versions.admission import Admission
 from consensus.group.reports.exchange import Exchange
@@ -41,13 +42,13 @@ from consensus.runtime.timeouts import PROPOSE_TIMEOUT_S
 log = get_logger("consensus.group.switch.coordinator")
 
 POLL_S: Final = 0.05
+URGENT_POLL_S: Final = 0.015
+"""Applies while commands wait only for the members, and not for an operator."""
 EXCHANGE_S: Final = 0.25
 TRANSFER_TIMEOUT_S: Final = 2.0
 CATCH_UP_TIMEOUT_S: Final = 2.0
 STALL_S: Final = 3.0
 """A voter that lags for so long probably needs a snapshot."""
-
-_TAKE_STATE: Final = "take the state of the next program"
 
 
 class Coordinator(Service):
@@ -67,6 +68,7 @@ class Coordinator(Service):
         gate: ProgramGate,
         exchange: Exchange,
         admission: Admission,
+        handover: Handover,
         tasks: TaskSupervisor,
         save_state: Callable[[int], Awaitable[None]],
         changed_index: Callable[[], int],
@@ -78,12 +80,13 @@ class Coordinator(Service):
         self._gate = gate
         self._exchange = exchange
         self._admission = admission
+        self._handover = handover
         self._tasks = tasks
         self._save_state = save_state
         self._changed_index = changed_index
         self._is_skipped = is_skipped
         self._migrate_index = migrate_index
-        self._could_commit_s = time.monotonic()
+        self._could_commit_s = self._had_source_s = time.monotonic()
 
     def start(self) -> None:
         self._gate.listeners.append(self._exchange.request)
@@ -92,7 +95,7 @@ class Coordinator(Service):
             self._tasks.run_once("switch", self._run)
 
     def _note_reports(self) -> None:
-        if self._gate.state.value.awaits_finish:
+        if self._gate.is_switching:
             self._gate.wake()
 
     def founding_entries(self, release: tuple[int, int]) -> list[bytes]:
@@ -198,28 +201,43 @@ class Coordinator(Service):
                 continue
             if gate.state.value.is_open:
                 self._engine.elect_early()
-            if time.monotonic() >= exchanged_s + EXCHANGE_S:
+            awaits_source = self._handover.awaits_source()
+            if time.monotonic() >= exchanged_s + (URGENT_POLL_S if awaits_source else EXCHANGE_S):
                 exchanged_s = time.monotonic()
                 self._exchange.request()
-            if self._engine.status().leader == self._engine.node_id:
+            leads = self._engine.status().leader == self._engine.node_id
+            if leads:
                 with contextlib.suppress(ConsensusError):  # the next round tries again
                     await self._lead(can_commit=can_commit)
             if gate.progress == progress:
-                await gate.wait_changed(POLL_S)
+                is_urgent = awaits_source or (leads and progress.state.is_automatic)
+                await gate.wait_changed(URGENT_POLL_S if is_urgent else POLL_S)
 
     def _follow(self) -> None:
         """Begin the work that does not depend on the member's role."""
         progress = self._gate.progress
         further = self._further_voters()
         lacks_leaders_migration = bool(further) and self._engine.status().leader in further
-        if lacks_leaders_migration or rules.takes_state(progress, self._gate.members()):
-            self._tasks.run_once(_TAKE_STATE, self._take_state)
-        elif not self._parts.applier.is_restoring:  # otherwise the request ends with the restore
-            self._tasks.cancel(_TAKE_STATE)
+        self._handover.follow(lacks_migration=lacks_leaders_migration)
+        self._check_source()
+        index = self._parts.applier.applied.index
         if self._gate.has_unsaved_levels:
             self._tasks.run_once("save the migrated state", self._save_levels)
+        elif progress.state.awaits_finish and self._gate.note(tried_index=index):
+            self._exchange.request()
         if progress.must_save:
             self._tasks.run_once("save the state of Begin", partial(self._save, progress.state))
+
+    def _check_source(self) -> None:
+        """Run the migrations despite a failed trial, if no other member can supply their state."""
+        gate = self._gate
+        now_s = time.monotonic()
+        waits = gate.trials.avoids_migrations and gate.progress.is_blocked and gate.is_current
+        has_leader = self._engine.status().leader is not None
+        if not (waits and has_leader) or rules.takes_state(gate.progress, gate.answering()):
+            self._had_source_s = now_s
+        elif now_s > self._had_source_s + self._engine.scaled_timeout_s(STALL_S):
+            gate.trials.avoids_migrations = False
 
     def _check_voters(self) -> bool:
         """Return False for a leader that needs lagging voters, and may not send them its state."""
@@ -236,10 +254,6 @@ class Coordinator(Service):
             absent = sorted(set(voters) - matches.keys())
             gate.stall = messages.stalled(name, gate.state.value.label, lagging, absent)
         return not lagging
-
-    async def _take_state(self) -> None:
-        with contextlib.suppress(ConsensusError):
-            await self._engine.request_state(rules.latest_state(self._gate.members()).step_index)
 
     async def _save(self, begun: SwitchState) -> None:
         try:
@@ -271,13 +285,15 @@ class Coordinator(Service):
             self._gate.note_levels(levels, index)
 
     async def _lead(self, *, can_commit: bool) -> None:
+        if self._handover.keeps_leadership():
+            return
         name = self._engine.node_id
         members = self._gate.members()
         voters = self._gate.voters()
         reachable = self._engine.match_indexes() or {}
         has_joiner = any(index == 0 and each not in voters for each, index in reachable.items())
         better = rules.better_leaders(name, members, voters, has_joiner=has_joiner)
-        better = better or self._further_voters()
+        better = better or self._further_voters() or self._handover.needed_sources()
         state = self._gate.state.value
         if target := next(filter(reachable.__contains__, better), None):
             await self._transfer_leadership(target)
@@ -311,11 +327,16 @@ class Coordinator(Service):
                 return
             if proposed is None and self._changed_index() > self._gate.migrate_index:
                 # The log may have an attempt that has succeeded only on others (invariant 6).
-                if has_reports:
+                if has_reports and self._may_adopt(state):
                     await self.propose_step(Action.ADOPT, state.label)
                 return
             await self._propose(encode_migration(state.label, command))
             proposed = command
+
+    def _may_adopt(self, state: SwitchState) -> bool:
+        others = set(self._gate.voters()) - {self._engine.node_id}
+        have_told = rules.may_adopt(state, self._changed_index(), self._gate.answering(), others)
+        return have_told and not self._further_voters()
 
     async def _finish(self, state: SwitchState) -> None:
         gate = self._gate

@@ -15,7 +15,7 @@ import functools
 import hashlib
 import json
 from collections.abc import Iterable, Iterator
-from itertools import repeat
+from itertools import chain, repeat
 from typing import Final, NamedTuple, cast
 
 from consensus.errors import InvalidCommand
@@ -28,11 +28,14 @@ from consensus.group.program.switch.rules import (
     SwitchStep,
 )
 from consensus.group.program.versions import activation
+from consensus.group.snapshots import LinesSnapshot
 from consensus.group.time.schedule import TIME
 from consensus.machines.calls.encoding import decode_call
 from consensus.machines.calls.prefixes import prefix_of
+from consensus.machines.state.frames import read_sections
 from consensus.node.layer import VOTE_PREFIX
 from consensus.runtime.releases import RELEASE_0_5, RELEASE_0_8, RELEASES, Release
+from consensus.statemachine import StateSnapshot, Steps
 from consensus.types import Committed
 
 SWITCH: Final = "$switch"
@@ -140,3 +143,36 @@ def without_program_headers(logged: bytes) -> bytes:
 def read_section(chunks: Iterable[bytes]) -> SwitchState:
     """Return the state in the section ``$switch``."""
     return SwitchState(*json.loads(b"".join(chunks)))
+
+
+def peek_section(chunks: Iterable[bytes]) -> tuple[SwitchState, Iterable[bytes]]:
+    """Return the state of the switch in a snapshot, and all chunks. That section comes first."""
+    rest = iter(chunks)
+    seen = []
+
+    def recorded() -> Iterator[bytes]:
+        for chunk in rest:
+            seen.append(chunk)
+            yield chunk
+
+    first = next(read_sections(recorded()))
+    state = read_section(first.chunks) if first.name == SWITCH else SwitchState()
+    return state, chain(seen, rest) if rest is chunks else chunks
+
+
+class SwitchSection:
+    """The section ``$switch``."""
+
+    def __init__(self) -> None:
+        self.value = SwitchState()
+
+    def __bool__(self) -> bool:
+        return self.value != SwitchState()
+
+    def snapshot(self) -> StateSnapshot:
+        fields = self.value.fields()
+        return LinesSnapshot(lambda: [fields])
+
+    def load_steps(self, chunks: Iterable[bytes]) -> Steps[None]:
+        self.value = read_section(chunks)
+        yield None

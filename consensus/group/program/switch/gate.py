@@ -14,11 +14,14 @@ from itertools import repeat
 from operator import attrgetter
 from typing import Any, Final, NamedTuple
 
-from consensus.errors import ReadFailed, StateUnavailable, StorageError, SwitchUnderWay
+from consensus.errors import DataDamaged, ReadFailed, StateUnavailable, StorageError, SwitchUnderWay
 from consensus.group.program.switch import entries as formats
 from consensus.group.program.switch import messages, rules
+from consensus.group.program.switch.entries import LabelledCommand, SwitchSection
 from consensus.group.program.switch.levels import MachineLevels
+from consensus.group.program.switch.promises import Promises
 from consensus.group.program.switch.rules import (
+    Kind,
     Levels,
     Members,
     SwitchProgress,
@@ -30,13 +33,12 @@ from consensus.group.program.switch.trials import LastTrial
 from consensus.group.program.versions.activation import HEADER_KIND
 from consensus.group.reports.table import ReportTable
 from consensus.group.service import Service
-from consensus.group.snapshots import LinesSnapshot
 from consensus.machines.outcomes.results import refusal_result
 from consensus.node.parts import NodeParts
 from consensus.problems import Code, Problem
 from consensus.runtime.logs import get_logger
 from consensus.runtime.releases import RELEASE_0_5, RELEASE_0_8
-from consensus.statemachine import GroupTime, StateSnapshot, Steps
+from consensus.statemachine import GroupTime
 from consensus.types import Committed, Entry
 
 log = get_logger("consensus.group.switch.gate")
@@ -48,39 +50,12 @@ _command_of: Final = attrgetter("command")
 _HEADER_KINDS: Final = repeat((HEADER_KIND, formats.COMMAND_KIND, formats.MIGRATION_KIND))
 
 
-class OtherProgram(Exception):
-    """Ends the restore of a snapshot that a program with another label has written."""
-
-    def __init__(self, state: SwitchState) -> None:
-        self.state = state
-
-
 class WayBack(NamedTuple):
     """A kept backup, the label of its program, and whether only a restore can go back to that."""
 
     path: str = ""
     label: str = ""
     needs_restore: bool = False
-
-
-class SwitchSection:
-    """The section ``$switch``. It precedes all others, so ``check`` can end a restore early."""
-
-    def __init__(self, check: Callable[[SwitchState], None]) -> None:
-        self.value = SwitchState()
-        self._check = check
-
-    def __bool__(self) -> bool:
-        return self.value != SwitchState()
-
-    def snapshot(self) -> StateSnapshot:
-        value = self.value
-        return LinesSnapshot(lambda: [value.fields()])
-
-    def load_steps(self, chunks: Iterable[bytes]) -> Steps[None]:
-        self.value = formats.read_section(chunks)
-        self._check(self.value)
-        yield None
 
 
 class ProgramGate(Service):
@@ -140,13 +115,14 @@ class ProgramGate(Service):
         self.migrate_index = 0
         """The index of the last Migrate or Adopt since that snapshot, or 0."""
         self.trials = LastTrial(self._update)
+        self.promises = Promises(parts.applier.unapplied)
         self.way_back: Callable[[], WayBack] = WayBack
         """``KeptBackup`` assigns it, and calls ``publish`` when the result changes."""
         self.stall: Problem | None = None
         """Why this member, as the leader, cannot commit."""
         self.explain: Callable[[], Problem | None] = lambda: None
         """Returns a more specific ``problem``, if another service knows one."""
-        self._noted: dict[str, Any] = {"can_receive": True}
+        self._noted: dict[str, Any] = {"can_receive": True, "tried_index": 0}
         """The fields of ``progress`` that other services provide."""
         self._opened_ms = 0
         """The group's time when commands began to wait. 0 without a switch, and after a restore
@@ -166,7 +142,7 @@ class ProgramGate(Service):
         self._changed = asyncio.Event()
         """Set and replaced at each change, so it is never set when a wait begins."""
         self._is_blocked = False
-        """Whether the member cannot pass its next entry. Only a restore or a restart ends that."""
+        """Whether the member cannot pass its next entry."""
         self._needed_label = ""
         """The label of the program that could pass that entry; meaningless unless blocked."""
         self._has_other_levels = False
@@ -179,8 +155,6 @@ class ProgramGate(Service):
         """The index of the last Begin whose state this process has saved, or 0."""
         self._save_error = ""
         """Why saving the state of the open Begin has failed. Each step clears it."""
-        self._has_started = False
-        """False while the member loads the snapshot of its start, which may have any label."""
 
     def open(self) -> None:
         label = self._program_label()
@@ -188,12 +162,11 @@ class ProgramGate(Service):
         self.label = label if self.is_enforced else ""
         self._header = formats.command_header(self.label)
         self._reports.own["label"] = self.label
+        self.promises.load(self._parts.engine.data_directory)
+        self.trials.load(self._parts.engine.data_directory)
         own_entries = (*formats.LOGGED_STEPS, formats.MIGRATION_KIND)
         self._parts.proposals.use_gate(own_entries, self._certain_to_run)
         self._update()
-
-    def start(self) -> None:
-        self._has_started = True
 
     def close(self) -> None:
         self.wake()
@@ -285,8 +258,9 @@ class ProgramGate(Service):
     def trial(self) -> Trial:
         """This member's trial for the open Begin."""
         state = self.state.value
-        is_next = self.label == state.next_label and not self._is_blocked
-        is_due = self.trials.are_expected and self.is_enforced and is_next
+        if self._is_blocked:
+            return Trial.FAILED if self.trials.outcome_for(state) is Trial.FAILED else Trial.NONE
+        is_due = self.trials.are_expected and self.is_enforced and self.label == state.next_label
         return self.trials.outcome_for(state) if is_due and self._needs_migration() else Trial.NONE
 
     def members(self) -> Members:
@@ -304,7 +278,7 @@ class ProgramGate(Service):
         """Return the ``members`` that answer the leader, as far as this member knows."""
         members = self.members()
         name = self._reports.node_id
-        leader = self._parts.engine.status().leader
+        leader = self._parts.engine.status().leader or ""
         if leader == name:
             names: Collection[str] = self._parts.engine._answering_members()
         else:
@@ -391,13 +365,14 @@ class ProgramGate(Service):
 
     def problems(self) -> Iterable[Problem]:
         is_paused = self._is_blocked and self._parts.applier.paused.is_set()  # that has the problem
-        if self.is_settled or self.is_founding or is_paused:
+        if self.is_settled or self.is_founding:
             return
         if self.trial is Trial.FAILED:
             yield self.trial_failure()
         elif self.trial is Trial.OMITTED and self.trials.cause:
             yield messages.trial_omitted(self.trials.cause)
-        yield self.problem()
+        if not is_paused:
+            yield self.problem()
 
     # -- calls ---------------------------------------------------------------------------------
 
@@ -441,6 +416,11 @@ class ProgramGate(Service):
         """Raise ``StateUnavailable`` unless the member may save or send its state."""
         if not self.is_current:
             raise StateUnavailable(f"this member saves no state: {self.problem().text}")
+        is_undecided = bool(self.promises.undecided(self.state.value))
+        if is_undecided or self.promises.drops(self._parts.applier.applied.index):
+            raise StateUnavailable(
+                "this member saves no state: a switch may drop the next commands"
+            )
 
     def _certain_to_run(self) -> Sequence[Committed]:
         """Return the commands that wait to be applied, or none if a switch may drop some.
@@ -455,23 +435,39 @@ class ProgramGate(Service):
 
     def may_block(self, entries: Sequence[Entry]) -> bool:
         """Return False if the member can certainly pass all entries."""
-        return not self.is_settled or formats.has_step(map(_command_of, entries))
+        if not self.is_settled or self.promises.undecided(self.state.value):
+            return True
+        return formats.has_step(map(_command_of, entries))
 
     def passable(self, entries: Sequence[Entry]) -> int:
         """Return how many of the next entries the member can pass; 0 blocks the member."""
         if not (self.is_enforced and self.may_block(entries)):
             return len(entries)
         count = self._count_passable(entries) if self._has_machines else 0
-        if not count and not self._is_blocked:
-            self._is_blocked = True
+        if self._is_blocked != (not count):
+            self._is_blocked = not count
             self._update()
         return count
 
+    def can_continue(self) -> bool:
+        """Return whether a blocked member can now pass its next entry."""
+        waiting = self._parts.applier.scheduler.next_run()
+        if waiting is None or not self._is_blocked_with_state or self._has_other_levels:
+            return False
+        return (
+            self._count_passable([Entry(waiting.term, waiting.index, 0, waiting.commands[0])]) > 0
+        )
+
     def _count_passable(self, entries: Sequence[Entry]) -> int:
         state = self.state.value
+        promises = self.promises.undecided(state)
         for count, entry in enumerate(entries):
             content = formats.read_entry(entry.command)
-            if isinstance(content, SwitchStep):
+            if any(entry.index > promise.applied_max for promise in promises):
+                may_pass = False
+            elif self._is_dropped_later(entry.index, content):
+                may_pass = True
+            elif isinstance(content, SwitchStep):
                 before = state
                 state = before.after(content, entry.index)
                 may_pass = rules.may_pass_step(self.label, before, state)
@@ -487,15 +483,21 @@ class ProgramGate(Service):
             else:
                 has_label = content.has_label(state.label)
                 may_pass = rules.may_apply(self.label, state, content.kind, has_label=has_label)
+                if content.kind is Kind.MIGRATION and self.trials.avoids_migrations:
+                    may_pass = state.drops(content.kind, has_label=has_label)
             if not may_pass:
                 self._needed_label = state.label
                 return count
         return len(entries)
 
+    def _is_dropped_later(self, index: int, content: SwitchStep | LabelledCommand) -> bool:
+        is_framework = isinstance(content, LabelledCommand) and content.kind is Kind.FRAMEWORK
+        return not is_framework and self.promises.drops(index)
+
     def needs_take(self, entries: Sequence[Entry]) -> bool:
         """Return False if no entry has the header of a label or an activation, and all run."""
         state = self.state.value
-        if state.label or state.is_open:
+        if state.label or state.is_open or self.promises.dropped:
             return True
         return any(map(bytes.startswith, map(_command_of, entries), _HEADER_KINDS))
 
@@ -507,7 +509,8 @@ class ProgramGate(Service):
         state = self.state.value
         header = formats.command_header(state.label)
         commands = map(_command_of, entries)
-        if header and not state.is_open and all(map(bytes.startswith, commands, repeat(header))):
+        may_drop = state.is_open or any(entries[0].index < it.stop for it in self.promises.dropped)
+        if header and not may_drop and all(map(bytes.startswith, commands, repeat(header))):
             size = len(header)
             return [
                 _new(Entry, (term, index, clock_ms, command[size:]))
@@ -516,7 +519,7 @@ class ProgramGate(Service):
         taken = []
         for entry in entries:
             content = formats.read_entry(entry.command)
-            if isinstance(content, SwitchStep):
+            if isinstance(content, SwitchStep) or self._is_dropped_later(entry.index, content):
                 break
             if state.drops(content.kind, has_label=content.has_label(state.label)):
                 break
@@ -526,13 +529,15 @@ class ProgramGate(Service):
     def apply(self, entry: Entry) -> Any:
         """Apply a step, or drop a command without a record of its call."""
         step = formats.read_entry(entry.command)
-        if not isinstance(step, SwitchStep):
+        if not isinstance(step, SwitchStep) or self.promises.drops(entry.index):
             if self.is_enforced:
                 self._parts.proposals.void(entry.index, SwitchUnderWay(DROPPED))
             return refusal_result(DROPPED)
         state = self.state.value.after(step, entry.index)
         if state != self.state.value:
             self._check_replayed(step, entry.index)
+            if 0 < step.drops_after < entry.index - 1 and not self.promises.drops(entry.index - 1):
+                raise DataDamaged("this member has applied commands that a switch has dropped.")
             log.info("switch", step=step.action.value, label=step.label, index=entry.index)
             if state.is_migrating and not self.state.value.is_migrating:
                 # The member has run nothing since it has loaded its state.
@@ -553,15 +558,7 @@ class ProgramGate(Service):
     # -- snapshots -----------------------------------------------------------------------------
 
     def new_state(self) -> SwitchSection:
-        return SwitchSection(self._check_snapshot)
-
-    def _check_snapshot(self, state: SwitchState) -> None:
-        """Load a snapshot of another program only at a start, which has checked the stored data.
-
-        The program may be unable to read a snapshot that arrives later, and must not halt then.
-        """
-        if self.is_enforced and self._has_started and state.label != self.label:
-            raise OtherProgram(state)
+        return SwitchSection()
 
     def replace_state(self, state: SwitchSection) -> None:
         self._continue_with(state.value, has_machines=True)

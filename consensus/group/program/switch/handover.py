@@ -1,19 +1,46 @@
-"""Moves the leader's state to the members that have another label."""
+"""Moves the leader's state to a member that cannot apply the log.
+
+| the member | takes the leader's snapshot, and |
+|---|---|
+| has the group's label, and is blocked or lacks a migration | loads it |
+| is a blocked voter, and Begin names its label | checks it as a start does, and loads it |
+| is blocked, and has another label and a long log | stores it unopened, and compacts the log |
+
+The engine stores each snapshot before the member reads it. A member with another label writes no
+state itself, so the former program finds the leader's bytes after an Abort (invariant 3).
+"""
 
 from __future__ import annotations
 
+import contextlib
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from typing import Final, NamedTuple
 
+from consensus.errors import ConsensusError, StorageError
 from consensus.group.program.switch import rules
+from consensus.group.program.switch.entries import peek_section
 from consensus.group.program.switch.gate import ProgramGate
+from consensus.group.program.switch.rules import SwitchState, Trial
 from consensus.group.reports.exchange import Exchange
 from consensus.group.service import Service
+from consensus.machines.outcomes.large import thread_steps
+from consensus.machines.router import Router
+from consensus.machines.storage import ReplaceState
 from consensus.node.parts import NodeParts
+from consensus.runtime.concurrency.supervisor import TaskSupervisor
+from consensus.runtime.logs import get_logger
+from consensus.statemachine import Steps
+
+log = get_logger("consensus.group.switch.handover")
 
 STALL_S: Final = 120.0
 """A receiver that makes no progress for so long is given up."""
+
+_TAKE_STATE: Final = "take the state of the leader"
+
+ReadSnapshot = Callable[[Iterable[bytes]], Steps[ReplaceState]]
 
 
 class _Advance(NamedTuple):
@@ -25,26 +52,45 @@ class _Advance(NamedTuple):
 
 
 class Handover(Service):
-    """One member's part in handovers. ``needs_log`` returns whether its state is unfit for one."""
+    """One member's part as a source and as a receiver.
+
+    Args:
+        needs_log: returns whether a snapshot would lose data, or keep a state that may be wrong.
+    """
 
     def __init__(
         self,
         parts: NodeParts,
+        router: Router,
         gate: ProgramGate,
         exchange: Exchange,
+        tasks: TaskSupervisor,
         *,
         needs_log: Callable[[], bool],
     ) -> None:
         self._parts = parts
         self._engine = parts.engine
+        self._router = router
         self._gate = gate
         self._exchange = exchange
+        self._tasks = tasks
         self._needs_log = needs_log
+        self._has_started = False
+        """False while the member loads the snapshot of its start, which may have any label."""
+        self._requested: SwitchState | None = None
+        """The last Begin whose state this member has requested."""
+        self._received_bytes = 0
+        self._read_bytes = 0
+        self._is_compacting = False
         self._advances: dict[str, _Advance] = {}
 
     def start(self) -> None:
         if self._gate.is_enforced:
+            self._has_started = True
             self._exchange.listeners.append(self._report)
+            self._engine._control_transfers(self._may_send, lambda: self._gate.state.value.is_open)
+
+    # -- as the source -------------------------------------------------------------------------
 
     def _report(self) -> None:
         """Update this member's report. A leader does so before it answers another report."""
@@ -52,6 +98,25 @@ class Handover(Service):
             needs_log=self._gate.is_current and self._needs_log(),
             answering=sorted(self._engine._answering_members()),
         )
+
+    def _may_send(self, receiver: str, is_requested: bool) -> bool:
+        self._report()
+        known = self._gate.members().get(receiver)
+        label = None if known is None else known.label
+        return rules.may_send(self._gate.progress, label, is_requested=is_requested)
+
+    def keeps_leadership(self) -> bool:
+        """Return whether this leader is the source of a handover that has not ended."""
+        name = self._engine.node_id
+        return bool(rules.awaited_receivers(name, self._gate.answering(), self._active_voters()))
+
+    def needed_sources(self) -> list[str]:
+        """Return the voters that can be the source instead of this leader."""
+        name = self._engine.node_id
+        return rules.needed_sources(name, self._gate.answering(), self._active_voters())
+
+    def _active_voters(self) -> set[str]:
+        return set(self._gate.voters()).difference(self.stalled_receivers())
 
     def stalled_receivers(self) -> list[str]:
         """Return the voters that lack the state of Begin, and have long made no progress.
@@ -66,13 +131,106 @@ class Handover(Service):
             progress = members[name]
             if progress.label != state.next_label or progress.has_reached(state):
                 continue
-            advance = _Advance(state.step_index, progress.handover_bytes, now_s)
-            last = self._advances.setdefault(name, advance)
-            if (
-                advance.begin_index > last.begin_index
-                or advance.handover_bytes > last.handover_bytes
-            ):
-                self._advances[name] = advance
+            seen = _Advance(state.step_index, progress.handover_bytes, now_s)
+            last = self._advances.setdefault(name, seen)
+            if seen.begin_index > last.begin_index or seen.handover_bytes > last.handover_bytes:
+                self._advances[name] = seen
             elif now_s > last.seen_s + STALL_S:
                 stalled.append(name)
         return stalled
+
+    # -- as a receiver -------------------------------------------------------------------------
+
+    def follow(self, *, lacks_migration: bool) -> None:
+        """Request the leader's state while the member needs it, and withdraw the request then."""
+        members = self._gate.members()
+        state = rules.latest_state(members)
+        name = self._engine.node_id
+        leader = self._engine.status().leader or ""
+        is_receiver = rules.takes_handover(name, leader, members, self._gate.voters())
+        if is_receiver:
+            self._note_bytes(state)
+        is_long = self._is_compacting or self._engine._has_long_log()
+        if is_receiver or lacks_migration or rules.takes_state(members[name], members):
+            self._tasks.run_once(_TAKE_STATE, partial(self._take_state, state.step_index))
+        elif is_long and rules.may_store_unopened(name, leader, members):
+            self._tasks.run_once(_TAKE_STATE, self._compact)
+        elif not self._parts.applier.is_restoring:  # otherwise the request ends with the restore
+            self._tasks.cancel(_TAKE_STATE)
+
+    def awaits_source(self) -> bool:
+        """Return whether this member can request the state as soon as the leader has saved it."""
+        members = self._gate.members()
+        own = self._gate.progress
+        leader = members.get(self._engine.status().leader or "", own)
+        return own.is_blocked and leader.state.next_label == own.label and leader.must_save
+
+    def _note_bytes(self, begun: SwitchState) -> None:
+        if begun != self._requested:
+            self._requested = begun
+            self._received_bytes = self._read_bytes = 0
+        self._received_bytes = max(self._received_bytes, self._engine._received_bytes())
+        self._gate.note(handover_bytes=self._received_bytes + self._read_bytes)
+
+    async def _take_state(self, index: int) -> None:
+        with contextlib.suppress(ConsensusError):
+            await self._engine.request_state(index)
+
+    async def _compact(self) -> None:
+        self._is_compacting = True
+        try:
+            with contextlib.suppress(ConsensusError):
+                await self._engine._compact_with_leaders_state()
+        finally:
+            self._is_compacting = False
+
+    def read_steps(
+        self, chunks: Iterable[bytes], index: int, read: ReadSnapshot
+    ) -> Steps[ReplaceState]:
+        """Return the function with which the member continues after the snapshot at ``index``.
+
+        A running member leaves the snapshots of another program unopened, unless it has requested
+        the state of that Begin. Its program may be unable to read them, and must not halt then.
+        """
+        gate = self._gate
+        if not self._has_started:
+            return (yield from read(chunks))
+        state, chunks = peek_section(chunks)
+        has_never_switched = state == SwitchState() and not gate.progress.is_blocked
+        if state.label == gate.label or has_never_switched:
+            return (yield from read(chunks))
+        if state != self._requested:
+            return partial(gate.skip_snapshot, state)
+        try:
+            return (yield from self._read_checked(chunks, index, read, state))
+        except (StorageError, OSError):  # of this member's disk
+            raise
+        except Exception as error:  # of the program, whose message may quote data
+            return partial(self._refuse, state, f"loading it raised {type(error).__name__}")
+
+    def _read_checked(
+        self, chunks: Iterable[bytes], index: int, read: ReadSnapshot, begun: SwitchState
+    ) -> Steps[ReplaceState]:
+        from consensus.group.program.received import check_received  # few members need it
+
+        if isinstance(chunks, Iterator):  # an engine whose snapshots can be read only once
+            chunks = yield from thread_steps(list, chunks)
+        self._read_bytes = 0
+        check = partial(check_received, refuses_doubts=begun.is_automatic)
+        directory = self._engine.data_directory
+        cause = yield from thread_steps(check, self._router, self._count(chunks), index, directory)
+        if cause:
+            return partial(self._refuse, begun, cause)
+        log.info("loading the state of the former program", label=begun.label, index=index)
+        return (yield from read(self._count(chunks)))
+
+    def _count(self, chunks: Iterable[bytes]) -> Iterator[bytes]:
+        for chunk in chunks:
+            self._read_bytes += len(chunk)
+            yield chunk
+
+    def _refuse(self, begun: SwitchState, cause: str) -> None:
+        cause = f"this program cannot use the group's state: {cause}"
+        log.error("the handover has failed", cause=cause)
+        self._gate.trials.note(begun, Trial.FAILED, cause)
+        self._gate.skip_snapshot(begun)

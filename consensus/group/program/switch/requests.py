@@ -16,6 +16,7 @@ from consensus.errors import (
 )
 from consensus.group.program.switch import messages, rules
 from consensus.group.program.switch.coordinator import Coordinator
+from consensus.group.program.switch.drops import Drops
 from consensus.group.program.switch.gate import ProgramGate
 from consensus.group.program.switch.rules import Action, SwitchState
 from consensus.group.service import LeaderRequest, Service
@@ -36,11 +37,14 @@ class SwitchRequests(Service):
 
     request = REQUEST
 
-    def __init__(self, parts: NodeParts, gate: ProgramGate, coordinator: Coordinator) -> None:
+    def __init__(
+        self, parts: NodeParts, gate: ProgramGate, coordinator: Coordinator, drops: Drops
+    ) -> None:
         self._parts = parts
         self._engine = parts.engine
         self._gate = gate
         self._coordinator = coordinator
+        self._drops = drops
 
     async def begin(self, label: str, timeout_s: float) -> int:
         """See ``Operations.begin_switch``."""
@@ -113,6 +117,8 @@ class SwitchRequests(Service):
     async def answer(self, request: list[Any]) -> dict[str, Any]:
         action, label, *after = request
         if self._gate.progress.is_blocked:  # it hands over if another member is not
+            if action == "begin automatically":
+                self._drops.begin(label, *after)
             return {"later": self._gate.problem().text}
         try:
             await self._parts.reads.wait(self._engine.scaled_timeout_s(ASK_TIMEOUT_S) / 2)

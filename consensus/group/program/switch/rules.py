@@ -489,6 +489,19 @@ def awaited_receivers(leader: str, answering: Members, voters: Collection[str]) 
     )
 
 
+def needed_sources(leader: str, answering: Members, voters: Collection[str]) -> list[str]:
+    """Return the sources to which a leader hands over if it can neither migrate nor be a source."""
+    state = latest_state(answering)
+    own = answering[leader]
+    has_failed = own.trial == Trial.FAILED or bool(own.error) or own.needs_log
+    return sorted(
+        name
+        for name, progress in answering.items()
+        if has_failed and name in voters and progress.is_source(state)
+        if awaited_receivers(name, answering, voters)
+    )
+
+
 def may_store_unopened(name: str, leader: str, members: Members) -> bool:
     """Return whether a blocked member may replace a long log with the leader's snapshot."""
     state = latest_state(members)

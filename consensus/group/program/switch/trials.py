@@ -3,8 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from pathlib import Path
+from typing import Final
 
 from consensus.group.program.switch.rules import SwitchState, Trial
+from consensus.storage.json_file import JsonFile
+
+NOTE: Final = JsonFile("trial.json")
+"""Exists while a trial runs, and after a trial has ended the process."""
 
 
 class LastTrial:
@@ -19,6 +25,13 @@ class LastTrial:
         self._outcome = Trial.NONE
         self.cause = ""
         """Why the last trial has failed or was omitted; empty otherwise."""
+        self.avoids_migrations = False
+        """Whether the member takes the migrated state of another member, because its last trial
+        has failed. The migration could end its process, also at each later start."""
+
+    def load(self, directory: Path | None) -> None:
+        """Note whether the member's last run has ended in a trial."""
+        self.avoids_migrations = directory is not None and (directory / NOTE.name).exists()
 
     def expect(self) -> None:
         """Wait for ``note`` after each Begin. The host calls this before the node starts."""
@@ -29,6 +42,7 @@ class LastTrial:
         self._begun = begun
         self._outcome = outcome
         self.cause = cause
+        self.avoids_migrations = outcome is Trial.FAILED
         self._on_change()
 
     def outcome_for(self, begun: SwitchState) -> Trial:

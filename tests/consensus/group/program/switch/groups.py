@@ -1,7 +1,10 @@
 """Restarts and calls the members of a ``ReplicaGroup`` during a switch."""
 
+import contextlib
 import re
 
+from consensus import ConsensusError
+from consensus.group.program.switch import rules
 from consensus.problems import Code
 from tests.consensus.group.program.switch.programs import in_memory
 from tests.waiting import wait_until_sync
@@ -16,6 +19,43 @@ def shop_of(group, member=""):
 def redeploy(group, machine, *names, crash=False):
     group.stop(*names, crash=crash)
     group.start(*names, machines=(machine,), wait=False)
+
+
+def in_node(group, name, function):
+    """Return the result of a function of a member's node, which runs in its event loop."""
+
+    async def call(node):
+        return function(node)
+
+    return group.replicas[name]._run(call)
+
+
+def progress_of(group, name):
+    return in_node(group, name, lambda node: node.group.gate.progress)
+
+
+def leader_of(group, name):
+    return in_node(group, name, lambda node: node.engine.status().leader)
+
+
+def wait_blocked(group, *names):
+    wait_until_sync(lambda: all(progress_of(group, it).is_blocked for it in names), WAIT_S)
+
+
+def begin_automatically(group, name, label):
+    """Repeat a member's request until the reports show a further step."""
+
+    def latest(node):
+        return rules.latest_state(node.group.gate.members())
+
+    async def has_begun(node):
+        if (state := latest(node)).target == label or state.label == label:
+            return True
+        with contextlib.suppress(ConsensusError):
+            await node.group.switch_requests.begin_automatically(label, state.step_index)
+        return False
+
+    wait_until_sync(lambda: group.replicas[name]._run(has_begun), WAIT_S)
 
 
 def advice(group, pattern, *names):
@@ -41,3 +81,7 @@ def assert_recovered(group, prices):
         for pattern in ("trial*", "before-switch*"):
             wait_until_sync(lambda it=replica, at=pattern: not [*it.directory.glob(at)], WAIT_S)
     assert Code.STATE_DIFFERS not in {problem.code for problem in group.problems()}
+
+
+def assert_only_labels_differed(group):
+    assert {problem.code for problem in group.problems()} <= {Code.LABEL_DIFFERS, Code.SWITCH_OPEN}

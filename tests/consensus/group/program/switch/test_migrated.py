@@ -9,9 +9,15 @@ from consensus import Halted, Replay, migration
 from consensus.errors import SnapshotFailed
 from consensus.group.program.switch import rules
 from consensus.group.program.switch.coordinator import Coordinator
+from consensus.group.program.switch.handover import Handover
 from consensus.testing import check_release
 from statemachines import Counter
-from tests.consensus.group.program.switch.groups import advice, assert_recovered, shop_of
+from tests.consensus.group.program.switch.groups import (
+    advice,
+    assert_recovered,
+    progress_of,
+    shop_of,
+)
 from tests.consensus.group.program.switch.programs import in_memory, on_disk, with_factor
 from tests.waiting import wait_until_sync
 
@@ -37,20 +43,13 @@ def deploy(group, former, factors, *others, label="v2"):
         group.start(name, machines=(with_factor(former, label, factor), *others), wait=False)
 
 
-def progress_of(group, name):
-    async def read(node):
-        return node.group.gate.progress
-
-    return group.replicas[name]._run(read)
-
-
 def migrate_only_a(group, former, monkeypatch):
     """Return when a has saved the migration, which has failed on b. No state moves. c is down."""
 
-    async def stay(_):
+    async def stay(*_):
         pass
 
-    monkeypatch.setattr(Coordinator, "_take_state", stay)
+    monkeypatch.setattr(Handover, "_take_state", stay)
     group.stop()
     deploy(group, former, {"a": 100, "b": None})
     advice(group, TAKES_STATE, "b")

@@ -1,0 +1,124 @@
+"""Lets a Begin drop the commands that no member has applied (invariant 8).
+
+Clean stops can leave such commands after every saved state. Only the former program could run them.
+
+1. The blocked leader is asked for an automatic Begin, and stores a promise.
+2. Each blocked member that sees a promise in a report stores its own.
+3. When all members have promised, the leader proposes the Begin.
+
+A member that starts with the former program in between proposes Keep. Like a command during a
+switch, a dropped command leaves no record: its caller can send it again, and a timer stays due.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from functools import partial
+
+from consensus.errors import ConsensusError
+from consensus.group.failures.resolver import Resolver
+from consensus.group.program.switch import rules
+from consensus.group.program.switch.entries import encode_step
+from consensus.group.program.switch.gate import ProgramGate
+from consensus.group.program.switch.promises import FILE, Promise
+from consensus.group.program.switch.rules import Action, Members, SwitchProgress, SwitchStep
+from consensus.group.reports.exchange import Exchange
+from consensus.group.service import Service
+from consensus.node.parts import NodeParts
+from consensus.runtime.concurrency.steps import wait_steps
+from consensus.runtime.concurrency.supervisor import TaskSupervisor
+from consensus.runtime.logs import get_logger
+
+log = get_logger("consensus.group.switch.drops")
+
+
+class Drops(Service):
+    """One member's part. ``resolver`` holds a blocked member, and knows what it has applied."""
+
+    def __init__(
+        self,
+        parts: NodeParts,
+        gate: ProgramGate,
+        exchange: Exchange,
+        resolver: Resolver,
+        tasks: TaskSupervisor,
+    ) -> None:
+        self._parts = parts
+        self._gate = gate
+        self._promises = gate.promises
+        self._exchange = exchange
+        self._resolver = resolver
+        self._tasks = tasks
+
+    def start(self) -> None:
+        if self._gate.is_enforced:
+            self._exchange.listeners.append(self._follow)
+
+    def members(self) -> Members:
+        """Return the progress of all members that may have applied the end of the log.
+
+        A member that was removed since the newest state counts, and has an empty progress.
+        """
+        known = self._gate.members()
+        indexes = [progress.state_index for progress in known.values()]
+        index = max(indexes) or self._parts.applier.applied.index
+        names = self._parts.engine.members_since(index)
+        return {name: known.get(name, SwitchProgress()) for name in names}
+
+    def begin(self, label: str, after: int) -> None:
+        """Take the next step towards an automatic Begin, if that Begin can drop the commands."""
+        members = self.members()
+        index = rules.droppable_after(label, members, self._gate.voters())
+        state = rules.latest_state(members)
+        if not index or state.step_index != after or state.label == label:
+            return
+        self._promise()
+        self._follow()
+        if rules.have_promised(self.members()):
+            self._propose(
+                SwitchStep(Action.BEGIN, label, after, is_automatic=True, drops_after=index)
+            )
+
+    def _follow(self) -> None:
+        gate = self._gate
+        members = gate.members()
+        step_index = rules.latest_state(members).step_index
+        if any(progress.promise == step_index for progress in members.values()):
+            self._promise()
+        reported = None
+        for promise in self._promises.undecided(gate.state.value):
+            if promise.label != gate.label:
+                reported = promise.step_index
+            elif gate.progress.is_blocked:
+                self._propose(SwitchStep(Action.KEEP, promise.label, promise.step_index))
+        if gate.note(applied_max=self._applied_max(), promise=reported):
+            self._exchange.request()
+        if self._resolver.is_blocked and gate.can_continue():
+            self._tasks.run_once("continue", self._continue)
+
+    def _applied_max(self) -> int | None:
+        """A member without any state may have lost the disk on which it has applied commands."""
+        return self._resolver.applied_max if self._parts.applier.applied.index else None
+
+    def _promise(self) -> None:
+        state = rules.latest_state(self._gate.members())
+        applied_max = self._applied_max()
+        if applied_max is None:
+            return
+        try:
+            # This rare write blocks, so that the member applies nothing meanwhile.
+            self._promises.add(
+                Promise(state.step_index, applied_max, state.label), self._gate.loaded
+            )
+        except OSError as error:
+            log.warning(f"cannot write {FILE.name}", error=repr(error))
+
+    def _propose(self, step: SwitchStep) -> None:
+        self._tasks.run_once(f"propose {step.action}", partial(self._send, step))
+
+    async def _send(self, step: SwitchStep) -> None:
+        with contextlib.suppress(ConsensusError):  # also if this member cannot pass the step
+            await self._parts.proposals.propose_vote(encode_step(step))
+
+    async def _continue(self) -> None:
+        await wait_steps(self._resolver.unblock_steps())

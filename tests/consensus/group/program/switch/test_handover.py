@@ -1,0 +1,239 @@
+"""Members that have restarted before Begin take the state of the leader."""
+
+import asyncio
+
+import pytest
+
+from consensus import MethodMachine, command, query
+from consensus.group.attachment import Attachment
+from consensus.group.program.switch import handover, rules
+from consensus.group.program.switch.handover import Handover
+from consensus.group.program.switch.rules import SwitchProgress, SwitchState, Trial
+from consensus.hosting.leader import transfer_before_stop
+from tests.consensus.group.program.switch.groups import (
+    WAIT_S,
+    advice,
+    assert_only_labels_differed,
+    assert_recovered,
+    begin_automatically,
+    in_node,
+    leader_of,
+    progress_of,
+    redeploy,
+    shop_of,
+    wait_blocked,
+)
+from tests.consensus.group.program.switch.programs import in_memory, on_disk
+from tests.waiting import wait_until_sync
+
+both_kinds = pytest.mark.parametrize("program", [in_memory, on_disk])
+BEGUN = SwitchState("v1", "v2", step_index=7)
+SOURCE = SwitchProgress("v1", BEGUN, is_saved=True)
+RECEIVER = SwitchProgress("v2", SwitchState("v1"), is_blocked=True, can_receive=True)
+
+
+def restarted(replica_group, former, following, names="bc", **options):
+    """Return a group with two sales. The members with the next program lack the second."""
+    group = replica_group(former, **options)
+    shop_of(group).sell()
+    for name in names:
+        redeploy(group, following, name)
+    shop_of(group, "a").sell()
+    wait_blocked(group, *names)
+    return group
+
+
+def assert_complete(group, machine, prices):
+    redeploy(group, machine, "a")
+    assert_recovered(group, prices)
+    assert_only_labels_differed(group)
+
+
+def wait_for_state(group, *names):
+    wait_until_sync(lambda: all(progress_of(group, it).has_loaded_begin for it in names), WAIT_S)
+
+
+@pytest.mark.slow
+@both_kinds
+@pytest.mark.parametrize("label", ["v1", ""])
+def test_a_switch_finishes_without_the_last_member(replica_group, program, label):
+    following = program("v2", 2, convert="100")
+    group = restarted(replica_group, program(label, 1), following)
+    group.replicas["b"].begin_switch("v2")
+    assert shop_of(group, "b").sell() == 2
+    group.restart("b", "c", crash=True, wait=False)
+    assert shop_of(group, "c").prices() == [100, 100, 2]
+    assert_complete(group, following, [100, 100, 2, 2])
+
+
+@pytest.mark.slow
+@both_kinds
+def test_the_former_program_continues_after_a_handover_and_an_abort(replica_group, program):
+    group = restarted(replica_group, program("v1", 1), program("v2", 2), "c", power_loss=True)
+    begin_automatically(group, "c", "v2")
+    wait_for_state(group, "c")
+    begun = progress_of(group, "c").state
+    assert begun.is_automatic
+    group.replicas["c"]._run(lambda node: node.group.switch_requests.abort_automatically(begun))
+    assert shop_of(group, "a").sell() == 1
+    aborted = progress_of(group, "a").state
+    assert aborted.abort_index == aborted.step_index > begun.step_index
+    group.lose_power("c")
+    group.start("c", machines=(program("v1", 1),))
+    assert_recovered(group, [1, 1, 1, 1])
+    group.restart()
+    assert progress_of(group, "b").state == aborted
+
+
+def strict(label, limit):
+    class Shop(MethodMachine, label=label):
+        def __init__(self):
+            self.sales = []
+
+        def dump_state(self):
+            return self.sales
+
+        def load_state(self, state):
+            if len(state) > limit:
+                raise ValueError
+            self.sales = state
+
+        @command
+        def sell(self):
+            self.sales.append(1)
+
+        @query
+        def prices(self):
+            return self.sales
+
+    return Shop
+
+
+@pytest.mark.slow
+def test_a_refused_state_is_a_failed_trial(replica_group):
+    group = restarted(replica_group, strict("v1", 9), strict("v2", 1))
+    group.replicas["a"].begin_switch("v2")
+    for name in "bc":
+        advice(group, "cannot use the group's state: Shop.load_state raised ValueError", name)
+        assert progress_of(group, name).trial == Trial.FAILED
+    group.replicas["b"].abort_switch()
+    redeploy(group, strict("v1", 9), "b", "c")
+    assert_recovered(group, [1, 1, 1])
+
+
+@pytest.mark.slow
+def test_a_leader_that_needs_its_log_sends_no_state_of_begin(replica_group, monkeypatch):
+    group = restarted(replica_group, in_memory("v1", 1), in_memory("v2", 2))
+    answers = []
+    may_send = rules.may_send
+    monkeypatch.setattr(Attachment, "needs_log", lambda *_: True)
+    monkeypatch.setattr(rules, "takes_handover", lambda name, *_: name != "a")  # by an old report
+    monkeypatch.setattr(
+        rules,
+        "may_send",
+        lambda *args, **more: answers.append(may_send(*args, **more)) or answers[-1],
+    )
+    begin_automatically(group, "b", "v2")
+    wait_until_sync(lambda: len(answers) > 1 and progress_of(group, "a").error, WAIT_S)
+    assert not any(answers)
+    assert progress_of(group, "b").is_blocked
+    assert_only_labels_differed(group)
+
+
+@pytest.mark.slow
+def test_the_leader_waits_for_a_receiver_until_it_stalls(replica_group, monkeypatch):
+    group = restarted(replica_group, in_memory("v1", 1), in_memory("v2", 2))
+    take_state = Handover._take_state
+
+    async def only_b(self, index):
+        await (take_state(self, index) if self._engine.node_id == "b" else asyncio.Event().wait())
+
+    monkeypatch.setattr(Handover, "_take_state", only_b)
+    group.replicas["a"].begin_switch("v2")
+    wait_for_state(group, "b")
+    assert in_node(group, "a", lambda node: node.group.handover.keeps_leadership())
+    monkeypatch.setattr(handover, "STALL_S", 0)
+    wait_until_sync(lambda: progress_of(group, "b").state.label == "v2", WAIT_S)
+    advice(group, "Start it with the program 'v2'", "a")
+    assert_only_labels_differed(group)
+
+
+@pytest.mark.slow
+def test_a_stopping_leader_chooses_a_member_with_its_label(replica_group):
+    group = replica_group(in_memory("v1", 1))
+    for name, successor in ["bc", "cb"]:
+        group.replicas["a"].transfer_leadership("a")
+        redeploy(group, in_memory("v2", 2), name)
+        shop_of(group, "a").sell()
+        members = in_node(group, "a", lambda node: node.group.gate.members)
+        wait_until_sync(lambda at=name, read=members: read()[at].is_blocked, WAIT_S)
+        term = in_node(group, "a", lambda node: node.engine.status().term)
+        group.replicas["a"]._run(transfer_before_stop)
+        wait_until_sync(lambda at=successor: leader_of(group, at) == at, WAIT_S)
+        assert in_node(group, "a", lambda node: node.engine.status().term) == term + 1
+        group.restart("a", name, machines=(in_memory("v1", 1),))
+    assert_only_labels_differed(group)
+
+
+@pytest.mark.slow
+@both_kinds
+@pytest.mark.parametrize("outcome", ["v1", "v2"])
+def test_a_blocked_member_compacts_its_log(replica_group, program, outcome):
+    group = restarted(replica_group, program("v1", 1), program("v2", 2), "c", snapshot_entries=5)
+
+    def is_short(node):
+        return not node.engine._has_long_log() and len(node.group.parts.applier.unapplied()) < 12
+
+    for _ in range(5):
+        for _ in range(12):
+            shop_of(group, "a").sell()
+        wait_until_sync(lambda: in_node(group, "c", is_short), WAIT_S)
+    wait_until_sync(lambda: len([*group.directory.glob("c/snap/*.snap")]) in (1, 2, 3), WAIT_S)
+    if outcome == "v1":
+        redeploy(group, program("v1", 1), "c")
+        assert_recovered(group, [1] * 63)
+    else:
+        group.restart("c", crash=True, wait=False)
+        group.switch(program("v2", 2))
+        assert_recovered(group, [1] * 62 + [2])
+
+
+@pytest.mark.parametrize(
+    "leader",
+    [
+        SOURCE._replace(is_saved=False),
+        SOURCE._replace(needs_log=True),
+        SOURCE._replace(is_blocked=True),
+        SOURCE._replace(label="v3"),
+    ],
+)
+def test_only_a_current_leader_that_has_saved_is_a_source(leader):
+    assert rules.takes_handover("b", "a", {"a": SOURCE, "b": RECEIVER}, "abc")
+    assert rules.may_send(SOURCE, "v2", is_requested=False)
+    assert not rules.takes_handover("b", "a", {"a": leader, "b": RECEIVER}, "abc")
+    assert not rules.may_send(leader, "v2", is_requested=False)
+
+
+@pytest.mark.parametrize(
+    "other",
+    [
+        RECEIVER._replace(can_receive=False),
+        RECEIVER._replace(state=BEGUN, trial=Trial.FAILED),
+        RECEIVER._replace(label="v3"),
+    ],
+)
+def test_a_leader_awaits_no_member_that_will_not_take_its_state(other):
+    assert rules.awaited_receivers("a", {"a": SOURCE, "b": RECEIVER, "c": other}, "abc") == ["b"]
+
+
+@pytest.mark.parametrize(
+    ("leader", "sources"),
+    [
+        (SOURCE, []),
+        (SOURCE._replace(is_saved=False, error="the disk is full"), ["c"]),
+        (SOURCE._replace(label="v2", trial=Trial.RUNNING), []),
+        (SOURCE._replace(label="v2", trial=Trial.FAILED), ["c"]),
+    ],
+)
+def test_a_leader_that_has_failed_hands_over_to_a_source(leader, sources):
+    assert rules.needed_sources("a", {"a": leader, "b": RECEIVER, "c": SOURCE}, "abc") == sources
