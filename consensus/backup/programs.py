@@ -7,9 +7,28 @@ from collections.abc import Collection, Iterator
 from operator import attrgetter
 
 from consensus.backup.history import StoredHistory, paced
-from consensus.group.program.switch.entries import LabelledCommand, digest_of, read_entry
+from consensus.group.program.switch.entries import (
+    LOGGED_STEPS,
+    LabelledCommand,
+    digest_of,
+    read_entry,
+)
 from consensus.group.program.switch.rules import Kind, SwitchState, SwitchStep
 from consensus.storage.program_record import Digests, ProgramRecord, is_same_program
+
+
+def dropped_by_begins(history: StoredHistory) -> list[range]:
+    """Return the indexes that a Begin drops although they precede it."""
+    decided = set()
+    ranges = []
+    for entry in history.entries:
+        step = read_entry(entry.command) if entry.command.startswith(LOGGED_STEPS) else None
+        if isinstance(step, SwitchStep) and step.decides(step.after) and step.after not in decided:
+            decided.add(step.after)
+            is_known = step.drops_after >= max(1, history.base_index)
+            if is_known and entry.index <= history.commit_index:
+                ranges.append(range(step.drops_after + 1, entry.index))
+    return ranges
 
 
 def dropped_indexes(history: StoredHistory) -> set[int]:
@@ -20,9 +39,13 @@ def dropped_indexes(history: StoredHistory) -> set[int]:
     if history.base_index:
         state = states.get(max((key for key in states if key <= history.base_index), default=0))
     dropped = set()
+    before_begin = dropped_by_begins(history)
     for entry in paced(history.entries):
         content = read_entry(entry.command)
-        if isinstance(content, SwitchStep):
+        if any(entry.index in indexes for indexes in before_begin):
+            if isinstance(content, LabelledCommand) and content.kind is not Kind.FRAMEWORK:
+                dropped.add(entry.index)
+        elif isinstance(content, SwitchStep):
             state = states.get(entry.index) or (
                 state.after(content, entry.index) if state else None
             )

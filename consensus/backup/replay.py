@@ -33,7 +33,7 @@ from consensus.backup.file import (
     write_backup,
 )
 from consensus.backup.history import StoredHistory, StoredState, read_history
-from consensus.backup.programs import ProgramCheck
+from consensus.backup.programs import ProgramCheck, dropped_by_begins
 from consensus.backup.replay_node import ReplayNode
 from consensus.backup.times import LogTimes
 from consensus.backup.untagged import loads_untagged
@@ -254,6 +254,7 @@ class Replay(Generic[M]):
         notes.FILE.write(self._directory, notes.Notes(decided).content())
         self._node = node = ReplayNode(self.machine, self._directory, base, skip_calls)
         self._resources.callback(lambda: self._run(node.stop()))
+        node.group.gate.promises.dropped = dropped_by_begins(history)
         self._run(node.start())
         verdicts = self._describer.verdicts
         skipped = {key for key in verdicts if verdicts[key].outcome is Outcome.SKIPPED}

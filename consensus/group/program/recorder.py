@@ -120,7 +120,7 @@ class ProgramRecorder(Service):
         if self._is_closed:
             return
         progress = self._gate.progress
-        record = self._record.with_switch(progress.state, progress.state.step_index)
+        record = self._record.with_switch(progress.state[:4], progress.state.step_index)
         if progress.is_blocked:
             record = record.with_switch(None, self._applied().applied_index + 1)
         elif self._gate.is_current:

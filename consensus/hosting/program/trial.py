@@ -34,6 +34,7 @@ from consensus.group.program.switch.gate import ProgramGate
 from consensus.group.program.switch.kept_backup import BackupNote
 from consensus.group.program.switch.layouts import layout_digest
 from consensus.group.program.switch.rules import SwitchState, Trial
+from consensus.group.program.switch.trials import NOTE
 from consensus.hosting.backups import encode_blocks
 from consensus.machines.adapter import Adapter
 from consensus.machines.durable import DurableAdapter
@@ -45,7 +46,6 @@ from consensus.runtime.logs import get_logger
 from consensus.runtime.system.files import replace_file
 from consensus.statemachine import StateSnapshot, Steps, freeze, releasing
 from consensus.storage.durable import sync_directory
-from consensus.storage.json_file import JsonFile
 
 if TYPE_CHECKING:
     from consensus.backup.migrations import TrialRun
@@ -59,7 +59,6 @@ ABANDON_S: Final = 1.0
 """For so long the member waits for the thread of an abandoned trial."""
 DIRECTORY: Final = "trial"
 BACKUP: Final = "state.backup"
-NOTE: Final = JsonFile("trial.json")
 
 Outcome = tuple[Trial, str]
 """The end of a trial, and its cause."""
