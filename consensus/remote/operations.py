@@ -377,7 +377,8 @@ def _health_of(answer: Answer) -> Health:
     if "error" in answer:
         problem = Problem(Code.MEMBER_UNREACHABLE, answer["error"], severity=Severity.ERROR)
         return Health(False, False, (problem,))
-    return Health(answer["live"], answer["ready"], problems_in(answer))
+    serving = answer.get("serving", answer["ready"])  # members before release 0.8 omit it
+    return Health(answer["live"], answer["ready"], problems_in(answer), serving)
 
 
 def _check_timeout_s(operation_s: float) -> float:

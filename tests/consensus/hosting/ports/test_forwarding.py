@@ -1,5 +1,6 @@
 """A member with another label passes the calls of its client port to the leader."""
 
+import asyncio
 import collections
 import contextlib
 import threading
@@ -37,8 +38,8 @@ WAIT_S = 60
 SECRET = "4b1d0c6e9a7f4e3d8c2b5a6f7e8d9c0b"
 
 
-def program(label, price):
-    class Till(MethodMachine, label=label):
+def program(label, price, auto_switch=False):
+    class Till(MethodMachine, label=label, auto_switch=auto_switch):
         def __init__(self):
             self.sales = {}
 
@@ -62,6 +63,7 @@ def program(label, price):
 
 
 FORMER, NEW = program("one", 1), program("two", 2)
+ROLLED_OUT = program("two", 2, auto_switch=True)
 
 
 def redeploy(group, name, *machines):
@@ -88,6 +90,10 @@ def mixed(*machines, **options):
 def group():
     with mixed() as group:
         yield group
+
+
+def wait_until_ready(group, name):
+    wait_until_sync(lambda: group.replicas[name].health().ready, WAIT_S)
 
 
 def leader_of(group):
@@ -212,6 +218,34 @@ def test_the_members_own_proxies_are_not_forwarded(group):
     assert "own" not in till_at(group, "a").counts()
 
 
+@pytest.mark.slow
+def test_with_auto_switch_the_own_proxies_fail_at_once_and_wait_only_for_a_switch():
+    with mixed(ROLLED_OUT, Locks) as group, ThreadPoolExecutor() as threads:
+        wait_until_ready(group, "c")
+        (health,) = group.client("c").health().values()
+        assert (health.ready, health.serving) == (True, False)
+        own = with_options(group.callers["c"][0], timeout_s=3600)
+        with pytest.raises(ProposalDropped, match="prepared for the program 'two'"):
+            own.sell("own")
+        serializable = with_options(own, consistency=Consistency.SERIALIZABLE)
+        for read in own.counts, serializable.counts, own.counts.watch().get:
+            with pytest.raises(ReadFailed, match="prepared for the program 'two'"):
+                read()
+
+        async def read_together():
+            reads = [own.counts.aio() for _ in range(20)]
+            return await asyncio.gather(*reads, return_exceptions=True)
+
+        assert all(isinstance(each, ReadFailed) for each in asyncio.run(read_together()))
+
+        group.replicas["a"].begin_switch("two", WAIT_S)
+        rollout = runner_of(group, "c").node.group.rollout
+        wait_until_sync(lambda: not rollout.refusal(), WAIT_S)
+        sale = threads.submit(own.sell, "own")
+        redeploy(group, "b", ROLLED_OUT, Locks)
+        assert sale.result(WAIT_S) == 2
+
+
 def test_a_client_leaves_a_member_whose_machines_have_other_names():
     with mixed(NEW, Locks, Queue) as group:
         with pytest.raises(ProposalDropped, match="other machines"):
@@ -237,7 +271,7 @@ def test_a_credential_keeps_its_right():
 
 
 @pytest.mark.slow
-def test_http_callers_get_no_error_while_the_leader_and_the_program_change():
+def test_http_callers_get_no_error_during_changes_of_the_leader_and_a_rollout():
     """Member a keeps the former program, and forwards from Migrate on. Member c forwards before."""
     sold, ended = collections.Counter(), threading.Event()
 
@@ -259,15 +293,16 @@ def test_http_callers_get_no_error_while_the_leader_and_the_program_change():
 
         wait_until_sync(have_grown, WAIT_S)
 
-    with mixed() as group, ThreadPoolExecutor() as threads:
+    with mixed(ROLLED_OUT, Locks) as group, ThreadPoolExecutor() as threads:
+        wait_until_ready(group, "c")
         callers = [threads.submit(keep_selling, group, name) for name in "ac"]
         try:
             for name in "baba":
                 wait_for_sales()
                 group.replicas["a"].transfer_leadership(name, WAIT_S)
             with till_at(group, "a").counts.watch() as counts:
-                group.replicas["a"].begin_switch("two", WAIT_S)
-                redeploy(group, "b")
+                redeploy(group, "b", ROLLED_OUT, Locks)
+                wait_until_ready(group, "b")
                 wait_for_sales()
                 assert till_at(group, "a").sell("last") == 2
                 while "last" not in counts.get(WAIT_S):
