@@ -20,6 +20,7 @@ from consensus.remote.client import SyncClient
 from consensus.report import GroupReport, MemberView, to_json
 
 NAMED_CONSUMERS_MAX: Final = 5
+_PREPARATIONS: Final = {"running": "preparing", "failed": "FAILED", "aborted": "ABORTED"}
 
 _json = click.option("--json", "as_json", is_flag=True, help="Print all fields as JSON.")
 
@@ -120,6 +121,8 @@ def member_state(member: MemberView) -> str:
         return "REFUSED"
     if not member.reachable:
         return "unknown" if member.reachable is None else "DOWN"
+    if details and details.preparation:
+        return _PREPARATIONS.get(details.preparation, details.preparation)
     if details and details.paused_index:
         return "paused"
     if not member.available:
@@ -131,6 +134,7 @@ def member_state(member: MemberView) -> str:
 def _facts(report: GroupReport) -> Iterator[tuple[str, str]]:
     """Yield the label and the text of each line after the problems."""
     yield from _labels(report)
+    yield from _rollout(report)
     yield "backup", _backup(report)
     if not reports_state(report):
         yield "timers", _not_reported(report)
@@ -173,6 +177,17 @@ def _labels(report: GroupReport) -> Iterator[tuple[str, str]]:
     for label, names in members.items():
         remark = " (the group's)" if label == report.label and is_known else ""
         yield "label", f"{label or 'none'}{remark} on {', '.join(names) or 'no member'}"
+
+
+def _rollout(report: GroupReport) -> Iterator[tuple[str, str]]:
+    """Yield a line if members take part in a rollout. The table has the state of each."""
+    running = [member.details for member in report.members if member.reachable and member.details]
+    if taking_part := [details for details in running if details.preparation]:
+        labels = ", ".join(sorted({details.label or "none" for details in taking_part}))
+        elapsed = duration(max(details.preparation_s for details in taking_part))
+        voters = sum(member.role != "learner" for member in report.members)
+        applying = f"{report.applying_voters} of {voters} voters can apply commands"
+        yield "rollout", f"to {labels} for {elapsed}; {applying}"
 
 
 def _backup(report: GroupReport) -> str:

@@ -14,6 +14,7 @@ MIGRATION_CODES: Final = (Code.MIGRATION_FAILED, Code.MIGRATION_EDITED, Code.MIG
 _EXPECTED_CODES: Final = frozenset(
     {Code.NO_LEADER, Code.NOT_READY, Code.MEMBER_UNREACHABLE, Code.REDUNDANCY_LOST}
     | {Code.SWITCH_OPEN, Code.LABEL_DIFFERS, Code.RELEASE_WAITS, Code.VERSION_WAITS}
+    | {Code.ROLLOUT_OPEN}
 )
 """Restarts and the button Kill cause them."""
 

@@ -16,6 +16,8 @@ const TONES = {
   stopped: "bad",
   unreachable: "bad",
   halted: "bad",
+  failed: "bad",
+  aborted: "bad",
   unknown: "neutral",
 };
 const LEGEND = { leader: "Leader", follower: "Follower", candidate: "Waiting", stopped: "Down" };

@@ -84,10 +84,12 @@ function summary(report) {
   return tiles;
 }
 
-function healthOf({ leader, problems }) {
+function healthOf({ leader, members, problems }) {
   if (group.error) return ["Unknown", "neutral"];
   if (!leader) return ["No leader", "bad"];
   if (problems.some(({ severity }) => severity === "error")) return ["Unhealthy", "bad"];
+  if (members.some(({ reachable, details }) => reachable && details?.preparation))
+    return ["Rollout", "warn"];
   return problems.length ? ["Degraded", "warn"] : ["Healthy", "good"];
 }
 

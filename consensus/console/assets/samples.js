@@ -15,6 +15,8 @@ export function stateOf(member, running) {
   if (member.details?.halted) return "halted";
   if (member.reachable === false) return "unreachable";
   if (!member.reachable) return "unknown";
+  const preparation = member.details?.preparation;
+  if (preparation) return preparation === "running" ? "preparing" : preparation;
   if (member.details?.paused_index) return "paused";
   if (member.details?.has_state === false) return "joining";
   return member.role.replace("pre_", "");
