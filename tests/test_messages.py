@@ -122,6 +122,12 @@ def composed_for_failures() -> Iterator[str]:
     yield messages.paused_on_request(7)
 
 
+def test_a_rebuild_with_a_leader_advises_only_to_wait() -> None:
+    assert messages.awaits_repair("X", [], "b").remedy.startswith("Wait")
+    assert "--force-new-cluster" not in messages.awaits_repair("X", [], "b")
+    assert "and wait" in messages.awaits_repair("X", []).remedy
+
+
 def composed_for_switches() -> Iterator[str]:
     labels = "", "v1", "v2"
     for label, next_label, own, is_set in itertools.product(labels, labels, labels, [False, True]):
@@ -129,12 +135,14 @@ def composed_for_switches() -> Iterator[str]:
             state = SwitchState(label, None if next_label == label else next_label, is_migrating)
             progress = SwitchProgress(own, state, is_set, trial=trial, backup_path="X" * is_set)
             members = {"a": progress, "b": SwitchProgress(next_label, state)}
-            yield switch.problem("a", members, ["a"], leads=leads, lacks_finish=leads) or ""
-            yield switch.trial_failed(switch.lacks_resources("X"), members)
-            yield switch.migration_failed("X", members)
-            yield switch.has_migrated(members)
+            for answering in "a", "ab":
+                view = switch.Standpoint("a", "ab", answering, leads=leads, lacks_finish=leads)
+                yield switch.problem(members, view) or ""
+            yield switch.trial_failed(switch.lacks_resources("X"), members, "ab")
+            yield switch.migration_failed("X", members, "ab", on_all_voters=False)
+            yield switch.has_migrated(members, "ab")
             yield switch.has_label(state)
-    yield switch.migration_failed_here("X", ["b"])
+    yield switch.migration_failed_here("X", ["b"], ["c"])
     yield switch.stalled("a", "", ["b"], ["c"])
 
 

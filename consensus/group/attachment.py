@@ -122,7 +122,7 @@ class Attachment:
         self._router.open(self._record, group.context.skipped_calls)
         group.prepare = group.prepare_command
         group.failures.gate = group.gate
-        group.failures.has_auto_switch = has_auto_switch(adapters)
+        group.gate.has_auto_switch = has_auto_switch(adapters)
         group.large_checks.is_allowed = not any(each.own.prepare_command for each in adapters)
         group.time.has_timers = group.failures.expects_votes = True
 

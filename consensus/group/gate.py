@@ -14,6 +14,7 @@ class Gate(Protocol):
     """Keeps a member from the commands of another program; see ``ProgramGate``."""
 
     label: str
+    has_auto_switch: bool
     is_current: bool
     is_settled: bool
     listeners: list[Callable[[], None]]

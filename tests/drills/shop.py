@@ -183,9 +183,9 @@ class Drill:
     def shop(self, member=""):
         return self.group.proxy(self.machine, member=member)
 
-    def add(self):
+    def add(self, member=""):
         item = f"item {next(_numbers)}"
-        self.shop().add(item)
+        self.shop(member).add(item)
         self.acknowledged.append(item)
 
     def send(self, member, method):
@@ -202,15 +202,30 @@ class Drill:
         return index
 
     def deploy(self, release):
-        """Follow the advice to deploy the correction."""
-        self.switch(release)
+        """Follow the advice to deploy a correction that has ``auto_switch``."""
+        for name in self.group.names:
+            self.roll(name, release)
+        self._settle_with(release)
+
+    def roll(self, name, release):
+        """Restart a member, and wait until the next member may stop."""
+        self.restart(name, release, wait=False)
+        self.until(lambda: self.group.replicas[name].health().ready)
+
+    def until(self, condition):
+        """Wait for a condition that is expensive to test."""
+        wait_until_sync(lambda: condition() or time.sleep(POLL_S), WAIT_S)
 
     def switch(self, release):
         """Follow the advice to deploy corrected code with ``raftyard switch --machine``."""
         self.raftyard("switch", "--machine", f"{release.__name__}:Shop")
         self.restart(self.group.names, release, wait=False)
-        self.group.settle()
+        self._settle_with(release)
+
+    def _settle_with(self, release):
         self.label = self.invoke("label", f"{release.__name__}:Shop").output.strip()
+        self.until(lambda: all(it.health().serving for it in self.group.replicas.values()))
+        self.group.settle()
 
     def restart(self, names, release=None, crash=False, wait=True):
         """Restart members one by one."""
@@ -230,17 +245,20 @@ class Drill:
         return result.output
 
     def advice(self, code, *phrases, at="a"):
-        """Wait until a member reports the problem with these phrases in its text or remedy."""
+        """Return a member's problem as soon as it has these phrases in its text or remedy."""
         seen = []
 
+        def fits(problem):
+            text = f"{problem.text} {problem.remedy}"
+            return problem.code == code and all(phrase in text for phrase in phrases)
+
         def is_reported():
-            time.sleep(POLL_S)
             seen[:] = self.group.replicas[at].health(0.5).problems
-            texts = [f"{each.text} {each.remedy}" for each in seen if each.code == code]
-            return any(all(phrase in text for phrase in phrases) for text in texts)
+            return any(map(fits, seen))
 
         with _showing(seen):
-            wait_until_sync(is_reported, WAIT_S)
+            self.until(is_reported)
+        return next(filter(fits, seen))
 
     def ends_well(self):
         """The group takes commands, has all acknowledged data, and passes the strict check."""

@@ -13,7 +13,8 @@ from tests.waiting import wait_until_sync
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
 
-DEPLOY = "`raftyard switch --machine`"
+DEPLOY = "Deploy the correction"
+SWITCH = "with `raftyard switch --machine`"
 OTHER_PRICE = "PRICE = 1", "PRICE = 2"
 OTHER_EFFECT = "+= PRICE", "+= 2 * PRICE"
 SAME_EFFECT = "+= PRICE", "+= 1 * PRICE"
@@ -22,10 +23,6 @@ PLAN = adding("""
     def plan(self) -> None:
         context.schedule(self.add, "later", after=3600 * PRICE, key="k")
 """)
-
-
-def member_problems(drill):
-    return drill.group.replicas["a"].status().problems
 
 
 def ends_with_the_right_total(drill):
@@ -61,8 +58,8 @@ def test_a_query_changes_the_state(drill):
     drill.stop_load()  # the member compares two hashes at one index
     wait_until_sync(is_noticed, WAIT_S)
     drill.start_load()
-    drill.advice("state-changed-outside", DEPLOY, "rebuild the member")
-    drill.deploy(drill.release(adding("@command\n    def peek(self): self.total += 5")))
+    drill.advice("state-changed-outside", SWITCH, "rebuild the member")
+    drill.switch(drill.release(adding("@command\n    def peek(self): self.total += 5")))
     drill.raftyard("member", "rebuild", "a")
     ends_with_the_right_total(drill)
 
@@ -87,8 +84,8 @@ def test_a_changed_program_replays_the_log(drill, code, change, size):
         drill.shop("b").add("meanwhile")
         drill.acknowledged.append("meanwhile")
         drill.group.settle()
-    drill.advice(code, "with the former program" + ", and then rebuild it" * (size > 1))
-    assert ("rebuild" in str(member_problems(drill))) == (size > 1)
+    problem = drill.advice(code, "with the former program")
+    assert ("and then rebuild it" in problem.remedy) == (size > 1)
     drill.restart("a", former)
     if size > 1:
         drill.raftyard("member", "rebuild", "a")
@@ -156,7 +153,7 @@ def test_a_command_changes_an_object_of_the_class(drill):
     drill.found(drill.release(in_class, adding(see.format("Shop"))), size=1)
     drill.shop().see()
     label = f'label="{drill.label}"'
-    drill.advice("attribute-not-stored", "Create it in __init__", label, DEPLOY)
+    drill.advice("attribute-not-stored", "Create it in __init__", label, "restart the members")
     assert label in drill.invoke("switch", "next", "--timeout", WAIT_S).output
     in_init = "self.total = 0", "self.total = 0; self.seen = []"
     fix = drill.under_label(in_init, adding(see.format("self")))
@@ -182,10 +179,10 @@ def test_a_new_member_has_renamed_an_attribute(drill):
     renames = [("self.total", "self.sum")] * 3
     drill.found(drill.release())
     drill.group.join("d", machines=(drill.under_label(*renames).Shop,))
-    drill.advice("attributes-renamed", "__renamed_fields__", DEPLOY, "Then rebuild", at="d")
+    drill.advice("attributes-renamed", "__renamed_fields__", SWITCH, "Then rebuild", at="d")
     drill.add()
     drill.group.settle()
-    drill.deploy(drill.release(*renames, adding('__renamed_fields__ = {"total": "sum"}')))
+    drill.switch(drill.release(*renames, adding('__renamed_fields__ = {"total": "sum"}')))
     drill.raftyard("member", "rebuild", "d")
     ends_with_the_right_total(drill)
 
@@ -236,7 +233,7 @@ def test_a_script_is_edited_and_a_member_is_rolled_back(drill):
     drill.restart("abc", drill.under_label(("items (name)", "items (name, size)"), source=ON_DISK))
     drill.advice("migration-edited", "Undo the edit, and append a new migration", DEPLOY)
     appended = drill.release(('"]', '", "ALTER TABLE items ADD size"]'), source=ON_DISK)
-    drill.deploy(appended)
+    drill.switch(appended)
     drill.ends_well()
     assert drill.shop().query("SELECT count(size) FROM items") == [(0,)]
     drill.restart("a", drill.under_label(source=ON_DISK))

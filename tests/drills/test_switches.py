@@ -1,6 +1,7 @@
 """Drills for deployments that have gone wrong."""
 
 import contextlib
+import re
 
 import pytest
 from structlog.testing import capture_logs
@@ -36,7 +37,7 @@ def halt(drill):
 def test_a_halting_release_is_fixed_after_an_attempt_to_roll_back(drill):
     former = drill.release(STRICT, audit("items"))
     drill.found(former)
-    drill.deploy(drill.release(STRICT, audit("itmes")))
+    drill.switch(drill.release(STRICT, audit("itmes")))
     halt(drill)
     drill.restart("abc", former, wait=False)
     drill.advice("label-differs", f"with the program {drill.label!r}")
@@ -54,7 +55,7 @@ def test_a_halting_release_is_fixed_after_an_attempt_to_roll_back(drill):
 def test_a_fix_needs_one_deployment_also_if_the_last_run_has_not_reached_the_command(drill):
     drill.found(drill.release(STRICT, audit("itmes")), size=1)
     halt(drill)
-    drill.advice("member-halted", f'label="{drill.label}"')
+    drill.advice("member-halted", f'label="{drill.label}"', "restart all members")
     index = drill.group.replicas["a"].status().applied_index
     drill.group.stop()
     drill.group.start(pause_at=index, wait=False)
@@ -66,5 +67,40 @@ def test_a_fix_needs_one_deployment_also_if_the_last_run_has_not_reached_the_com
         drill.group.start(machines=(drill.under_label(STRICT, audit("orders")).Shop,), pause_at=0)
     drill.ends_well()
     assert "expected of a fix" in str(logs)
-    drill.switch(drill.release(STRICT, audit("items")))
+    drill.deploy(drill.release(STRICT, audit("items")))
     drill.ends_well()
+
+
+@pytest.mark.drill("label-differs", "switch-open", "INSPECTION.md#without-the-former-program")
+@pytest.mark.parametrize("has_former_program", [True, False])
+def test_the_last_former_member_crashes_in_a_rollout(drill, tmp_path, has_former_program):
+    former = drill.release()
+    drill.found(former)
+    new = drill.release(("PRICE = 1", "PRICE = 100"))
+    drill.roll("a", new)
+    status = drill.raftyard("status", at="a")
+    assert re.search(r"^a .* prepared$", status, re.MULTILINE), status
+    assert re.search("^rollout .* 2 of 3 voters can apply commands", status, re.MULTILINE), status
+    drill.add("b")
+    drill.stop_load()
+    drill.group.stop("b", "c", crash=True)
+    drill.restart("b", new, wait=False)
+    drill.advice("switch-open", "Start c", f"the program {drill.label!r}", "--rerun-from")
+    drill.restart("c", new, wait=False)
+    phrase = f"with the program {drill.label!r}"
+    problem = drill.advice("label-differs", phrase, "Without that program")
+    name, index = re.search(r"Start (\w) with.*--rerun-from (\d+)", problem.remedy).groups()
+    if has_former_program:
+        drill.restart(name, former, wait=False)
+        drill.until(lambda: drill.group.replicas[name].report().label != drill.label)
+        drill.roll(name, new)
+    else:
+        directory = drill.group.replicas[name].directory
+        drill.group.stop()
+        options = "--data-dir", directory, "--machine", f"{new.__name__}:Shop"
+        backup = tmp_path / "backup"
+        result = drill.invoke("backup", "extract", backup, *options, "--rerun-from", index)
+        assert result.exit_code == 0, result.output
+        drill.group.restore(backup, machines=(new.Shop,))
+    drill.ends_well()
+    assert (drill.shop().revenue() == len(drill.acknowledged) + 99) == has_former_program

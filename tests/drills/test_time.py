@@ -64,7 +64,7 @@ def test_failed_timers_are_set_again_after_a_switch(drill):
     drill.advice(
         "timer-failing",
         "Correct the command",
-        "`raftyard switch --machine`",
+        "Deploy the correction",
         "Then set the timer again",
     )
     drill.deploy(release("item"))

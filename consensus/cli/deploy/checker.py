@@ -16,7 +16,7 @@ from consensus.cli.deploy.progress import erase_progress, shown_progress
 from consensus.errors import ConsensusError, IncompatibleProgram
 from consensus.group.descriptions.findings import Findings
 from consensus.hosting.program.child import run_in_child
-from consensus.hosting.program.compatibility import check_against
+from consensus.hosting.program.compatibility import check_against, program_has_auto_switch
 from consensus.hosting.program.loading import load_machines
 from consensus.machines.outcomes.tracebacks import FAILURE_LISTENERS
 from consensus.runtime.progress import COPYING, LOADING, MIGRATING
@@ -99,7 +99,7 @@ class Check(NamedTuple):
             return CheckResult(CheckOutcome.NOT_CHECKED, str(error))
         finally:
             FAILURE_LISTENERS.remove(_print_message)
-        return _result_of(findings, progress.seconds)
+        return _result_of(findings, progress.seconds, program_has_auto_switch(machine))
 
 
 def _print_message(error: BaseException) -> None:
@@ -109,7 +109,9 @@ def _print_message(error: BaseException) -> None:
     click.echo(f"{type(error).__name__}: {message}", err=True)
 
 
-def _result_of(findings: Findings, seconds: Mapping[str, float]) -> CheckResult:
+def _result_of(
+    findings: Findings, seconds: Mapping[str, float], has_auto_switch: bool
+) -> CheckResult:
     warnings = findings.all_warnings()
     if findings.lacks_trial:
         return CheckResult(CheckOutcome.NOT_CHECKED, "the migrations have not run", warnings)
@@ -119,13 +121,17 @@ def _result_of(findings: Findings, seconds: Mapping[str, float]) -> CheckResult:
         verdict = CheckOutcome.NEEDS_SWITCH
     else:
         verdict = CheckOutcome.FITS_RESTART
-    durations = describe_durations(seconds, is_switch=findings.changes_label)
+    durations = describe_durations(
+        seconds, is_switch=findings.changes_label, has_auto_switch=has_auto_switch
+    )
     return CheckResult(
         verdict, "", warnings, findings.lacks_migration, findings.notes, durations, findings.doubt
     )
 
 
-def describe_durations(seconds: Mapping[str, float], *, is_switch: bool) -> str:
+def describe_durations(
+    seconds: Mapping[str, float], *, is_switch: bool, has_auto_switch: bool = False
+) -> str:
     """Return the durations of a check's steps, and the wait on members that are as fast."""
     load_s, migrate_s = seconds[LOADING], seconds.get(MIGRATING)
     took = f"loading the data takes {load_s:.1f} s"
@@ -135,6 +141,8 @@ def describe_durations(seconds: Mapping[str, float], *, is_switch: bool) -> str:
         # A member runs each migration twice: in its trial on a copy, and then on its state.
         wait_s = load_s if migrate_s is None else load_s + seconds[COPYING] + 2 * migrate_s
         wait = f"commands wait for the restart of the members and about {wait_s:.1f} s more"
+        if has_auto_switch:
+            wait = f"a rolling restart lets commands wait for the transfer and up to {wait_s:.1f} s"
     elif migrate_s is None:
         wait = "each member needs that time at its start"
     else:

@@ -43,7 +43,7 @@ from consensus.group.service import AppliedState, Service
 from consensus.machines.adapter import Adapter
 from consensus.machines.calls.encoding import decode_call
 from consensus.machines.durable import durable_adapters
-from consensus.machines.labels import has_auto_switch, how_to_deploy_fix
+from consensus.machines.labels import how_to_deploy_fix
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.router import Router
 from consensus.node.parts import NodeParts
@@ -188,8 +188,7 @@ class Monitor(Service):
     def _report(self, machine: str, topic: str, problem: str) -> None:
         topic = f"{topic} of {machine}"
         if isinstance(problem, Problem) and problem.code in NEEDS_LOG_CODES:
-            is_automatic = has_auto_switch(self._adapters.values())
-            fix = how_to_deploy_fix(self._gate.label, is_automatic=is_automatic)
+            fix = how_to_deploy_fix(self._gate.label, is_automatic=self._gate.has_auto_switch)
             remedy = f"{problem.remedy} {fix}"
             self.reported.report(topic, advised(problem.code, problem.cause, remedy=remedy))
             self._save_table()

@@ -38,8 +38,6 @@ class FailureService(Service):
     request = REQUEST
     expects_votes = False
     """Whether a member that receives no commands asks the leader if the group is voting."""
-    has_auto_switch = False
-    """Whether the program is deployed by restarts, for the advice after a halt."""
 
     def __init__(self, parts: NodeParts, pause_at: int = 0, time: GroupTime | None = None) -> None:
         self._parts = parts
@@ -73,8 +71,10 @@ class FailureService(Service):
             self._progress.record(indexes)
 
     def _fix(self) -> str:
-        label = self.gate.label if self.gate else ""
-        return how_to_deploy_fix(label, has_halted=True, is_automatic=self.has_auto_switch)
+        if self.gate is None:
+            return how_to_deploy_fix("")
+        is_automatic = self.gate.has_auto_switch
+        return how_to_deploy_fix(self.gate.label, has_halted=True, is_automatic=is_automatic)
 
     # -- Service -------------------------------------------------------------------------------
 
@@ -151,7 +151,8 @@ class FailureService(Service):
         self._record(indexes)
         cause = error.error if isinstance(error, UncertainFailure) else error
         label = self.gate.label if self.gate else ""
-        remedy = messages.halt_remedy(indexes, label, is_automatic=self.has_auto_switch)
+        is_automatic = self.gate is not None and self.gate.has_auto_switch
+        remedy = messages.halt_remedy(indexes, label, is_automatic=is_automatic)
         self._parts.state.halt_after(cause, messages.halted(indexes), remedy)
 
     async def record_stop(self) -> None:

@@ -87,6 +87,11 @@ def program_label(machine: StateMachine) -> str:
     return label_of(_router_of(machine).adapters.values())
 
 
+def program_has_auto_switch(machine: StateMachine) -> bool:
+    """Return whether a machine or a set of machines declares ``auto_switch``."""
+    return has_auto_switch(_router_of(machine).adapters.values())
+
+
 def _check_label_covers_commands(machine: StateMachine, findings: Findings) -> None:
     """Warn of the program's modules and scripts that its ``source_label`` does not hash."""
     label = program_label(machine)

@@ -3,11 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Collection
+from operator import attrgetter
 from typing import Final
 
 from consensus.group.program.rollout import rules
 from consensus.group.program.rollout.rules import AbortCause, Group, Wait
-from consensus.group.program.switch.messages import has_migrated, program
+from consensus.group.program.switch.messages import (
+    after_migrate,
+    has_migrated,
+    program,
+    without_program,
+)
 from consensus.problems import Code, Problem, advised
 
 _WAIT: Final = "Wait before you restart the next member"
@@ -89,7 +95,8 @@ def _failure(name: str, group: Group, wait: Wait, cause: str) -> Problem:
         cause = f"{members[0]} {'reports differing states' if differs else 'cannot save its state'}"
         remedy = f"First {go_back}, and follow the status of {members[0]}"
     elif wait is Wait.NEEDS_RESTORE:
-        cause, _, remedy = has_migrated(group.switches).partition(". ")
+        cause = has_migrated(group.switches, group.rollouts).cause
+        remedy = after_migrate(group.switches, group.rollouts)
     else:
         cause = f"the switch was aborted{_abort_cause(name, group)}"
         remedy = f"To try again, restart this member. Otherwise {go_back}"
@@ -130,11 +137,13 @@ def _no_source(group: Group) -> Problem | None:
     silent = sorted({*group.voters, *group.everyone} - group.rollouts.keys())
     if not silent:
         return None
+    furthest = max((group.switches[name] for name in group.rollouts), key=attrgetter("state_index"))
     return advised(
         Code.SWITCH_OPEN,
         "commands wait, because no member that answers has applied all commands. Nothing is lost",
         silent,
-        remedy=f"Start {_names(silent)}. After a crash, a member needs {_former(group)}",
+        remedy=f"Start {_names(silent)}. After a crash, a member needs {_former(group)}"
+        + without_program(furthest),
     )
 
 

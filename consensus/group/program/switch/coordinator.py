@@ -133,12 +133,22 @@ class Coordinator(Service):
             return others
         if not causes and self._has_skipped_migration():
             causes.append("an operator has skipped a migration")
-        members = self._gate.members()
-        further = self._further_voters() if causes else []
-        if further or self._gate.progress.has_other_levels:
+        return [*map(self._migration_failed, causes), *others]
+
+    def _migration_failed(self, cause: str) -> Problem:
+        gate = self._gate
+        members = gate.members()
+        is_running = self._parts.state.is_running
+        answering = gate.answering() if is_running else members
+        voters = gate.voters() if is_running else []
+        down = sorted(set(voters) - answering.keys())
+        further = self._further_voters()
+        if further or gate.progress.has_other_levels:
             sources = further or rules.state_holders(members)
-            return [*(messages.migration_failed_here(cause, sources) for cause in causes), *others]
-        return [*(messages.migration_failed(cause, members) for cause in causes), *others]
+            return messages.migration_failed_here(cause, sources, down)
+        have_tried = rules.may_adopt(gate.state.value, self._changed_index(), answering, voters)
+        on_all = is_running and have_tried and not down
+        return messages.migration_failed(cause, members, answering, on_all_voters=on_all)
 
     def _further_voters(self) -> list[str]:
         gate = self._gate

@@ -131,6 +131,8 @@ class ProgramGate(Service):
         """The program's label if it is enforced. It and ``_header`` are set by ``open``."""
         self._header = b""
         """Precedes each command of this label in the log."""
+        self.has_auto_switch = False
+        """Whether restarts deploy the program. Only the advice of messages depends on it."""
         self.is_enforced = False
         """False for a plain machine, another engine and a replay, which ignore their labels."""
         self.is_current = True
@@ -277,13 +279,15 @@ class ProgramGate(Service):
     def answering(self) -> Members:
         """Return the ``members`` that answer the leader, as far as this member knows."""
         members = self.members()
-        name = self._reports.node_id
+        leader = self._parts.engine.status().leader
+        names = {self._reports.node_id, leader, *self._leaders_answering(members)}
+        return {name: progress for name, progress in members.items() if name in names}
+
+    def _leaders_answering(self, members: Members) -> Collection[str]:
         leader = self._parts.engine.status().leader or ""
-        if leader == name:
-            names: Collection[str] = self._parts.engine._answering_members()
-        else:
-            names = members[leader].answering if leader in members else ()
-        return {each: members[each] for each in members if each in names or each in (name, leader)}
+        if leader == self._reports.node_id:
+            return self._parts.engine._answering_members()
+        return members[leader].answering if leader in members else ()
 
     @property
     def has_unsaved_levels(self) -> bool:
@@ -331,14 +335,17 @@ class ProgramGate(Service):
         voters = self.voters() if is_running else []
         problem = self.stall or self.explain()
         if problem is None and not self.is_founding:
-            problem = messages.problem(
+            members = self.members()
+            view = messages.Standpoint(
                 name,
-                self.members(),
                 voters,
+                self._leaders_answering(members) if is_running else (),
                 leads=leads,
+                has_auto_switch=self.has_auto_switch,
                 has_failed=self.trials.has_failed,
                 lacks_finish=leads and self._is_blocked and self._log_lacks_finish(),
             )
+            problem = messages.problem(members, view)
         text = "this member waits for a majority of the voters, and for the label of its group"
         return problem or Problem(Code.SWITCH_OPEN, text)
 
@@ -361,7 +368,7 @@ class ProgramGate(Service):
 
     def trial_failure(self) -> Problem:
         """Return the problem of a member whose trial has failed."""
-        return messages.trial_failed(self.trials.cause, self.members())
+        return messages.trial_failed(self.trials.cause, self.members(), self.answering())
 
     def problems(self) -> Iterable[Problem]:
         is_paused = self._is_blocked and self._parts.applier.paused.is_set()  # that has the problem

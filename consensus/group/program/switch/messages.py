@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Collection
-from typing import Final
+from typing import Final, NamedTuple
 
 from consensus.group.program.switch.rules import (
     Members,
+    SwitchProgress,
     SwitchState,
     Trial,
     backup_holders,
@@ -16,8 +17,30 @@ from consensus.group.program.switch.rules import (
 )
 from consensus.problems import Code, Problem, advised
 
-_CORRECT: Final = "Switch to a corrected program with another label (`raftyard switch --machine`)"
-_IF_ALL: Final = "If it fails on all voters: "
+_ANY_DOWN: Final = "the members that are down"
+_CORRECT: Final = (
+    "Switch to a corrected program with another label (without auto_switch: "
+    "`raftyard switch --machine`)"
+)
+
+
+class Standpoint(NamedTuple):
+    """What the member that speaks knows besides the members' progress.
+
+    Args:
+        answering: the members that answer the leader. It is empty if the member does not know them.
+        has_auto_switch: its program is deployed by restarts.
+        has_failed: the last trial of its program has failed.
+        lacks_finish: the rest of the log certainly has no Finish, and so no command that runs.
+    """
+
+    name: str
+    voters: Collection[str]
+    answering: Collection[str] = ()
+    leads: bool = False
+    has_auto_switch: bool = False
+    has_failed: bool = False
+    lacks_finish: bool = False
 
 
 def program(label: str) -> str:
@@ -27,50 +50,40 @@ def program(label: str) -> str:
 
 def needed_label(members: Members, answering: Collection[str]) -> str | None:
     """Return the label without which none of the ``answering`` members can continue its log."""
+    name = _first_to_start(members, answering)
+    return None if name is None or members[name].has_other_levels else members[name].needed_label
+
+
+def _first_to_start(members: Members, answering: Collection[str]) -> str | None:
+    """Return the member with the newest state, if no answering member can apply its log.
+
+    Other members may need even earlier programs. A member that has not reported may be able to.
+    """
     if not members.keys() >= {*answering}:
         return None
-    members = {name: members[name] for name in answering}
-    if state_holders(members):
-        return None
-    progress = members[_furthest(members)]
-    return None if progress.has_other_levels else progress.needed_label
+    running = {name: members[name] for name in answering}
+    state = latest_state(running)
+    newest = [name for name, progress in running.items() if progress.state == state]
+    return None if state_holders(running) else min(newest)
 
 
-def _furthest(members: Members) -> str:
-    """Return a member with the newest state. Other members may need even earlier programs."""
+def problem(members: Members, view: Standpoint) -> Problem | None:
+    """Return why a member takes no commands, and how to continue."""
+    own = members[view.name]
     state = latest_state(members)
-    return min(name for name, progress in members.items() if progress.state == state)
-
-
-def problem(
-    name: str,
-    members: Members,
-    voters: Collection[str],
-    *,
-    leads: bool,
-    has_failed: bool = False,
-    lacks_finish: bool = False,
-) -> Problem | None:
-    """Return why a member takes no commands, and how to continue.
-
-    ``has_failed`` says that the last trial of the member's program has failed. ``lacks_finish``
-    says that the rest of the group's log certainly has no Finish, and so no command that runs.
-    """
-    own = members[name]
-    state = latest_state(members)
-    if own.is_blocked and not state_holders(members):
-        return _no_state(members, _way_back(members) if lacks_finish else "")
-    if leads and own.has_other_levels:
-        return _needs_migrated_state()
-    if leads and own.is_blocked and own.needed_label != own.label:
-        # It hands over if it can. A member behind its log is not blocked, but cannot take over.
-        return _needs_program(name, own.needed_label)
+    silent = sorted({*view.voters} - {view.name, *view.answering})
+    down = ", ".join(silent) if view.answering else None
+    view = view._replace(answering={view.name, *(view.answering or members)})
+    if own.is_blocked and (name := _first_to_start(members, view.answering)):
+        return _no_state(name, members, view, down)
+    if view.leads and own.is_blocked and (own.has_other_levels or own.needed_label != own.label):
+        return _hands_over(view.name, own)
     if own.is_blocked and own.state == state and own.needed_label != state.label:
         state = SwitchState(own.needed_label)  # the member has stopped before that step
     if own.label not in (state.label, state.next_label):
-        return _label_differs(own.label, state, has_failed=has_failed)
+        return _label_differs(own.label, state, view)
     if state.next_label is not None:
-        return _begun(state, members, voters)
+        return _begun(state, members, view)
     if state.is_migrating and not own.has_other_levels:
         text = f"commands wait until a majority has the migrations of {program(state.label)}"
         return Problem(Code.SWITCH_OPEN, text)
@@ -80,70 +93,95 @@ def problem(
     return None
 
 
-def _label_differs(own_label: str, state: SwitchState, *, has_failed: bool) -> Problem:
+def _label_differs(own_label: str, state: SwitchState, view: Standpoint) -> Problem:
     wanted = state.label if state.next_label is None else state.next_label
     reason = "which the group runs" if state.next_label is None else "to which a switch has begun"
     cause = f"this member has {program(own_label)}, so it runs no commands. Its data are intact"
     remedy = f"Start it with {program(wanted)}, {reason}"
-    if not has_failed:
+    if not (view.has_failed or view.has_auto_switch):
         remedy += ". Only if the group should run this program, deploy it with "
         remedy += "`raftyard switch --machine`"
     return advised(Code.LABEL_DIFFERS, cause, remedy=remedy)
 
 
-def _no_state(members: Members, way_back: str) -> Problem:
-    name = _furthest(members)
-    if members[name].has_other_levels:
-        return _needs_migrated_state(way_back)
-    return _needs_program(name, members[name].needed_label, way_back)
-
-
-def _needs_migrated_state(way_back: str = "") -> Problem:
-    """Return the problem of a group whose log continues from the migrations of other members."""
-    otherwise = way_back or (
-        ". If a migration has failed, remove the cause and restart that member. As a last resort, "
-        "restore a backup, which loses later commands"
-    )
-    return advised(
-        Code.SWITCH_OPEN,
-        "no member that answers has the group's migrated state",
-        remedy=f"Start the members that are down{otherwise}",
-    )
-
-
-def _needs_program(name: str, label: str, way_back: str = "") -> Problem:
-    """Return the problem of a group that continues only when a member has this label."""
+def _no_state(name: str, members: Members, view: Standpoint, down: str | None) -> Problem:
+    """Return the problem of a group that needs ``name``, or the voters that are ``down``."""
+    progress = members[name]
+    way_back = _way_back(members, view.answering) if view.lacks_finish else ""
+    if progress.has_other_levels:
+        return _needs_migrated_state(_ANY_DOWN if down is None else down, way_back)
+    start = f"Start {down}, or start" if down and not way_back else "Start"
+    otherwise = way_back or f", or its log if it halts{without_program(progress)}"
     return advised(
         Code.LABEL_DIFFERS,
         "no member that answers can apply the rest of the log. Nothing is lost",
-        remedy=f"Start {name} with {program(label)}, and follow its status, or its log if it halts"
-        + way_back,
+        remedy=f"{start} {name} with {program(progress.needed_label)}, and follow its status"
+        + otherwise,
     )
 
 
-def _begun(state: SwitchState, members: Members, voters: Collection[str]) -> Problem:
+def without_program(blocked: SwitchProgress) -> str:
+    """Return a further sentence for a blocked member whose former program may be unavailable."""
+    if blocked.needed_label == blocked.state.next_label:  # only that program has the migrations
+        return ""
+    is_known = blocked.state_index or not blocked.state.step_index
+    index = blocked.state_index + 1 if is_known else "INDEX"
+    command = f"`raftyard backup extract --rerun-from {index}`"
+    return f". Without that program, restore the backup of {command}; results can change"
+
+
+def _needs_migrated_state(down: str, way_back: str) -> Problem:
+    """Return the problem of a group whose log continues from the migrations of other members."""
+    restart = "the cause of the failed migration, and restart the member on which it has failed"
+    remedy = f"Start {down}, or remove {restart}" if down else f"Remove {restart}"
+    last_resort = ". As a last resort, restore a backup, which loses later commands"
+    return advised(
+        Code.SWITCH_OPEN,
+        "no member that answers has the group's migrated state",
+        remedy=remedy + (way_back or last_resort),
+    )
+
+
+def _hands_over(name: str, own: SwitchProgress) -> Problem:
+    """Return the problem of a blocked leader. A member that needs a snapshot cannot take over."""
+    cause = "this member has won an election, and passes the leadership to a member with the state"
+    if own.has_other_levels:
+        remedy = f"Wait. If that lasts, start {_ANY_DOWN}"
+        return advised(Code.SWITCH_OPEN, cause, remedy=remedy)
+    start = f"start {name} with {program(own.needed_label)}, and follow its status"
+    return advised(Code.LABEL_DIFFERS, cause, remedy=f"Wait. If that lasts, {start}")
+
+
+def _begun(state: SwitchState, members: Members, view: Standpoint) -> Problem:
     target = program(state.next_label or "")
+    running = {name: each for name, each in members.items() if name in view.answering}
     trials = {name: each.trial for name, each in members.items() if each.state == state}
     failed = sorted(name for name in trials if trials[name] == Trial.FAILED)
     if failed and Trial.PASSED not in trials.values():
         text = f"commands wait, because the trial of {target} has failed on {', '.join(failed)}"
         return advised(Code.SWITCH_OPEN, text, failed, remedy="Follow their status")
-    has_majority = leading_label(members, voters) == state.next_label
+    has_majority = leading_label(members, view.voters) == state.next_label
     if has_majority and Trial.RUNNING in trials.values():
         return Problem(Code.SWITCH_OPEN, f"commands wait for the trial of {target}")
-    restarted = {name for name, each in members.items() if each.label == state.next_label}
+    has_source = any(each.can_receive and each.is_source(state) for each in running.values())
+    if has_source and leading_label(running, view.voters) == state.next_label:
+        text = f"commands wait while the group hands its state over to {target}"
+        return Problem(Code.SWITCH_OPEN, text)
+    restarted = {name for name, each in running.items() if each.label == state.next_label}
     waiting = sorted(members.keys() - restarted)
     remedy = f"Restart {', '.join(waiting) or 'a majority of the voters'} with that program"
     if not state.is_migrating:
-        remedy += f", or {_abort(state.label)}"
-    if voters and (learners := ", ".join(sorted(restarted.difference(voters)))):
+        remedy += f", or {_abort(state)}"
+    if view.voters and (learners := ", ".join(sorted(restarted.difference(view.voters)))):
         remedy += f". Learners ({learners}) do not count, and are promoted only afterwards"
     cause = f"commands wait for the switch to {target}"
     return advised(Code.SWITCH_OPEN, cause, waiting, remedy=remedy)
 
 
-def _abort(former_label: str) -> str:
-    return f"run `raftyard switch --abort` and start them with {program(former_label)}"
+def _abort(state: SwitchState) -> str:
+    """Return the way back from a Begin. The group aborts its own Begin after these restarts."""
+    start = f"start them with {program(state.label)}"
+    return start if state.is_automatic else f"run `raftyard switch --abort` and {start}"
 
 
 def stalled(leader: str, label: str, lagging: Collection[str], absent: Collection[str]) -> Problem:
@@ -157,12 +195,12 @@ def stalled(leader: str, label: str, lagging: Collection[str], absent: Collectio
     )
 
 
-def trial_failed(cause: str, members: Members) -> Problem:
+def trial_failed(cause: str, members: Members, answering: Collection[str]) -> Problem:
     """Return the problem of a member whose trial has failed."""
     state = latest_state(members)
-    remedy = f"Start the members with a corrected program, or {_abort(state.label)}"
+    remedy = f"Start the members with a corrected program, or {_abort(state)}"
     if state.is_migrating:
-        remedy = f"{_CORRECT}{_way_back(members)}"
+        remedy = after_migrate(members, answering)
     text = f"the trial has failed, and has changed no data: {cause}"
     return advised(Code.MIGRATION_FAILED, text, remedy=remedy)
 
@@ -177,17 +215,21 @@ def trial_omitted(cause: str) -> Problem:
     return Problem(Code.SWITCH_OPEN, f"the migrations are not tried, because {cause}")
 
 
-def migration_failed(cause: str, members: Members) -> Problem:
-    """Return the problem of a migration that has failed after Migrate."""
-    return advised(Code.MIGRATION_FAILED, cause, remedy=f"{_IF_ALL}{_CORRECT}{_way_back(members)}")
+def migration_failed(
+    cause: str, members: Members, answering: Collection[str], *, on_all_voters: bool
+) -> Problem:
+    """Return the problem of a migration that has failed after Migrate, and has not succeeded."""
+    condition = "" if on_all_voters else "If it fails on all voters: "
+    remedy = condition + after_migrate(members, answering)
+    return advised(Code.MIGRATION_FAILED, cause, remedy=remedy)
 
 
-def migration_failed_here(cause: str, sources: Collection[str]) -> Problem:
+def migration_failed_here(cause: str, sources: Collection[str], down: Collection[str]) -> Problem:
     """Return the problem of a migration that the group has. ``sources`` have its state."""
     remedy = "The group has run it before. Remove the cause on this host, and restart the member"
     if sources:
         remedy = f"It has succeeded on {', '.join(sources)}, so this member takes that state. "
-        remedy += "Start or replace a member that is down"
+        remedy += f"Start or replace {', '.join(down)}" if down else "Wait"
     return advised(Code.MIGRATION_FAILED, cause, remedy=remedy)
 
 
@@ -208,18 +250,21 @@ def migration_ends_members(label: str, path: str) -> str:
     )
 
 
-def has_migrated(members: Members) -> str:
+def has_migrated(members: Members, answering: Collection[str]) -> Problem:
     """Return why the group cannot simply return to its former program."""
     label = latest_state(members).label
-    return (
-        f"the group has taken {program(label)}, which may have changed stored values. "
-        f"{_CORRECT}{_way_back(members)}"
-    )
+    cause = f"the group has taken {program(label)}, which may have changed stored values"
+    return advised(Code.MIGRATION_FAILED, cause, remedy=after_migrate(members, answering))
 
 
-def _way_back(members: Members) -> str:
-    """Return a further sentence if a member has kept a backup."""
-    holders = backup_holders(members)
+def after_migrate(members: Members, answering: Collection[str]) -> str:
+    """Return the remedy for a program that the group has taken, and that cannot finish."""
+    return _CORRECT + _way_back(members, answering)
+
+
+def _way_back(members: Members, answering: Collection[str]) -> str:
+    """Return a further sentence if a member has kept a backup. A silent one may have lost it."""
+    holders = [name for name in backup_holders(members) if name in answering]
     if not holders:
         return ""
     holder = members[holders[0]]

@@ -172,7 +172,7 @@ class SwitchRequests(Service):
         members = self._gate.members()
         for name in rules.backup_holders(members) if self._gate.state.value.is_migrating else ():
             if members[name].backup_label == label and members[name].needs_restore:
-                raise SwitchRefused(messages.has_migrated(members))
+                raise SwitchRefused(messages.has_migrated(members, self._gate.answering()).text)
 
     def _check_begin(self, label: str) -> None:
         if self._is_rollback(label):
@@ -191,7 +191,7 @@ class SwitchRequests(Service):
         voters = self._gate.voters()
         for name, progress in members.items():
             if name in voters and progress.state == state and progress.error:
-                fix = how_to_deploy_fix(state.label)
+                fix = how_to_deploy_fix(state.label, is_automatic=self._gate.has_auto_switch)
                 raise SwitchRefused(f"{name} cannot save its state: {progress.error}. {fix}")
         return rules.unsaved_voters(state, members, voters, self._engine.match_indexes() or {})
 
@@ -203,5 +203,6 @@ class SwitchRequests(Service):
         if state.next_label is not None:
             raise ProposalDropped("another switch has begun meanwhile")
         if state.label != before.label or (before.next_label is None and before.is_migrating):
-            raise SwitchRefused(messages.has_migrated(self._gate.members()))
+            problem = messages.has_migrated(self._gate.members(), self._gate.answering())
+            raise SwitchRefused(problem.text)
         return state.label

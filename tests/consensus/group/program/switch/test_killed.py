@@ -47,7 +47,7 @@ def test_after_migrate_a_skipped_migration_counts_as_failed(group):
     command = [sys.executable, "-m", "consensus.cli", *skip.split()]
     subprocess.run(command, check=True, timeout=WAIT_S)
     group.start("a", "v2", convert)
-    group.wait_for_advice("skipped a migration. If it fails on all voters: Switch to a corrected")
+    group.wait_for_advice("skipped a migration. Switch to a corrected")
     group.client.begin_switch("v3")
     group.client.abort_switch()
     group.wait_for_advice("skipped a migration")
