@@ -6,12 +6,14 @@ listen on free ports and dial each other there.
 
 from __future__ import annotations
 
+import json
 import sys
+import tarfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import attrs
 
@@ -29,6 +31,16 @@ PEERS: Final = {"m0": "127.1.2.1:2380", "m1": "127.1.2.2:2380", "m2": "127.1.2.3
 MACHINE: Final = "warehouse:Warehouse"
 SNAPSHOT_COUNT: Final = 20
 START_TIMEOUT_S: Final = 60.0
+
+
+def unpack(samples: Path, name: str, directory: Path) -> Any:
+    """Put the members' directories of a sample into ``directory``; return what they contain."""
+    with tarfile.open(samples / f"{name}.tar.xz") as archive:
+        if hasattr(tarfile, "data_filter"):
+            archive.extractall(directory, filter="data")
+        else:
+            archive.extractall(directory)
+    return json.loads((samples / f"{name}.json").read_text())
 
 
 @attrs.define

@@ -8,7 +8,6 @@ from __future__ import annotations
 import contextlib
 import io
 import json
-import tarfile
 from pathlib import Path
 from typing import Any
 
@@ -18,19 +17,9 @@ from kvstore.cli import server
 from kvstore.client import AsyncClient, EtcdError
 from tests.kvstore.cli.kvctl.running import kvctl
 from tests.upgrade import contents
-from tests.upgrade.servers import MACHINE, Group
+from tests.upgrade.servers import MACHINE, Group, unpack
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
-
-
-def unpack(samples: Path, name: str, directory: Path) -> Any:
-    """Put the members' directories of a sample into ``directory``; return what they contain."""
-    with tarfile.open(samples / f"{name}.tar.xz") as archive:
-        if hasattr(tarfile, "data_filter"):
-            archive.extractall(directory, filter="data")
-        else:
-            archive.extractall(directory)
-    return json.loads((samples / f"{name}.json").read_text())
 
 
 async def check_store(group: Group, told: dict[str, Any]) -> None:

@@ -14,8 +14,7 @@ from statemachines import Counter
 from tests.consensus.hosting.hosts import TIMING
 from tests.consensus.shop import Shop
 from tests.upgrade.machines.warehouse import Warehouse
-from tests.upgrade.servers import PEERS
-from tests.upgrade.test_stored_data import unpack
+from tests.upgrade.servers import PEERS, unpack
 from tests.waiting import wait_until_sync
 
 STORED = Path(__file__).parents[1] / "stored"
