@@ -4,12 +4,14 @@ Grants and calls last an hour here, so a recipe that waits for either of them ha
 """
 
 import threading
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from consensus import MethodMachine, Removed, command, context, with_options
 from statemachines import Locks, Queue, Semaphores, consume, hold, singleton, subscribe
-from statemachines.recipes import outages, singletons
+from statemachines.recipes import outages, singletons, subscribers
 from tests.waiting import wait_until_sync
 
 HOUR_S = 3600
@@ -137,3 +139,52 @@ def test_an_outage_is_logged_once(monkeypatch):
     assert [outage.begins() for _ in range(3)] == [True, False, False]
     monkeypatch.setattr(outages, "QUIET_S", -1)
     assert outage.begins()
+
+
+class AutomaticBell(Bell, label="one", auto_switch=True):
+    pass
+
+
+class NextBell(Bell, label="two", auto_switch=True, renamed_from="AutomaticBell"):
+    pass
+
+
+@pytest.mark.slow
+def test_recipes_wait_quietly_on_a_prepared_member_and_continue_after_the_switch(
+    replica_group, caplog, monkeypatch
+):
+    def begins(outage):
+        failures[outage] += 1
+        return original(outage)
+
+    def take_lock():
+        with hold(locks, "lock"):
+            return "held"
+
+    failures, original = Counter(), outages.Outage.begins
+    monkeypatch.setattr(outages.Outage, "begins", begins)
+    monkeypatch.setattr(outages, "REFUSED_RETRY_S", 0.05)
+    monkeypatch.setattr(subscribers, "RETRY_S", 0.05)
+    group = replica_group(AutomaticBell, Locks, Queue, Semaphores)
+    group.proxy(AutomaticBell).ring()
+    group.proxy(Queue).push("job")
+    upgraded = NextBell, Locks, Queue, Semaphores
+    group.restart("c", machines=upgraded, wait=False)
+    group.replicas["c"].wait_ready(PATIENCE_S)
+    bell, locks, jobs, _ = proxies(group, "c")
+    ran = threading.Event()
+    with ThreadPoolExecutor(3) as pool, singleton(locks, "job", lambda _: ran.set()):
+        try:
+            results = [
+                pool.submit(take_lock),
+                pool.submit(lambda: next(iter(consume(jobs))).item),
+                pool.submit(lambda: next(iter(subscribe(bell, name="ear"))).value),
+            ]
+            wait_until_sync(lambda: sum(n >= 3 for n in [*failures.values()]) == 4, PATIENCE_S)
+            assert len(messages(caplog)) == 4
+            group.restart("b", machines=upgraded, wait=False)
+            assert [each.result(PATIENCE_S) for each in results] == ["held", "job", "ring"]
+            assert ran.wait(PATIENCE_S)
+        finally:
+            group.problems()
+            group.stop()
