@@ -1,0 +1,240 @@
+"""A rolling restart deploys a program with ``auto_switch``."""
+
+import itertools
+import threading
+
+import pytest
+
+from consensus import MethodMachine, ReadFailed, migration
+from consensus.hosting.program import trial
+from tests.consensus.group.program.rollout.groups import (
+    converting,
+    release,
+    roll,
+    started,
+    switch_index,
+    trial_of,
+    wait_for_label,
+    wait_for_preparation,
+    wait_until_ready,
+)
+from tests.consensus.group.program.switch.groups import (
+    WAIT_S,
+    advice,
+    assert_recovered,
+    redeploy,
+    shop_of,
+)
+from tests.consensus.group.program.switch.programs import in_memory, on_disk
+from tests.waiting import wait_until_sync
+
+pytestmark = pytest.mark.slow
+
+both_kinds = pytest.mark.parametrize("kind", [in_memory, on_disk])
+
+
+@both_kinds
+def test_a_group_of_one_switches_at_its_restart(replica_group, kind):
+    group = started(replica_group, kind("v1", 1), size=1)
+    group.restart(machines=[release(2, "100", kind)])
+    assert_recovered(group, [100, 2])
+
+
+@both_kinds
+def test_a_failed_early_trial_stops_at_the_first_member(replica_group, kind):
+    group = started(replica_group, release(1, kind=kind))
+    before = switch_index(group, "b")
+    redeploy(group, release(2, "mistake", kind), "a")
+    with pytest.raises(ReadFailed, match="'v2' was not deployed: its trial has failed"):
+        group.replicas["a"].wait_ready()
+    assert not group.replicas["a"].health().ready
+    assert shop_of(group, "b").sell() == 1
+    assert switch_index(group, "b") == before
+    roll(group, release(1, kind=kind), "a")
+    assert_recovered(group, [1, 1, 1])
+
+
+@both_kinds
+def test_a_restart_of_all_members_at_once_switches(replica_group, kind):
+    group = started(replica_group, release(1, kind=kind))
+    group.restart(machines=[release(2, "100", kind)])
+    assert_recovered(group, [100, 2])
+
+
+@both_kinds
+def test_the_former_program_serves_until_a_majority_is_prepared(replica_group, kind):
+    group = started(replica_group, kind("v1", 1))
+    roll(group, release(2, "100", kind), "a")
+    health = group.replicas["a"].health()
+    assert health.healthy and not health.serving
+    assert group.replicas["b"].health().serving
+    assert not [*group.replicas["a"].directory.glob("before-switch*")]
+    assert shop_of(group, "b").sell() == 1
+    roll(group, release(2, "100", kind), "b")
+    assert shop_of(group, "b").sell() == 2
+    roll(group, release(2, "100", kind), "c")
+    assert_recovered(group, [100, 100, 2, 2])
+
+
+def test_a_rolling_restart_is_a_rollback_but_a_stale_member_does_not_count(replica_group):
+    group = started(replica_group)
+    roll(group, release(2), "a", "b")
+    wait_for_label(group, "a", "v2")
+    redeploy(group, release(1), "c")
+    advice(group, "Start it with the program 'v2', which the group runs", "c")
+    redeploy(group, release(1), "a")
+    advice(group, "only b can apply commands. Restart c next, with the program 'v2'$", "a")
+    assert not group.replicas["a"].health().ready
+    assert shop_of(group, "b").sell() == 2
+    roll(group, release(2), "c")
+    wait_until_ready(group, "a")
+    roll(group, release(1), "b", "c")
+    assert_recovered(group, [1, 2, 1])
+
+
+def test_a_prepared_member_is_not_ready_while_a_voter_is_down(replica_group):
+    group = started(replica_group)
+    roll(group, release(2), "a")
+    group.stop("c")
+    advice(group, "waits for an answer of c", "a")
+    group.replicas["a"].wait_ready()
+    assert not group.replicas["a"].health().ready
+    group.start("c")
+    wait_until_ready(group, "a")
+
+
+def test_a_check_that_has_begun_before_the_preparation_waits_for_migrate(replica_group):
+    may_end = threading.Event()
+    runs = []
+
+    def convert():
+        runs.append(threading.current_thread().name)
+        if len(runs) > 4:  # each member has run its early trial twice
+            assert may_end.wait(WAIT_S)
+
+    program = converting(2, convert)
+    group = started(replica_group)
+    roll(group, program, "a")
+    redeploy(group, program, "b")
+    try:
+        while len(runs) <= 4:
+            assert not group.replicas["b"].health(WAIT_S).ready
+        assert not any(group.replicas[name].health().ready for name in "ab")
+    finally:
+        may_end.set()
+    wait_until_ready(group, "b")
+    roll(group, program, "c")
+    assert_recovered(group, [1, 2])
+
+
+def test_an_early_trial_has_the_database_of_a_crashed_member(replica_group):
+    group = started(replica_group, release(1, kind=on_disk))
+    group.restart("a")  # writes a checkpoint, behind which the next sale is stored
+    shop_of(group, "a").sell()
+    overflow = "abs(-9223372036854775806 - id)"  # fails for the second row
+    redeploy(group, release(2, overflow, on_disk), "a", crash=True)
+    advice(group, "its trial has failed.*overflow", "a")
+
+
+def test_a_migration_that_differs_in_a_second_run_is_not_deployed(replica_group):
+    class Shop(release(2), version=2):
+        @migration(2)
+        def convert(self):
+            self.sales.append(next(numbers))
+
+    numbers = itertools.count()
+    group = started(replica_group, size=1)
+    redeploy(group, Shop)
+    advice(group, "a second run of the migrations on the same data gives another value")
+
+
+def test_a_doubt_of_the_check_needs_an_operator(replica_group):
+    class Shop(release(2)):
+        def __init__(self):
+            self.sales = {}
+
+    group = started(replica_group, size=1)
+    redeploy(group, Shop)
+    advice(group, "'v2' was not deployed: Shop.sales begins as a dict now.*--force")
+    assert group.replicas["a"].report().details["a"].preparation == "failed"
+
+
+def test_an_early_trial_that_has_ended_the_process_is_repeated_later(replica_group, monkeypatch):
+    has_begun, may_end = threading.Event(), threading.Event()
+
+    def convert():
+        has_begun.set()
+        assert may_end.wait(WAIT_S)
+
+    program = converting(2, convert)
+    group = started(replica_group, size=1)
+    redeploy(group, program)
+    assert has_begun.wait(WAIT_S)
+    redeploy(group, program, crash=True)
+    may_end.set()
+    advice(group, "the process has ended during it")
+    monkeypatch.setattr(trial, "RETRY_S", 0)
+    redeploy(group, program, crash=True)
+    wait_until_ready(group, "a")
+    assert_recovered(group, [1, 2])
+
+
+def test_the_abort_of_an_operator_is_not_undone(replica_group):
+    may_end = threading.Event()
+    program = converting(2, lambda: may_end.wait(WAIT_S))
+    group = started(replica_group)
+    group.replicas["a"].begin_switch("v2")
+    redeploy(group, program, "a", "b")
+    for name in "ab":
+        wait_until_sync(lambda it=name: trial_of(group, it) == "running", WAIT_S)
+        group.replicas[name].health(WAIT_S)
+    group.replicas["c"].abort_switch()
+    may_end.set()
+    for name in "ab":
+        wait_for_preparation(group, name, "aborted")
+    shop_of(group, "c").sell()
+    assert group.replicas["c"].report().label == "v1"
+
+
+def test_a_new_member_is_ready_with_a_label_that_a_voter_has_prepared(replica_group):
+    group = started(replica_group, ports=True)
+    group.join("d", machines=[release(2)], wait=False)
+    advice(group, "no voter has checked the program 'v2'", "d")
+    assert not group.replicas["d"].health().ready
+    roll(group, release(2), "a")
+    wait_until_ready(group, "d")
+    assert not group.replicas["d"].health().serving
+    roll(group, release(2), "b", "c")
+    assert_recovered(group, [1, 2])
+
+
+def test_one_machine_declares_it_for_a_set(replica_group):
+    class Plain(MethodMachine):
+        pass
+
+    group = replica_group(release(1), Plain, size=1)
+    shop_of(group).sell()
+    group.restart(machines=[release(2), Plain])
+    assert_recovered(group, [1, 2])
+
+
+def test_a_program_without_it_waits_for_an_operator(replica_group):
+    group = started(replica_group, size=1)
+    redeploy(group, in_memory("v2", 2))
+    advice(group, "deploy it with `raftyard switch --machine`")
+    assert not group.replicas["a"].report().details["a"].preparation
+
+
+def test_the_argument_is_true_or_false():
+    with pytest.raises(TypeError, match="auto_switch must be True or False, not 'no'"):
+
+        class Shop(MethodMachine, auto_switch="no"):
+            pass
+
+
+def test_a_test_of_a_rolling_restart_sees_no_problem(replica_group):
+    group = started(replica_group)
+    for name in group.names:
+        group.restart(name, machines=[release(2)])
+    assert shop_of(group).sell() == 2
+    assert group.problems() == []

@@ -1,0 +1,191 @@
+"""The decisions of a rollout, for groups that are described by one word for each voter."""
+
+import itertools
+
+import pytest
+
+from consensus.group.program.rollout import messages, rules
+from consensus.group.program.rollout.rules import (
+    AbortCause,
+    Group,
+    Preparation,
+    RolloutProgress,
+    Wait,
+)
+from consensus.group.program.switch.rules import SwitchProgress, SwitchState, Trial
+from consensus.storage.program_record import PreparationNote
+
+SETTLED = SwitchState("v1", step_index=5)
+BEGUN = SwitchState("v1", "v2", step_index=20, is_automatic=True)
+ABORTED = SwitchState("v1", step_index=21, abort_index=21)
+WORDS_MAX = 50
+
+CURRENT = {"label": "v1"}
+PREPARED = {"label": "v2", "is_blocked": True, "preparation": "prepared", "began_index": 10}
+MEMBERS = {
+    "current": CURRENT,
+    "unsavable": CURRENT | {"needs_log": True},
+    "differing": CURRENT | {"state_differs": True},
+    "paused": CURRENT | {"is_paused": True},
+    "stale": {"label": "v0", "is_blocked": True},
+    "prepared": PREPARED,
+    "complete": PREPARED | {"is_blocked": False},
+    "anew": PREPARED | {"began_index": 30},
+    "new": PREPARED | {"is_new": True, "began_index": 30},
+    "third": PREPARED | {"label": "v3"},
+    "running": PREPARED | {"preparation": "running"},
+    "failed": PREPARED | {"preparation": "failed", "trial": Trial.FAILED},
+    "unused": PREPARED | {"state_index": 7, "applied_max": 7},
+    "down": PREPARED,
+}
+
+
+def fields_of(kind, fields):
+    return {name: value for name, value in fields.items() if name in kind._fields}
+
+
+def group_of(words, state=SETTLED, *, has_release=True):
+    members = dict(zip("abcde", words.split(), strict=False))
+    switches, rollouts = {}, {}
+    for name, word in members.items():
+        fields = MEMBERS[word] | {"state": state, "has_release": has_release}
+        switches[name] = SwitchProgress(**fields_of(SwitchProgress, fields))
+        if word != "down":
+            rollouts[name] = RolloutProgress(**fields_of(RolloutProgress, fields))
+    everyone = {name: switches[name] if name in rollouts else SwitchProgress() for name in members}
+    return Group(switches, rollouts, list(members), everyone)
+
+
+@pytest.mark.parametrize(
+    ("words", "state", "label"),
+    [
+        ("prepared prepared current", SETTLED, "v2"),
+        ("complete", SETTLED, "v2"),
+        ("prepared complete down", SETTLED, "v2"),
+        ("prepared new current", SETTLED, "v2"),
+        ("unused unused unused", SETTLED, "v2"),
+        ("prepared anew current", ABORTED, "v2"),
+        ("third third current", BEGUN, "v3"),
+        ("third third current", BEGUN._replace(is_automatic=False), None),
+        ("prepared prepared current", BEGUN, None),
+        ("prepared prepared current", ABORTED, None),
+        ("prepared new current", ABORTED, None),
+        ("new new current", SETTLED, None),
+        ("prepared down current", SETTLED, None),
+        ("prepared running current", SETTLED, None),
+        ("prepared third current", SETTLED, None),
+        ("prepared prepared unsavable", SETTLED, None),
+        ("prepared prepared differing", SETTLED, None),
+        ("prepared prepared paused", SETTLED, None),
+        ("prepared prepared prepared", SETTLED, None),
+        ("unused unused down", SETTLED, None),
+    ],
+)
+def test_begin(words, state, label):
+    assert rules.due_label(group_of(words, state)) == label
+
+
+def test_no_voter_is_prepared_before_the_activation():
+    group = group_of("prepared prepared current", has_release=False)
+    assert rules.due_label(group) is None
+    assert rules.why_not_ready("a", group) is Wait.NO_RELEASE
+
+
+def test_no_begin_leads_back_over_a_migration_that_has_changed_values():
+    group = group_of("prepared prepared current", SETTLED._replace(is_migrating=True))
+    assert rules.due_label(group) == "v2"
+    backup = {"backup_path": "X", "backup_label": "v2", "needs_restore": True}
+    group.switches["c"] = group.switches["c"]._replace(**backup)
+    assert rules.due_label(group) is None
+    assert rules.why_not_ready("a", group) is Wait.NEEDS_RESTORE
+    assert "copy X from c" in messages.problem("a", group, Wait.NEEDS_RESTORE, "")
+
+
+@pytest.mark.parametrize(
+    ("words", "is_stalled", "cause"),
+    [
+        ("failed failed current", False, AbortCause.TRIALS_FAILED),
+        ("failed down current", False, AbortCause.TRIALS_FAILED),
+        ("prepared prepared unsavable", False, AbortCause.NOT_SAVED),
+        ("prepared current current", False, AbortCause.NO_MAJORITY),
+        ("prepared down current", True, AbortCause.NO_PROGRESS),
+        ("prepared down current", False, None),
+        ("failed prepared current", False, None),
+        ("failed failed stale", True, None),
+    ],
+)
+def test_abort(words, is_stalled, cause):
+    assert rules.abort_cause(group_of(words, BEGUN), is_stalled=is_stalled) is cause
+    by_operator = group_of(words, BEGUN._replace(is_automatic=False))
+    assert rules.abort_cause(by_operator, is_stalled=is_stalled) is None
+
+
+@pytest.mark.parametrize(
+    ("words", "state", "wait"),
+    [
+        ("prepared current current", SETTLED, None),
+        ("prepared current", SETTLED, None),
+        ("prepared prepared current current current", SETTLED, None),
+        ("prepared third stale", SETTLED, None),
+        ("anew current current", ABORTED, None),
+        ("prepared current current", ABORTED, Wait.ABORTED),
+        ("running current current", SETTLED, Wait.PREPARING),
+        ("failed current current", SETTLED, Wait.FAILED),
+        ("new current current", SETTLED, Wait.UNCHECKED),
+        ("prepared current unsavable", SETTLED, Wait.OBSTACLE),
+        ("prepared down current", SETTLED, Wait.SILENT_VOTERS),
+        ("prepared running current", SETTLED, Wait.OTHERS_PREPARING),
+        ("prepared prepared current", SETTLED, Wait.HANDOVER),
+        ("complete complete current", BEGUN, Wait.HANDOVER),
+        ("prepared prepared down", SETTLED, Wait.NO_SOURCE),
+        ("prepared stale current", SETTLED, Wait.LAST_SERVING),
+        ("prepared failed current", SETTLED, Wait.LAST_SERVING),
+        ("prepared third current", SETTLED, Wait.LAST_SERVING),
+    ],
+)
+def test_readiness(words, state, wait):
+    assert rules.why_not_ready("a", group_of(words, state)) is wait
+
+
+@pytest.mark.parametrize(
+    ("words", "state", "first", "repeated"),
+    [
+        ("failed current current", SETTLED, True, True),
+        ("failed", SETTLED, True, False),
+        ("prepared prepared current", ABORTED, True, False),
+        ("failed failed current", SETTLED, False, False),
+        ("failed down current", SETTLED, False, False),
+        ("failed prepared current", BEGUN, False, False),
+        ("prepared down current", SETTLED, False, False),
+    ],
+)
+def test_a_start_fails_unless_the_group_needs_the_vote(words, state, first, repeated):
+    group = group_of(words, state)
+    assert rules.ends_start("a", group, is_repeated=False) is first
+    assert rules.ends_start("a", group, is_repeated=True) is repeated
+
+
+def test_a_member_that_has_kept_its_program_takes_no_part():
+    note = PreparationNote("v2", "program", "v1", 10)
+    assert not rules.has_new_label("v2", None, was_current=True)
+    assert rules.has_new_label("v2", note, was_current=True)
+    assert rules.takes_part("v2", SETTLED, note)
+    assert not rules.takes_part("v2", SwitchState("v3", step_index=40), note)
+
+
+def test_the_stop_of_a_slow_start_renews_no_preparation():
+    assert rules.stop_renews(Preparation.PREPARED, ABORTED)
+    assert not rules.stop_renews(Preparation.RUNNING, ABORTED)
+    assert not rules.stop_renews(Preparation.PREPARED, BEGUN)
+
+
+@pytest.mark.slow
+def test_each_member_that_takes_part_has_a_short_text():
+    own = ["prepared", "running", "failed", "new"]
+    for words in itertools.product(own, MEMBERS, ["current", "prepared", "down"]):
+        for state, has_release in itertools.product([SETTLED, BEGUN, ABORTED], [True, False]):
+            group = group_of(" ".join(words), state, has_release=has_release)
+            wait = rules.why_not_ready("a", group)
+            text = messages.problem("a", group, wait, messages.trial_failed("X"))
+            assert text or not rules.serving_voters(group)
+            assert len((text or "").split()) <= WORDS_MAX
