@@ -203,6 +203,7 @@ class GroupMember(Layer):
             self.gate,
             self.monitor,
             activation=self.activation,
+            drops=self.drops,
             recorder=self.recorder,
             tasks=tasks,
         )

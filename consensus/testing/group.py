@@ -10,6 +10,7 @@ import time
 from collections.abc import Callable, Mapping
 from datetime import timedelta
 from functools import partial
+from operator import attrgetter
 from pathlib import Path
 from typing import Any, Final, NamedTuple, Self
 
@@ -24,7 +25,7 @@ from consensus.group.node import Node
 from consensus.hosting.replica import TIMEOUT_S, Replica
 from consensus.launcher.ports import ReservedPorts
 from consensus.machines.adapter import adapter_of
-from consensus.machines.labels import label_of
+from consensus.machines.labels import has_auto_switch, label_of
 from consensus.problems import Code, Problem
 from consensus.runtime.concurrency.loopthread import LoopThread
 from consensus.runtime.security.secret import secret_contexts
@@ -407,9 +408,12 @@ class ReplicaGroup:
     def settle(self) -> None:
         """Wait until all members of the majority have applied every acknowledged command.
 
-        If they have run migrations, it also waits until the group takes commands.
+        If they have run migrations, it also waits until the group takes commands. With
+        ``auto_switch``, a member with a new label must only be prepared.
         """
-        replicas = [self.replicas[name] for name in self.majority()]
+        for name in self.majority() if self._switches_itself() else ():
+            self.replicas[name]._run(lambda node: node.group.rollout.wait_prepared(self._timeout_s))
+        replicas = [self.replicas[name] for name in self._with_groups_label(self.majority())]
         for replica in replicas:
             replica.wait_ready()
         for replica in replicas:
@@ -432,13 +436,30 @@ class ReplicaGroup:
 
     def _note(self, problem: str) -> None:
         problem = Problem.of(problem)
-        if problem.code is Code.SWITCH_OPEN:  # the test has begun that switch
+        if problem.code in (Code.SWITCH_OPEN, Code.ROLLOUT_OPEN):  # the test has begun that switch
             return
+        if problem.code is Code.LABEL_DIFFERS and self._switches_itself():
+            return  # the last member of a rolling restart has that problem
         if problem.code is Code.DISK_LOW:  # it says nothing about the tested program
             return
         # Each comparison of the states names another index.
         topic = problem.subjects[0] if problem.code is Code.STATE_DIFFERS else problem
         self._problems.setdefault(topic, problem)
+
+    def _switches_itself(self) -> bool:
+        replicas = self.replicas.copy().values()
+        machines = [it for each in replicas for it in each._machines.machines.values()]
+        return has_auto_switch(map(adapter_of, machines))
+
+    def _with_groups_label(self, names: list[str]) -> list[str]:
+        """Omit the members that apply no commands during a rolling restart with ``auto_switch``."""
+        replicas = self.replicas.copy()
+        if not self._switches_itself():
+            return names
+        gates = {name: each._started().runner.node.group.gate for name, each in replicas.items()}
+        state = max((gate.state.value for gate in gates.values()), key=attrgetter("step_index"))
+        labels = state.label, state.next_label
+        return [name for name in names if name in gates and gates[name].label in labels] or names
 
     def _move_calls(self) -> None:
         if self._dispatcher is not None:
@@ -479,7 +500,7 @@ class ReplicaGroup:
         return sorted(side) if 2 * len(side) > len(self.names) else []
 
     def _replica(self, member: str) -> Replica:
-        name = member or next(iter(self.majority() or self._intact()), "")
+        name = member or next(iter(self._with_groups_label(self.majority()) or self._intact()), "")
         if (replica := self.replicas.get(name)) is None:
             raise Stopped(f"{member or 'every member'} is stopped")
         return replica

@@ -4,7 +4,7 @@ import threading
 
 import pytest
 
-from consensus import SnapshotFailed, command, migration, report
+from consensus import CommandFailed, command, migration, report
 from consensus.group.attachment import Attachment
 from consensus.problems import Code
 from tests.consensus.group.program.rollout.groups import (
@@ -52,16 +52,16 @@ def test_a_paused_rollout_is_continued_or_undone(replica_group, monkeypatch, is_
 
 @pytest.mark.drill("rollout-failed")
 def test_a_row_fails_after_the_early_trial_and_a_corrected_release_follows(replica_group):
-    class Bad(release(2), version=2):
+    class Shop(release(2), version=2):
         @migration(2)
         def convert(self):
             (_,) = self.sales
 
     group = started(replica_group)
-    roll(group, Bad, "a")
+    roll(group, Shop, "a")
     group.stop("b")
     shop_of(group, "c").sell()
-    group.start("b", machines=[Bad], wait=False)
+    group.start("b", machines=[Shop], wait=False)
     for name in "ab":
         advice(group, "trial has failed.*with a corrected program, or with the program 'v1'$", name)
     assert shop_of(group, "c").sell() == 1
@@ -102,17 +102,20 @@ def test_a_state_that_cannot_be_saved_is_repaired_first(replica_group):
         def hold(self, has_lock: bool):
             self.lock = threading.Lock() if has_lock else None
 
-    group = started(replica_group, Shop, checking=False)
-    group.proxy(Shop).hold(True)
-    for name in "bc":
-        with pytest.raises(SnapshotFailed):
-            group.replicas[name].save_snapshot()
+    group = started(replica_group, Shop)
+    with pytest.raises(CommandFailed, match="cannot be stored"):
+        group.proxy(Shop).hold(True)
+    group.settle()
     redeploy(group, release(2), "a")
     advice(group, "b cannot save its state. First start this member with the program 'v1'", "a")
     assert not group.replicas["a"].health().ready
     group.restart("a", machines=[Shop])
     group.proxy(Shop).hold(False)
-    for replica in group.replicas.values():
-        wait_until_sync(lambda it=replica: not it.status().problems, WAIT_S)
+
+    def is_repaired():
+        group.clock.advance(2)  # the next hash of the state ends the problem
+        return not any(replica.status().problems for replica in group.replicas.values())
+
+    wait_until_sync(is_repaired, WAIT_S)
     roll(group, release(2))
     assert_recovered(group, [1, 2])

@@ -87,11 +87,12 @@ def _failure(name: str, group: Group, wait: Wait, cause: str) -> Problem:
     if wait is Wait.FAILED:
         remedy = f"Start this member with a corrected program, or with {_former(group)}"
     elif wait is Wait.NO_RELEASE:
-        cause = "auto_switch needs Raftyard 0.8 on all members"
-        remedy = f"First upgrade them with {_former(group)}, or use `raftyard switch --machine`"
+        cause = "auto_switch needs the activation of Raftyard 0.8"
+        remedy = f"First upgrade all members with {_former(group)} and run a command, "
+        remedy += "or use `raftyard switch --machine`"
     elif wait is Wait.OBSTACLE:
         members = rules.obstructed_voters(group)
-        differs = group.rollouts[members[0]].state_differs
+        differs = group.rollouts[members[0]].problem_code == Code.STATE_DIFFERS
         cause = f"{members[0]} {'reports differing states' if differs else 'cannot save its state'}"
         remedy = f"First {go_back}, and follow the status of {members[0]}"
     elif wait is Wait.NEEDS_RESTORE:
@@ -134,7 +135,7 @@ def handover(group: Group) -> Problem | None:
 
 
 def _no_source(group: Group) -> Problem | None:
-    silent = sorted({*group.voters, *group.everyone} - group.rollouts.keys())
+    silent = group.silent_members
     if not silent:
         return None
     furthest = max((group.switches[name] for name in group.rollouts), key=attrgetter("state_index"))

@@ -4,18 +4,23 @@ from __future__ import annotations
 
 from typing import Any
 
-from consensus.engine import Engine
 from consensus.group.program.rollout.rules import Group, RolloutProgress
+from consensus.group.program.switch.drops import Drops
 from consensus.group.program.switch.gate import ProgramGate
 from consensus.group.program.switch.rules import SwitchProgress
-from consensus.group.reports.table import ReportTable
+from consensus.group.reports.table import MemberReport, ReportTable
+
+
+def read_progress(report: MemberReport) -> RolloutProgress:
+    """Return the progress in a report of any release."""
+    return RolloutProgress(*report.get("rollout", ())[: len(RolloutProgress._fields)])
 
 
 class RolloutReports:
     """The key ``rollout`` of the reports in ``table``."""
 
-    def __init__(self, engine: Engine, gate: ProgramGate, table: ReportTable) -> None:
-        self._engine = engine
+    def __init__(self, gate: ProgramGate, drops: Drops, table: ReportTable) -> None:
+        self._drops = drops
         self._gate = gate
         self._table = table
         self.own = RolloutProgress()
@@ -31,9 +36,8 @@ class RolloutReports:
 
     def _all(self) -> dict[str, RolloutProgress]:
         """Release 0.7 stores keys that it does not know, but never the key ``switch``."""
-        size = len(RolloutProgress._fields)
         others = {
-            name: RolloutProgress(*report.get("rollout", ())[:size])
+            name: read_progress(report)
             for name, report in self._table.others.copy().items()
             if "switch" in report
         }
@@ -47,6 +51,5 @@ class RolloutReports:
         """Return what this running member knows. Only a leader knows which members answer."""
         answering = self._gate.answering()
         rollouts = {name: each for name, each in self._all().items() if name in answering}
-        members = self._engine.status().members
-        everyone = {each.id: answering.get(each.id, SwitchProgress()) for each in members}
+        everyone = {name: answering.get(name, SwitchProgress()) for name in self._drops.members()}
         return Group(self._gate.members(), rollouts, self._gate.voters(), everyone)

@@ -35,10 +35,12 @@ from consensus.group.program.switch.rules import (
     droppable_after,
     latest_state,
 )
+from consensus.problems import NEEDS_LOG_CODES, Code
 from consensus.storage.program_record import PreparationNote
 
 NEVER: Final = -1
 """An index before all steps."""
+OBSTRUCTING_CODES: Final = (Code.STATE_DIFFERS, *NEEDS_LOG_CODES)
 
 
 class Preparation(enum.StrEnum):
@@ -62,7 +64,7 @@ class RolloutProgress(NamedTuple):
         is_new: it has never been current, so it has not checked the program with the group's data.
         has_release: release 0.8 is active, or this member's next command would activate it.
         is_paused: it waits before a command, for a vote or on request.
-        state_differs: it has that problem.
+        problem_code: the code of one of its problems in ``OBSTRUCTING_CODES``, or "".
         abort_cause, aborted_begin: why it has last proposed Abort, and the index of that Begin.
     """
 
@@ -71,7 +73,7 @@ class RolloutProgress(NamedTuple):
     is_new: bool = False
     has_release: bool = False
     is_paused: bool = False
-    state_differs: bool = False
+    problem_code: str = ""
     abort_cause: str = ""
     aborted_begin: int = 0
 
@@ -102,6 +104,11 @@ class Group(NamedTuple):
     def silent_voters(self) -> list[str]:
         return sorted(name for name in self.voters if name not in self.rollouts)
 
+    @property
+    def silent_members(self) -> list[str]:
+        """The members that must answer before commands can be dropped."""
+        return sorted({*self.voters, *self.everyone} - self.rollouts.keys())
+
     def is_majority(self, voters: Collection[str]) -> bool:
         return 2 * len(voters) > len(self.voters)
 
@@ -127,14 +134,18 @@ def has_new_label(label: str, note: PreparationNote | None, *, was_current: bool
     return not was_current or (note is not None and note.label == label)
 
 
-def takes_part(label: str, state: SwitchState, note: PreparationNote | None) -> bool:
-    """Return whether a member with a new label takes part in a rollout now (invariant 1).
+def is_overtaken(state: SwitchState, note: PreparationNote, *, was_current: bool) -> bool:
+    """Return whether the group has taken a further label since a member's first preparation.
 
-    It does not during an operator's switch, or if the group has taken a further label since the
-    member has first started with its program.
+    ``was_current`` says that the member was last current under the group's label. The note can name
+    an earlier label, because members that are blocked do not know the later steps.
     """
-    is_overtaken = note is not None and note.group_label != state.label
-    return label != state.label and not (is_overtaken or is_operators_switch(state))
+    return note.group_label != state.label and not was_current
+
+
+def takes_part(label: str, state: SwitchState) -> bool:
+    """Return whether a member with a new label takes part now, unless it is overtaken."""
+    return label != state.label and not is_operators_switch(state)
 
 
 def is_operators_switch(state: SwitchState) -> bool:
@@ -169,7 +180,7 @@ def obstructed_voters(group: Group) -> list[str]:
     return [
         name
         for name in serving_voters(group)
-        if group.switches[name].needs_log or group.rollouts[name].state_differs
+        if group.switches[name].needs_log or group.rollouts[name].problem_code
     ]
 
 
@@ -306,8 +317,8 @@ def _own_wait(name: str, group: Group) -> Wait | None:
         return Wait.OBSTACLE
     if own.preparation == Preparation.RUNNING:
         return Wait.PREPARING
-    if not has_release(group):
-        return Wait.NO_RELEASE
+    if not has_release(group):  # the activation may be in the log after the blocked members
+        return Wait.NO_RELEASE if group.holders(label) else Wait.NO_SOURCE
     if needs_restore(label, group):
         return Wait.NEEDS_RESTORE
     if own.is_new and not prepared_voters(label, group):

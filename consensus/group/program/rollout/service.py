@@ -13,6 +13,7 @@ from consensus.group.program.recorder import ProgramRecorder
 from consensus.group.program.rollout import messages, rules
 from consensus.group.program.rollout.reports import RolloutReports
 from consensus.group.program.rollout.rules import Preparation, Wait
+from consensus.group.program.switch.drops import Drops
 from consensus.group.program.switch.entries import digest_of
 from consensus.group.program.switch.gate import ProgramGate
 from consensus.group.program.switch.rules import SwitchState, latest_state
@@ -21,7 +22,7 @@ from consensus.group.service import Service
 from consensus.machines.labels import has_auto_switch
 from consensus.machines.router import Router
 from consensus.node.parts import NodeParts
-from consensus.problems import Code, Problem
+from consensus.problems import Problem
 from consensus.runtime.concurrency.supervisor import TaskSupervisor
 from consensus.runtime.logs import get_logger
 from consensus.runtime.releases import RELEASE_0_8
@@ -53,6 +54,7 @@ class Rollout(Service):
         monitor: Monitor,
         *,
         activation: Activation,
+        drops: Drops,
         recorder: ProgramRecorder,
         tasks: TaskSupervisor,
     ) -> None:
@@ -65,7 +67,7 @@ class Rollout(Service):
         self._activation = activation
         self._recorder = recorder
         self._tasks = tasks
-        self.reports = RolloutReports(parts.engine, gate, monitor.exchange.table)
+        self.reports = RolloutReports(gate, drops, monitor.exchange.table)
         self.allows_trial = False
         """Whether the host may run the early trial now. The gate wakes it at each change."""
         self.delays_start = False
@@ -74,6 +76,7 @@ class Rollout(Service):
         self._has_auto_switch = False
         self._has_new_label = False
         self._knows_group = False
+        self._last_label: str | None = None
         self._note: PreparationNote | None = None
         self._is_repeated = False
         """Whether an earlier run has begun this preparation."""
@@ -88,7 +91,8 @@ class Rollout(Service):
         if not self._has_auto_switch:
             return
         record = ProgramRecord.read(self._engine.data_directory)
-        was_current = record.last_label == digest_of(gate.label).hex()
+        self._last_label = record.last_label
+        was_current = self._was_current(gate.label)
         self._note = record.preparation
         self._has_new_label = rules.has_new_label(gate.label, self._note, was_current=was_current)
         self.delays_start = self._has_new_label and record.last_label is not None
@@ -155,6 +159,14 @@ class Rollout(Service):
     def _state(self) -> SwitchState:
         return latest_state(self._gate.members())
 
+    def _was_current(self, label: str) -> bool:
+        return self._last_label == digest_of(label).hex()
+
+    def _is_overtaken(self, state: SwitchState) -> bool:
+        if self._note is None or not self._knows_group:
+            return False
+        return rules.is_overtaken(state, self._note, was_current=self._was_current(state.label))
+
     def _new_note(self, group_label: str, began_index: int | None) -> PreparationNote:
         program = self._recorder.program_digest
         return PreparationNote(self._gate.label, program, group_label, began_index)
@@ -205,22 +217,21 @@ class Rollout(Service):
         allows_trial = False
         if self._has_new_label:
             state = self._state()
-            note = self._note if self._knows_group else None
             if self._knows_group and state.label == gate.label:
                 self._has_new_label = False
                 self._keep(None)
-            elif rules.takes_part(gate.label, state, note):
+            elif rules.takes_part(gate.label, state) and not self._is_overtaken(state):
                 preparation = Preparation.FAILED if gate.trials.has_failed else self._outcome
                 # After a Begin for this label, the trial of that switch takes over.
                 is_early = self._knows_group and state.next_label != gate.label
                 allows_trial = is_early and not gate.trials.has_failed
         can_activate = gate.is_settled and self._activation.next_release() >= RELEASE_0_8
-        problems = self._monitor.reported.texts()
+        codes = {problem.code for problem in self._monitor.reported.texts()}
         has_changed = self.reports.publish(
             preparation=preparation,
             has_release=gate.has_release_0_8 or can_activate,
             is_paused=gate.is_settled and self._parts.applier.paused.is_set(),
-            state_differs=any(problem.code is Code.STATE_DIFFERS for problem in problems),
+            problem_code=min(codes.intersection(rules.OBSTRUCTING_CODES), default=""),
         )
         if has_changed or allows_trial != self.allows_trial:
             self.allows_trial = allows_trial
@@ -234,9 +245,10 @@ class Rollout(Service):
         if not (self._is_running and self.preparation):
             return None
         if self.preparation is not Preparation.FAILED and not self._has_reports:
-            return (
-                Wait.SILENT_VOTERS if self.preparation is Preparation.PREPARED else Wait.PREPARING
-            )
+            if self._knows_group and self._state().is_automatic:
+                return Wait.HANDOVER
+            is_prepared = self.preparation is Preparation.PREPARED
+            return Wait.SILENT_VOTERS if is_prepared else Wait.PREPARING
         return rules.why_not_ready(self._engine.node_id, self.reports.group())
 
     @property
@@ -290,27 +302,38 @@ class Rollout(Service):
         failure after Begin raises nothing: a program that ended here could not take the Abort.
 
         Raises:
-            ReadFailed: the preparation has failed, or has not ended in time.
+            ReadFailed: the preparation has failed, or has not ended in time, or the group needs
+                its former program.
         """
         gate = self._gate
         ends_s = time.monotonic() + timeout_s
-        has_begun = False
+        has_begun = is_refreshed = False
         while self._is_running and self._has_new_label:
             if self._knows_group and not self.preparation:
                 return False
             wait = self._wait()
             has_begun |= wait is Wait.HANDOVER or (self._knows_group and self._state().is_automatic)
-            is_late = time.monotonic() >= ends_s
-            is_pending = not self._knows_group or wait in (Wait.PREPARING, Wait.HANDOVER)
-            if not is_pending or is_late:
-                has_failed = wait is not None and wait.is_failure and wait is not Wait.ABORTED
-                if (is_pending or has_failed) and not has_begun:
-                    raise ReadFailed(gate.problem())
+            has_failed = wait is not None and wait.is_failure and wait is not Wait.ABORTED
+            is_pending = self._is_pending(wait)
+            if is_pending and time.monotonic() < ends_s:
+                await gate.wait_changed(POLL_S)
+            elif (is_pending or has_failed) and not has_begun:
+                raise ReadFailed(gate.problem())
+            elif is_refreshed or time.monotonic() >= ends_s:
                 return True
-            await gate.wait_changed(POLL_S)
+            else:  # the last reports may precede those that make a Begin due
+                is_refreshed = True
+                with contextlib.suppress(ConsensusError):
+                    await self._refresh(min(ASK_TIMEOUT_S, ends_s - time.monotonic()))
         while has_begun and self._is_running and not gate.can_read and time.monotonic() < ends_s:
             await gate.wait_changed(POLL_S)
         return has_begun and self._is_running
+
+    def _is_pending(self, wait: Wait | None) -> bool:
+        """Return whether the preparation or the handover can still end without an operator."""
+        if wait is Wait.NO_SOURCE:  # a member that answers may still be applying its log
+            return not self.reports.group().silent_members
+        return not self._knows_group or wait in (Wait.PREPARING, Wait.HANDOVER)
 
     def leaves_start_to_operator(self) -> bool:
         """Return whether the member has found that no rollout leads to its label."""

@@ -6,7 +6,11 @@ import threading
 import pytest
 
 from consensus import MethodMachine, ReadFailed, migration
+from consensus.group.program.switch import handover
+from consensus.group.program.versions.activation import Activation
 from consensus.hosting.program import trial
+from consensus.problems import Code
+from consensus.runtime.releases import RELEASE_0_7
 from tests.consensus.group.program.rollout.groups import (
     converting,
     release,
@@ -31,6 +35,10 @@ from tests.waiting import wait_until_sync
 pytestmark = pytest.mark.slow
 
 both_kinds = pytest.mark.parametrize("kind", [in_memory, on_disk])
+
+
+def codes(group):
+    return {problem.code for problem in group.problems()}
 
 
 @both_kinds
@@ -134,6 +142,7 @@ def test_an_early_trial_has_the_database_of_a_crashed_member(replica_group):
     overflow = "abs(-9223372036854775806 - id)"  # fails for the second row
     redeploy(group, release(2, overflow, on_disk), "a", crash=True)
     advice(group, "its trial has failed.*overflow", "a")
+    assert codes(group) == {Code.ROLLOUT_FAILED}
 
 
 def test_a_migration_that_differs_in_a_second_run_is_not_deployed(replica_group):
@@ -146,6 +155,7 @@ def test_a_migration_that_differs_in_a_second_run_is_not_deployed(replica_group)
     group = started(replica_group, size=1)
     redeploy(group, Shop)
     advice(group, "a second run of the migrations on the same data gives another value")
+    assert codes(group) == {Code.ROLLOUT_FAILED}
 
 
 def test_a_doubt_of_the_check_needs_an_operator(replica_group):
@@ -157,6 +167,7 @@ def test_a_doubt_of_the_check_needs_an_operator(replica_group):
     redeploy(group, Shop)
     advice(group, "'v2' was not deployed: Shop.sales begins as a dict now.*--force")
     assert group.replicas["a"].report().details["a"].preparation == "failed"
+    assert codes(group) == {Code.ROLLOUT_FAILED, Code.PROGRAM_CHANGED}
 
 
 def test_an_early_trial_that_has_ended_the_process_is_repeated_later(replica_group, monkeypatch):
@@ -194,6 +205,7 @@ def test_the_abort_of_an_operator_is_not_undone(replica_group):
         wait_for_preparation(group, name, "aborted")
     shop_of(group, "c").sell()
     assert group.replicas["c"].report().label == "v1"
+    assert codes(group) == {Code.ROLLOUT_FAILED}
 
 
 def test_a_new_member_is_ready_with_a_label_that_a_voter_has_prepared(replica_group):
@@ -223,6 +235,7 @@ def test_a_program_without_it_waits_for_an_operator(replica_group):
     redeploy(group, in_memory("v2", 2))
     advice(group, "deploy it with `raftyard switch --machine`")
     assert not group.replicas["a"].report().details["a"].preparation
+    assert codes(group) == {Code.LABEL_DIFFERS}
 
 
 def test_the_argument_is_true_or_false():
@@ -234,7 +247,57 @@ def test_the_argument_is_true_or_false():
 
 def test_a_test_of_a_rolling_restart_sees_no_problem(replica_group):
     group = started(replica_group)
-    for name in group.names:
+    for name, price in zip("abc", [1, 2, 2], strict=True):
         group.restart(name, machines=[release(2)])
-    assert shop_of(group).sell() == 2
+        assert shop_of(group).sell() == price
     assert group.problems() == []
+
+
+@pytest.mark.parametrize("size", [1, 3])
+def test_after_a_crash_without_a_snapshot_the_status_names_the_former_program(replica_group, size):
+    group = started(replica_group, size=size)
+    redeploy(group, release(2), crash=True)
+    advice(group, "Start a with the program 'v1'", "a")
+    with pytest.raises(ReadFailed, match="Start a with the program 'v1'"):
+        group.replicas["a"].wait_ready(0.2)
+    group.restart("a", machines=[release(1)])
+    if size == 1:
+        group.restart(machines=[release(2)])
+    else:
+        wait_for_label(group, "b", "v2")
+        roll(group, release(2), "a")
+    assert_recovered(group, [1, 2])
+
+
+def test_a_rollout_waits_for_the_upgrade_of_the_library(replica_group, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr(Activation, "next_release", lambda _: RELEASE_0_7)
+        group = started(replica_group)
+        redeploy(group, release(2), "a")
+        advice(group, "needs the activation of Raftyard 0.8. First upgrade all members", "a")
+        assert not group.replicas["a"].health().ready
+    wait_until_ready(group, "a")
+    roll(group, release(2), "b", "c")  # no command has activated the release
+    assert_recovered(group, [1, 2])
+
+
+def test_a_handover_without_progress_is_aborted(replica_group, monkeypatch):
+    may_load = threading.Event()
+
+    class Shop(release(2)):
+        def load_state(self, state):
+            assert len(state["sales"]) == 1 or may_load.wait(WAIT_S)
+            super().load_state(state)
+
+    monkeypatch.setattr(handover, "STALL_S", 0.2)
+    group = started(replica_group)
+    roll(group, Shop, "a")
+    group.stop("b")
+    shop_of(group, "c").sell()
+    group.start("b", machines=[Shop], wait=False)
+    try:
+        advice(group, "aborted, because the handover has made no progress for 0.2 s", "a")
+        assert shop_of(group, "c").sell() == 1
+    finally:
+        may_load.set()
+    assert codes(group) == {Code.ROLLOUT_FAILED}

@@ -25,7 +25,7 @@ PREPARED = {"label": "v2", "is_blocked": True, "preparation": "prepared", "began
 MEMBERS = {
     "current": CURRENT,
     "unsavable": CURRENT | {"needs_log": True},
-    "differing": CURRENT | {"state_differs": True},
+    "differing": CURRENT | {"problem_code": "state-differs"},
     "paused": CURRENT | {"is_paused": True},
     "stale": {"label": "v0", "is_blocked": True},
     "prepared": PREPARED,
@@ -169,8 +169,8 @@ def test_a_member_that_has_kept_its_program_takes_no_part():
     note = PreparationNote("v2", "program", "v1", 10)
     assert not rules.has_new_label("v2", None, was_current=True)
     assert rules.has_new_label("v2", note, was_current=True)
-    assert rules.takes_part("v2", SETTLED, note)
-    assert not rules.takes_part("v2", SwitchState("v3", step_index=40), note)
+    assert not rules.is_overtaken(SETTLED, note, was_current=False)
+    assert rules.is_overtaken(SwitchState("v3", step_index=40), note, was_current=False)
 
 
 def test_the_stop_of_a_slow_start_renews_no_preparation():
