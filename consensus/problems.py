@@ -472,7 +472,7 @@ class Code(enum.StrEnum):
     """A migration or a SQL script has failed. The text says when.
 
     - After a failed trial, no data have changed, so you can also
-      [deploy the former release](PRODUCTION.md#when-a-switch-goes-wrong).
+      [deploy the former release](PRODUCTION.md#roll-back).
     - In a switch after the trial, you can also
       [restore the kept backup](DEPLOYMENTS.md#the-way-back-after-migrate), which loses no command.
       If the migration has succeeded on another voter, the member takes that state by itself.
