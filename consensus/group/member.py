@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import math
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from functools import partial
 from typing import Any, Final
 
 from consensus.errors import (
@@ -22,6 +23,7 @@ from consensus.group.events.service import EventService
 from consensus.group.failures.service import FailureService
 from consensus.group.machine import GroupMachine
 from consensus.group.names import logged_name
+from consensus.group.program.received import check_received
 from consensus.group.program.recorder import ProgramRecorder
 from consensus.group.program.rollout.proposer import RolloutProposer
 from consensus.group.program.rollout.service import Rollout
@@ -177,11 +179,11 @@ class GroupMember(Layer):
         )
         self.handover = Handover(
             parts,
-            router,
             self.gate,
             exchange,
             tasks,
             needs_log=lambda: self.attachment.needs_log(self.machine.applied_index),
+            check=partial(check_received, router),
         )
         self.drops = Drops(parts, self.gate, exchange, self.failures.resolver, tasks)
         self.coordinator = Coordinator(

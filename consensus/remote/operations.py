@@ -378,7 +378,7 @@ def _health_of(answer: Answer) -> Health:
         problem = Problem(Code.MEMBER_UNREACHABLE, answer["error"], severity=Severity.ERROR)
         return Health(False, False, (problem,))
     serving = answer.get("serving", answer["ready"])  # members before release 0.8 omit it
-    return Health(answer["live"], answer["ready"], problems_in(answer), serving)
+    return Health(answer["live"], answer["ready"], problems_in(answer), bool(serving))
 
 
 def _check_timeout_s(operation_s: float) -> float:

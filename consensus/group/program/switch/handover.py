@@ -26,7 +26,6 @@ from consensus.group.program.switch.rules import SwitchState, Trial
 from consensus.group.reports.exchange import Exchange
 from consensus.group.service import Service
 from consensus.machines.outcomes.large import thread_steps
-from consensus.machines.router import Router
 from consensus.machines.storage import ReplaceState
 from consensus.node.parts import NodeParts
 from consensus.runtime.concurrency.supervisor import TaskSupervisor
@@ -56,21 +55,22 @@ class Handover(Service):
 
     Args:
         needs_log: returns whether a snapshot would lose data, or keep a state that may be wrong.
+        check: ``check_received`` for the member's machines.
     """
 
     def __init__(
         self,
         parts: NodeParts,
-        router: Router,
         gate: ProgramGate,
         exchange: Exchange,
         tasks: TaskSupervisor,
         *,
         needs_log: Callable[[], bool],
+        check: Callable[..., str],
     ) -> None:
         self._parts = parts
         self._engine = parts.engine
-        self._router = router
+        self._check = check
         self._gate = gate
         self._exchange = exchange
         self._tasks = tasks
@@ -211,14 +211,12 @@ class Handover(Service):
     def _read_checked(
         self, chunks: Iterable[bytes], index: int, read: ReadSnapshot, begun: SwitchState
     ) -> Steps[ReplaceState]:
-        from consensus.group.program.received import check_received  # few members need it
-
         if isinstance(chunks, Iterator):  # an engine whose snapshots can be read only once
             chunks = yield from thread_steps(list, chunks)
         self._read_bytes = 0
-        check = partial(check_received, refuses_doubts=begun.is_automatic)
+        check = partial(self._check, refuses_doubts=begun.is_automatic)
         directory = self._engine.data_directory
-        cause = yield from thread_steps(check, self._router, self._count(chunks), index, directory)
+        cause = yield from thread_steps(check, self._count(chunks), index, directory)
         if cause:
             return partial(self._refuse, begun, cause)
         log.info("loading the state of the former program", label=begun.label, index=index)

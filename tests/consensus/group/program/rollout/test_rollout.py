@@ -26,8 +26,10 @@ from tests.consensus.group.program.switch.groups import (
     WAIT_S,
     advice,
     assert_recovered,
+    in_node,
     redeploy,
     shop_of,
+    wait_blocked,
 )
 from tests.consensus.group.program.switch.programs import in_memory, on_disk
 from tests.waiting import wait_until_sync
@@ -301,3 +303,25 @@ def test_a_handover_without_progress_is_aborted(replica_group, monkeypatch):
     finally:
         may_load.set()
     assert codes(group) == {Code.ROLLOUT_FAILED}
+
+
+@both_kinds
+def test_a_rollout_continues_after_the_prepared_member_has_compacted(replica_group, kind):
+    group = started(replica_group, release(1, kind=kind), snapshot_entries=5)
+    program = release(2, "100", kind)
+    roll(group, program, "a")
+    sales = 1 + shop_of(group, "b").sell()
+    wait_blocked(group, "a")
+
+    def has_compacted():
+        nonlocal sales
+        sales += shop_of(group, "b").sell()
+        return in_node(group, "a", lambda node: not node.group.gate.progress.state_index)
+
+    wait_until_sync(has_compacted, WAIT_S)
+    wait_until_ready(group, "a")
+    if kind is on_disk:  # its snapshot is ahead of its database
+        redeploy(group, program, "a", crash=True)
+        wait_until_ready(group, "a")
+    roll(group, program, "b", "c")
+    assert_recovered(group, [100] * sales + [2])
