@@ -26,7 +26,7 @@ from consensus.group.names import logged_name
 from consensus.group.program.received import check_received
 from consensus.group.program.recorder import ProgramRecorder
 from consensus.group.program.rollout.proposer import RolloutProposer
-from consensus.group.program.rollout.service import Rollout
+from consensus.group.program.rollout.service import RolloutService
 from consensus.group.program.switch.coordinator import Coordinator
 from consensus.group.program.switch.drops import Drops
 from consensus.group.program.switch.entries import has_step
@@ -199,7 +199,7 @@ class GroupMember(Layer):
             migrate_index=self.kept_backup.migrate_index,
         )
         self.switch_requests = SwitchRequests(parts, self.gate, self.coordinator, self.drops)
-        self.rollout = Rollout(
+        self.rollout = RolloutService(
             parts,
             router,
             self.gate,

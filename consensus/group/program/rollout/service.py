@@ -34,7 +34,7 @@ POLL_S: Final = 0.05
 ASK_TIMEOUT_S: Final = 1.0
 
 
-class Rollout(Service):
+class RolloutService(Service):
     """Reports this member's ``RolloutProgress``. The host runs the early trial.
 
     | the member | ``_has_new_label`` | ``_knows_group`` | ``preparation`` |
