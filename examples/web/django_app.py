@@ -14,7 +14,7 @@ from django.core.wsgi import get_wsgi_application
 from django.http import HttpRequest, JsonResponse
 from django.urls import path
 
-from consensus import ConsensusError, InvalidValue, SyncClient, proxy
+from consensus import ConsensusError, InvalidValue, Refused, SyncClient, proxy
 from examples.web.visits import Visits
 
 visits = proxy(SyncClient(os.environ["ENDPOINTS"].split(",")), Visits)
@@ -25,6 +25,8 @@ def page_visits(request: HttpRequest, page: str) -> JsonResponse:
         if request.method == "POST":
             return JsonResponse({"today": visits.record(page, date.today())})
         return JsonResponse({"total": visits.total(page)})
+    except Refused as error:
+        return JsonResponse({"error": str(error)}, status=409)
     except ConsensusError as error:
         # After InvalidValue the call has run, and 503 would invite a retry.
         status = 500 if isinstance(error, InvalidValue) else 503

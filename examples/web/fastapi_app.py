@@ -1,12 +1,10 @@
-"""FastAPI: each server process is a member of the group.
+"""The web service that the guide to chaos tests. Each server process is a member of the group.
 
 Start it once for each address::
 
     export MEMBERS=127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003
     export ADDRESS=127.0.0.1:7001
-    uvicorn examples.web.fastapi_app:app --port 8001 --timeout-graceful-shutdown 1
-
-During a switch, calls wait for the restart. Without that limit, the restart would wait for them.
+    uvicorn examples.web.fastapi_app:app --port 8001
 """
 
 import os
@@ -17,7 +15,7 @@ from datetime import date
 from fastapi import FastAPI, Request
 from fastapi.responses import JSONResponse
 
-from consensus import ConsensusError, InvalidValue, Replica
+from consensus import ConsensusError, InvalidValue, Refused, Replica
 from examples.web.visits import Visits
 
 replica = Replica(os.environ["ADDRESS"], os.environ["MEMBERS"].split(","))
@@ -41,6 +39,11 @@ async def record(page: str) -> dict[str, int]:
 @app.get("/visits/{page}")
 async def total(page: str) -> dict[str, int]:
     return {"total": await visits.total.aio(page)}
+
+
+@app.exception_handler(Refused)
+async def refused(_: Request, error: Refused) -> JSONResponse:
+    return JSONResponse({"error": str(error)}, status_code=409)
 
 
 @app.exception_handler(ConsensusError)

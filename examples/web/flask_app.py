@@ -11,7 +11,7 @@ from datetime import date
 
 from flask import Flask
 
-from consensus import ConsensusError, InvalidValue, Replica
+from consensus import ConsensusError, InvalidValue, Refused, Replica
 from examples.web.visits import Visits
 
 replica = Replica(os.environ["ADDRESS"], os.environ["MEMBERS"].split(","))
@@ -29,6 +29,11 @@ def record(page: str) -> dict[str, int]:
 @app.get("/visits/<page>")
 def total(page: str) -> dict[str, int]:
     return {"total": visits.total(page)}
+
+
+@app.errorhandler(Refused)
+def refused(error: Refused) -> tuple[dict[str, str], int]:
+    return {"error": str(error)}, 409
 
 
 @app.errorhandler(ConsensusError)

@@ -2,7 +2,9 @@
 
 from datetime import date
 
-from consensus import MethodMachine, command, query, source_label
+from consensus import MethodMachine, Refused, command, query, source_label
+
+NAME_LENGTH_MAX = 100
 
 
 class Visits(MethodMachine, label=source_label(__name__)):
@@ -13,6 +15,8 @@ class Visits(MethodMachine, label=source_label(__name__)):
 
     @command
     def record(self, page: str, day: date) -> int:
+        if len(page) > NAME_LENGTH_MAX:
+            raise Refused("the name of the page is too long")
         self.counts[page, day] = self.counts.get((page, day), 0) + 1
         return self.counts[page, day]
 

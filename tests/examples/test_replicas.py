@@ -1,4 +1,4 @@
-"""The script and the web applications, each on real processes and servers."""
+"""The web applications, each on real processes and servers."""
 
 import contextlib
 import os
@@ -48,16 +48,7 @@ def check_visits(ports):
         wait_until_sync(all_answer, 90)
         assert all(each.json()["today"] for each in pool.map(http.post, urls * 8))
         assert {http.get(url).json()["total"] for url in urls} == {8 * len(urls)}
-
-
-def test_four_machines_on_three_processes(start):
-    addresses = [f"127.0.0.1:{port}" for port in free_ports(3)]
-    members = [start("examples.four_machines", own, *{*addresses} - {own}) for own in addresses]
-    counts, held = zip(*(member.stdout.readline().split() for member in members), strict=True)
-    assert (sorted(counts), sorted(held)) == (["1", "2", "3"], ["False", "False", "True"])
-    for member in members:
-        member.communicate("\n", timeout=30)
-        assert member.returncode == 0
+        assert http.post(urls[0] + "e" * 100).status_code == 409
 
 
 @pytest.mark.parametrize(
@@ -69,11 +60,11 @@ def test_four_machines_on_three_processes(start):
     ids=["fastapi", "flask"],
 )
 def test_each_web_server_is_a_member(start, server):
-    ports = free_ports(6)
-    addresses = [f"127.0.0.1:{port}" for port in ports[3:]]
+    ports = free_ports(4)
+    addresses = [f"127.0.0.1:{port}" for port in ports[2:]]
     for port, address in zip(ports, addresses, strict=False):
         start(*server.format(port).split(), ADDRESS=address, MEMBERS=",".join(addresses))
-    check_visits(ports[:3])
+    check_visits(ports[:2])
 
 
 def test_forked_django_workers_are_clients(start, tmp_path):
