@@ -1,0 +1,94 @@
+"""One server of the product: the shop's web API and a member in one process."""
+
+import logging
+import os
+import secrets
+from collections.abc import AsyncGenerator
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Annotated, Literal
+from uuid import UUID
+
+from fastapi import APIRouter, Depends, FastAPI, Header, HTTPException, Request
+from fastapi.responses import JSONResponse, PlainTextResponse
+from shop import Line, Order, Shop
+
+from consensus import ChangeRefused, ConsensusError, Consistency, Refused, Replica, with_options
+from statemachines import Lease, Locks, singleton
+
+logging.basicConfig(level=logging.INFO)
+home, secret = Path(os.environ["SHOP_HOME"]), os.environ["SHOP_SECRET"]
+replica = Replica.open(home / "data", secret=secret, backup_directory=home / "backups")
+shop, locks = replica.replicate(Shop()), replica.replicate(Locks())
+
+
+def report_stock(lease: Lease) -> None:
+    logging.info("tea in stock: %d", shop.available("tea"))
+
+
+@asynccontextmanager
+async def lifespan(app: FastAPI) -> AsyncGenerator[None]:
+    async with replica, singleton(locks, "report", report_stock, interval_s=10):
+        yield
+
+
+def log_in(password: Annotated[str, Header()]) -> None:
+    if not secrets.compare_digest(password.encode(), os.environ["SHOP_PASSWORD"].encode()):
+        raise HTTPException(403)
+
+
+app = FastAPI(lifespan=lifespan)
+admin = APIRouter(prefix="/admin", dependencies=[Depends(log_in)])
+RequestId = Annotated[str, Header(min_length=1, max_length=100)]
+
+
+@app.post("/orders/{customer}")
+async def place(customer: str, lines: list[Line], request_id: RequestId) -> UUID:
+    return await with_options(shop, idempotency_key=request_id).place.aio(customer, lines)
+
+
+@app.get("/orders/{customer}")
+async def orders(customer: str) -> list[Order]:
+    return list(await shop.orders_of.aio(customer))
+
+
+@app.get("/health/{probe}")
+async def health(probe: Literal["live", "serving", "ready"]) -> JSONResponse:
+    found = await replica.health.aio()
+    problems = [f"{problem.code}: {problem}" for problem in found.problems]
+    return JSONResponse(problems, 200 if getattr(found, probe) else 503)
+
+
+@app.get("/metrics", response_class=PlainTextResponse)
+async def metrics() -> str:
+    return await replica.metrics.aio()
+
+
+@admin.post("/stock")
+async def restock(line: Line, request_id: RequestId) -> None:
+    await with_options(shop, idempotency_key=request_id).restock.aio(line)
+
+
+@admin.post("/backup")
+async def backup(consistency: Consistency = Consistency.LINEARIZABLE) -> None:
+    await replica.backup.aio(home / "shop.backup", consistency=consistency)
+
+
+@admin.get("/members")
+async def members() -> dict[str, str]:
+    return await replica.members.aio()
+
+
+@admin.delete("/members/{name}")
+async def remove(name: str) -> None:
+    await replica.remove_member.aio(name)
+
+
+@app.exception_handler(Refused)
+@app.exception_handler(ConsensusError)
+async def failed(request: Request, error: Exception) -> JSONResponse:
+    status = 409 if isinstance(error, Refused | ChangeRefused) else 503
+    return JSONResponse({"error": str(error)}, status)
+
+
+app.include_router(admin)

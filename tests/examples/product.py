@@ -1,0 +1,198 @@
+"""Installs and runs ``examples/product`` with the commands of "Ship it inside your product"."""
+
+import contextlib
+import itertools
+import math
+import re
+import shlex
+import shutil
+import signal
+import subprocess
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import httpx
+
+from consensus.launcher.ports import free_addresses
+from tests.docs.manual import ROOT
+from tests.examples.installs import Environment, copy_checkout, pip_arguments
+from tests.examples.reader import blocks
+from tests.waiting import wait_until_sync
+
+GUIDE = (ROOT / "docs/library/PRODUCT.md").read_text()
+COMMANDS = re.findall(r"\b(?:shop-admin|uvicorn) \w[^`\n]+", GUIDE)
+PASSWORD = "the password of these tests"
+SNAPSHOT_OPTION = 'snapshot_entries=int(os.environ["SNAPSHOT_ENTRIES"])'
+"""The only change of the example, so that a test needs fewer commands for a compaction."""
+TIMEOUT_S = 180
+PROBE_INTERVAL_S = 0.3
+ORDER_INTERVAL_S = 0.25
+"""The pause of the load, unless the test waits for orders."""
+
+
+def replace_in(path, old, new):
+    text = path.read_text()
+    assert old in text
+    path.write_text(text.replace(old, new))
+
+
+class Versions:
+    """The installed versions. Version 2 shares the environment, apart from the package ``shop``.
+
+    Attributes:
+        first, second: the environment variables with which a version runs.
+        failing: those of a version 2 whose migration raises an exception.
+    """
+
+    def __init__(self, directory):
+        checkout = copy_checkout(directory / "checkout")
+        server = checkout / "examples/product/shop_server.py"
+        replace_in(server, "secret=secret", f"secret=secret, {SNAPSHOT_OPTION}")
+        environment = Environment(directory / "env")
+        environment.install(checkout, *pip_arguments("PRODUCT"))
+
+        shop = checkout / "examples/shop/shop.py"
+        (diff,) = blocks("WRITING", language="diff")
+        before = "\n".join(line[1:] for line in diff.splitlines() if not line.startswith("+"))
+        after = "\n".join(line[1:] for line in diff.splitlines() if not line.startswith("-"))
+        replace_in(shop, before, after)
+        replace_in(shop, "from consensus import ", "from consensus import migration, ")
+        replace_in(shop.with_name("pyproject.toml"), 'version = "1"', 'version = "2"')
+        second = directory / "second"
+        environment.install(checkout, "--no-deps", f"--target={second}", shop.parent)
+
+        failing = shutil.copytree(second, directory / "failing")
+        replace_in(failing / "shop.py", "order.has_delivery = True", "order.lines[1].count = 0")
+        self.first = environment.variables
+        self.second = self.first | {"PYTHONPATH": str(second)}
+        self.failing = self.first | {"PYTHONPATH": str(failing)}
+
+
+class Server:
+    """One host, with free ports in place of the guide's."""
+
+    def __init__(self, home, http, snapshot_entries):
+        home.mkdir()
+        self.home = home
+        self.log = home / "server.log"
+        self.address, self.web_address = free_addresses(2)
+        self.process = None
+        self._http = http
+        self._settings = {
+            "SHOP_HOME": str(home),
+            "SHOP_SECRET": "a secret of these tests",
+            "SHOP_PASSWORD": PASSWORD,
+            "SNAPSHOT_ENTRIES": str(snapshot_entries),
+        }
+
+    def _command(self, pattern, version, other=None):
+        """Return the arguments of ``Popen`` for the guide's only command that matches."""
+        (line,) = (each for each in COMMANDS if re.search(pattern, each))
+        host, _, port = self.web_address.rpartition(":")
+        line = line.replace("$HOST:7001", self.address).replace("$HOST", host)
+        line = line.replace("--port 8080", f"--port {port}")
+        if other:
+            line = line.replace("$OTHER:7001", other.address)
+        return {"args": shlex.split(line), "cwd": self.home, "env": version | self._settings}
+
+    def admin(self, pattern, version, other=None):
+        """Run ``shop-admin``, and return its error message, or None after a success."""
+        options = self._command(f"^shop-admin .*{pattern}", version, other)
+        done = subprocess.run(**options, capture_output=True, text=True, timeout=TIMEOUT_S)
+        return done.stderr if done.returncode else None
+
+    def start(self, version):
+        with self.log.open("a") as log:
+            options = self._command("^uvicorn", version)
+            self.process = subprocess.Popen(**options, stdout=subprocess.DEVNULL, stderr=log)
+
+    def stop(self):
+        self.process.terminate()
+        assert self.process.wait(TIMEOUT_S) in (0, -signal.SIGTERM)  # uvicorn repeats the signal
+
+    def kill(self):
+        if self.process:
+            self.process.kill()
+            self.process.wait(TIMEOUT_S)
+
+    def request(self, method, path, key="", **options):
+        headers = {"Password": PASSWORD, "Request-Id": key}
+        url = f"http://{self.web_address}{path}"
+        return self._http.request(method, url, **{"headers": headers} | options)
+
+    def passes(self, probe):
+        with contextlib.suppress(httpx.TransportError):
+            return self.request("GET", f"/health/{probe}").is_success
+        return False
+
+    def wait_for(self, probe, problem=None):
+        """Wait until a probe succeeds, or until it names the code of a problem."""
+        answers = ["no answer"]
+
+        def has_happened():
+            assert self.process.poll() is None, self.log.read_text()
+            time.sleep(PROBE_INTERVAL_S)
+            with contextlib.suppress(httpx.TransportError):
+                answer = self.request("GET", f"/health/{probe}")
+                answers[0] = answer.text
+                return f"{problem}: " in answer.text if problem else answer.is_success
+            return False
+
+        wait_until_sync(has_happened, TIMEOUT_S, what=answers)
+
+    def orders(self):
+        return self.request("GET", "/orders/ada").raise_for_status().json()
+
+    def snapshots(self):
+        return {path.name for path in self.home.glob("data/**/*.snap")}
+
+
+class Load(contextlib.ExitStack):
+    """Orders 1, 2, 3... pieces at the servers in turn, and repeats a request until it succeeds.
+
+    Attributes:
+        acknowledged: the number of orders with a result.
+    """
+
+    def __init__(self, servers):
+        super().__init__()
+        self.acknowledged = 0
+        self._servers = itertools.cycle(servers)
+        self._last = self._awaited = 0
+        self._caller = None
+        self._closing = threading.Event()
+        self._thread = self.enter_context(ThreadPoolExecutor(1))
+        self.callback(self._closing.set)
+
+    def start(self):
+        self._last = math.inf
+        self._caller = self._thread.submit(self._order)
+
+    def wait_for_orders(self, count=3):
+        goal = self._awaited = self.acknowledged + count
+        wait_until_sync(lambda: self.acknowledged >= goal or self._caller.done(), TIMEOUT_S)
+        assert not self._caller.done(), self._caller.exception()
+
+    def stop(self):
+        """Stop after a further acknowledged order, so that no outcome is unknown."""
+        self._last = self.acknowledged + 2
+        self._caller.result(TIMEOUT_S)
+
+    def verify(self, *servers):
+        """Check that each server has each acknowledged order once."""
+        for server in servers:
+            counts = [order["lines"][0]["count"] for order in server.orders()]
+            assert counts == list(range(1, self.acknowledged + 1))
+
+    def _order(self):
+        while self.acknowledged < self._last and not self._closing.is_set():
+            if self.acknowledged >= self._awaited:
+                self._closing.wait(ORDER_INTERVAL_S)
+            count = self.acknowledged + 1
+            lines = [{"item": "tea", "count": count}]
+            with contextlib.suppress(httpx.TransportError):
+                answer = next(self._servers).request("POST", "/orders/ada", str(count), json=lines)
+                # uvicorn answers 500 to the requests that it cancels at its stop.
+                assert answer.status_code in (200, 500, 503), answer.text
+                self.acknowledged += answer.is_success

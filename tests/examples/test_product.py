@@ -1,0 +1,245 @@
+"""The installed product follows each step of "Ship it inside your product", under load."""
+
+import contextlib
+import itertools
+import os
+import re
+import shutil
+import subprocess
+import sys
+
+import httpx
+import pytest
+
+from tests.docs.manual import ROOT
+from tests.examples.product import GUIDE, TIMEOUT_S, Load, Server, Versions
+from tests.waiting import wait_until_sync
+
+pytestmark = [pytest.mark.timeout(800), pytest.mark.xdist_group("product")]
+
+EXAMPLE = ROOT / "examples/product"
+SNAPSHOT_ENTRIES = 20
+FOUND, JOIN = r"create \S+$", r"--join \S+$"
+"""Patterns of the guide's commands."""
+FIRST_ORDER, *OTHER_ORDERS = itertools.permutations(range(3))
+"""Orders of an upgrade. Server 0 has founded the group, and leads it."""
+
+
+def test_the_guide_shows_the_files_without_their_headers():
+    listings = re.findall(r"(?s)as `(\w+\.\w+)`:\n\n```\w+\n(.*?)```", GUIDE)
+    files = [*EXAMPLE.glob("*.py"), EXAMPLE / "pyproject.toml"]
+    assert dict(listings) == {path.name: path.read_text().partition("\n\n")[2] for path in files}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "checker",
+    [["mypy", "--strict"], ["pyright", "--pythonpath", sys.executable]],
+    ids=["mypy", "pyright"],
+)
+def test_the_types_are_correct(checker):
+    shop = ROOT / "examples/shop/shop.py"
+    command = [sys.executable, "-m", *checker, shop, *EXAMPLE.glob("*.py")]
+    variables = os.environ | {"PYRIGHT_PYTHON_IGNORE_WARNINGS": "1", "PYTHONPATH": str(shop.parent)}
+    done = subprocess.run(command, cwd=ROOT, env=variables, capture_output=True, text=True)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+@pytest.fixture(scope="module")
+def versions(tmp_path_factory):
+    return Versions(tmp_path_factory.mktemp("product"))
+
+
+@pytest.fixture
+def snapshot_entries():
+    return SNAPSHOT_ENTRIES
+
+
+@pytest.fixture
+def servers(tmp_path, snapshot_entries):
+    limits = httpx.Limits(max_keepalive_connections=0)
+    with contextlib.ExitStack() as running:
+        http = running.enter_context(httpx.Client(timeout=90, trust_env=False, limits=limits))
+        servers = [Server(tmp_path / name, http, snapshot_entries) for name in "abc"]
+        for server in servers:
+            running.callback(server.kill)
+        yield servers
+    for log in (path.read_text() for path in tmp_path.glob("*/server.log")):
+        assert "Traceback" not in log or "timeout graceful shutdown exceeded" in log, log
+
+
+@pytest.fixture
+def load(versions, servers):
+    """Install the first server, and begin to order."""
+    install(servers[0], FOUND, versions.first)
+    stock = {"item": "tea", "count": 10**9}
+    servers[0].request("POST", "/admin/stock", "stock", json=stock).raise_for_status()
+    with Load(servers) as load:
+        load.start()
+        load.wait_for_orders()
+        yield load
+
+
+def install(server, command, version, other=None):
+    assert server.admin(command, version, other) is None
+    server.start(version)
+    server.wait_for("ready")
+
+
+def restart(server, version):
+    server.stop()
+    server.start(version)
+    server.wait_for("ready")
+
+
+def refuses_calls(server):
+    lines = [{"item": "tea", "count": 1}]
+    command = server.request("POST", "/orders/grace", "refused", json=lines)
+    query = server.request("GET", "/orders/ada")
+    return (command.status_code, query.status_code) == (503, 503) and not server.passes("serving")
+
+
+def pause_until_the_logs_are_compacted(servers, load):
+    """Each server, also the upgraded one, replaces all its snapshots and so the log before them."""
+    former = [server.snapshots() for server in servers]
+
+    def are_replaced():
+        load.wait_for_orders(SNAPSHOT_ENTRIES)
+        present = [server.snapshots() for server in servers]
+        return all(new and not new & old for new, old in zip(present, former, strict=True))
+
+    wait_until_sync(are_replaced, TIMEOUT_S)
+
+
+def upgrade(servers, order, versions, load):
+    first, second, third = (servers[index] for index in order)
+    restart(first, versions.second)
+    pause_until_the_logs_are_compacted(servers, load)
+    assert refuses_calls(first)
+    second.wait_for("serving")
+    third.wait_for("serving")
+    earlier_orders = third.orders()
+    assert "has_delivery" not in earlier_orders[0]
+
+    restart(second, versions.second)
+    first.wait_for("serving")
+    second.wait_for("serving")
+    load.wait_for_orders()
+    third.wait_for("serving", problem="label-differs")
+    assert refuses_calls(third)
+
+    restart(third, versions.second)
+    third.wait_for("serving")
+    load.stop()
+    load.verify(*servers)
+    deliveries = [order["has_delivery"] for order in third.orders()]
+    assert all(deliveries[: len(earlier_orders)]) and not deliveries[-1]
+    assert deliveries == sorted(deliveries, reverse=True)
+    assert first.request("GET", "/orders/grace").json() == []
+
+
+def members_of(server):
+    members = server.request("GET", "/admin/members").raise_for_status().json()
+    return {address: name for name, address in members.items()}
+
+
+def reports_of(servers):
+    return sum(server.log.read_text().count("tea in stock: ") for server in servers)
+
+
+@pytest.mark.slow
+@pytest.mark.drill("PRODUCT.md#back-up-and-restore", "PRODUCT.md#upgrade-to-version-2")
+def test_the_orders_survive_each_step_of_the_guide(versions, servers, load):
+    a, b, c = servers
+    assert a.request("POST", "/orders/ada", "1", json=[]).status_code == 409  # a used key
+    assert a.request("GET", "/admin/members", headers={"Password": "wrong"}).status_code == 403
+    assert "raftyard_applied_index" in a.request("GET", "/metrics").text
+    assert a.passes("live")
+    wait_until_sync(lambda: reports_of([a]) and any(a.home.glob("backups/*.backup")), TIMEOUT_S)
+    for server in b, c:
+        install(server, JOIN, versions.first, a)
+    assert "member" in b.admin(FOUND, versions.first)
+
+    # The host of the leader and of the job is lost, and gets a successor with its address.
+    lost_name = members_of(b)[a.address]
+    a.kill()
+    shutil.rmtree(a.home / "data")
+    reports = reports_of([b, c])
+    load.wait_for_orders()
+    install(a, "--replace-lost", versions.first, b)
+    assert members_of(a).keys() == {server.address for server in servers}
+    assert members_of(a)[a.address] != lost_name
+    wait_until_sync(lambda: reports_of([b, c]) > reports, TIMEOUT_S)
+
+    # A second host is lost within a day, and the administrator removes its member.
+    lost_name = members_of(a)[c.address]
+    c.kill()
+    shutil.rmtree(c.home / "data")
+    a.request("DELETE", f"/admin/members/{lost_name}").raise_for_status()
+    install(c, JOIN, versions.first, a)
+    load.stop()
+    load.verify(*servers)
+
+    # Two hosts are lost, and the group is restored from the third.
+    b.kill()
+    c.kill()
+    a.request("POST", "/admin/backup?consistency=serializable").raise_for_status()
+    a.stop()
+    for server in servers:
+        (server.home / "data").rename(server.home / "former")
+    install(a, "--restore", versions.first)
+    load.verify(a)
+    load.start()
+    for server in b, c:
+        install(server, JOIN, versions.first, a)
+
+    # A release whose migration fails stops at the first server.
+    a.request("POST", "/admin/backup").raise_for_status()
+    assert "IndexError" in a.admin("check", versions.failing)
+    b.stop()
+    b.start(versions.failing)
+    b.wait_for("ready", problem="rollout-failed")
+    assert not b.passes("ready")
+    load.wait_for_orders()
+    restart(b, versions.first)
+    b.log.write_text("")  # it has the traceback of the migration
+
+    assert a.admin("check", versions.second) is None
+    upgrade(servers, FIRST_ORDER, versions, load)
+    reports = reports_of(servers)
+    wait_until_sync(lambda: reports_of(servers) > reports, TIMEOUT_S)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("order", OTHER_ORDERS, ids=lambda order: "".join(map(str, order)))
+def test_an_upgrade_in_another_order_keeps_the_orders(versions, servers, load, order):
+    for server in servers[1:]:
+        install(server, JOIN, versions.first, servers[0])
+    upgrade(servers, order, versions, load)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("snapshot_entries", [10_000])  # so that only the logs have the orders
+@pytest.mark.parametrize("size", [1, 3])
+def test_an_upgrade_after_a_crash_needs_the_former_version_once(versions, servers, load, size):
+    group = servers[:size]
+    for server in group[1:]:
+        install(server, JOIN, versions.first, group[0])
+    load.wait_for_orders()
+    for server in group:
+        server.kill()
+    for server in group:
+        server.start(versions.second)
+    last = group[-1]
+    last.wait_for("serving", problem="label-differs")
+    assert refuses_calls(last)
+
+    last.stop()
+    last.start(versions.first)
+    wait_until_sync(lambda: any(server.passes("serving") for server in group), TIMEOUT_S)
+    restart(last, versions.second)
+    for server in group:
+        server.wait_for("serving")
+    load.stop()
+    load.verify(*group)
+    assert last.orders()[0]["has_delivery"]
