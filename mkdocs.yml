@@ -18,6 +18,8 @@ validation:
 
 theme:
   name: material
+  logo: logo.svg # the hooks copy the console's icon
+  favicon: logo.svg
   font: false # the site requests nothing from other hosts
   features:
     - content.code.copy
@@ -28,9 +30,13 @@ theme:
   palette:
     - media: "(prefers-color-scheme: light)"
       scheme: default
+      primary: custom # tools/site.css
+      accent: custom
       toggle: {icon: material/weather-night, name: Dark colours}
     - media: "(prefers-color-scheme: dark)"
       scheme: slate
+      primary: custom
+      accent: custom
       toggle: {icon: material/weather-sunny, name: Light colours}
 
 markdown_extensions:
@@ -77,6 +83,7 @@ nav:
   - Library:
       - Tutorial: library/TUTORIAL.md
       - library/WRITING.md
+      - library/PRODUCT.md
       - library/PRODUCTION.md
       - library/TROUBLESHOOTING.md
       - Examples: repository/examples/README.md

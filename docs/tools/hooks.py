@@ -1,4 +1,4 @@
-"""Hooks of MkDocs: add the README, the reference, and the linked files outside ``docs``.
+"""Hooks of MkDocs: add the README, the logo, the reference, and the linked files outside ``docs``.
 
 Pages link to ``../examples/bank.py`` so that they can be read in the repository. The site gets a
 page for each such file, and the link is changed to lead there.
@@ -25,6 +25,7 @@ OUTSIDE = "repository"
 """The directory of the site that has the files outside ``docs``."""
 LINK = re.compile(r"(?<=\]\()(?!\w+:)[^)#\s]+")
 ALWAYS = ("CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", "README.zh-CN.md", "examples/README.md")
+LOGO = ROOT / "consensus/console/shared/icon.svg"
 README_MARK = "<!-- The site puts the project's README here, up to its list of pages. -->"
 
 
@@ -42,6 +43,7 @@ def on_files(files: Files, config: MkDocsConfig) -> Files:
             waiting += _targets(text, path)
     for uri, text in reference.pages().items():
         files.append(File.generated(config, uri, content=text))
+    files.append(File.generated(config, "logo.svg", abs_src_path=str(LOGO)))
     return files
 
 

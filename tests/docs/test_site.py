@@ -173,7 +173,8 @@ def test_pages_fit_and_searches_find_them(url, width, tmp_path):
             page.wait_for(f"location.href == '{url}{path}' && document.readyState == 'complete'")
             assert page.evaluate("document.documentElement.scrollWidth") <= width
         assert "class Counter" in page.evaluate("document.querySelector('pre').innerText")
-        assert page.evaluate("[...document.images].map((i) => i.naturalWidth > 0)") == [True] * 2
+        loaded = page.evaluate("[...document.images].map((i) => i.naturalWidth > 0)")
+        assert loaded == [True] * 4  # the logo in the header and in the menu, and two pictures
         page.click(".md-search__input" if width > 1000 else ".md-header__button[for=__search]")
         page.wait_for("document.querySelector('.md-search-result__meta').innerText.match(/Type/)")
         for words, path in SEARCHES.items():
