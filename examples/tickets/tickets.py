@@ -15,7 +15,7 @@ class Ticket:
     paid: bool = False
 
 
-class Tickets(MethodMachine, label=source_label(__name__)):
+class Tickets(MethodMachine, label=source_label(__name__), auto_switch=True):
     def __init__(self) -> None:
         self.tickets: Table[int, Ticket] = Table()
 

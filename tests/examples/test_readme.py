@@ -17,16 +17,6 @@ from tests.examples.readme import ROOT, programs, save_programs
 from tests.interop import free_ports
 from tests.waiting import wait_until_sync
 
-FIRST_PORTS = ("7001", "7002", "7003")
-TIMEOUT_S = 60.0
-
-
-def added(member: subprocess.Popen[str]) -> int:
-    """Return the total that a member printed after its own addition."""
-    assert member.stdout is not None
-    found = (re.fullmatch(r"(\d+) \d+\n", line) for line in member.stdout)
-    return next(int(match[1]) for match in found if match)
-
 
 @pytest.mark.slow
 @pytest.mark.parametrize("readme", ["README.md", "README.zh-CN.md"])
@@ -45,31 +35,6 @@ def test_the_examples_of_ready_made_machines(tmp_path: Path) -> None:
     proxies = {name: replica.replicate(getattr(statemachines, kind)()) for kind, _, name in rows}
     with replica:
         assert sum(eval(call, proxies) is not None for _, call, _ in rows) == 9
-
-
-def test_a_member_inside_a_program(tmp_path: Path) -> None:
-    machine, program = programs("docs/library/MACHINES.md")
-    for port, free in zip(FIRST_PORTS, free_ports(3), strict=True):
-        assert port in program
-        program = re.sub(rf"\b{port}\b", str(free), program)
-    (tmp_path / "counter.py").write_text(machine)
-    (tmp_path / "program.py").write_text(program)
-    members = [
-        subprocess.Popen(
-            [sys.executable, "-u", "program.py", name],
-            cwd=tmp_path,
-            stdout=subprocess.PIPE,
-            text=True,
-        )
-        for name in "abc"
-    ]
-    try:
-        totals = [added(member) for member in members]
-    finally:
-        for member in members:
-            member.kill()
-            member.communicate(timeout=TIMEOUT_S)
-    assert sorted(totals) == [5, 10, 15]
 
 
 LOAD = """

@@ -10,6 +10,7 @@ import httpx
 import pytest
 
 from tests.examples.reader import Reader, blocks, copy_shop
+from tests.examples.readme import programs
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
@@ -87,7 +88,7 @@ def test_the_http_requests(reader):
 
 
 def test_the_tests_in_the_manual_pass(reader, tmp_path):
-    (tmp_path / "counter.py").write_text(blocks("MACHINES", language="python")[0])
+    (tmp_path / "counter.py").write_text(programs("README.md")[0])
     for number, program in enumerate(blocks("TESTING", language="python")):
         (tmp_path / f"test_{number}.py").write_text(program)
     plugins = "PYTEST_DISABLE_PLUGIN_AUTOLOAD=1 PYTEST_PLUGINS=consensus.pytest_plugin"

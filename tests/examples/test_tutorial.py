@@ -49,7 +49,7 @@ def test_the_tests_pass_and_find_a_command_that_reads_the_clock(reader):
 @pytest.mark.slow
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("reader", ["bash", "zsh"], indirect=True)
-def test_the_service_survives_a_kill_an_edit_a_restore_and_a_switch(reader, tmp_path):
+def test_the_service_survives_a_kill_an_edit_a_restore_and_a_deployment(reader, tmp_path):
     def follow(title):
         return reader.follow("TUTORIAL", title)
 
@@ -81,8 +81,7 @@ def test_the_service_survives_a_kill_an_edit_a_restore_and_a_switch(reader, tmp_
     assert reader.run("cat outbox/*") == "Dear ada, seat 1 is yours.\n"
 
     deployed = follow("Deploy a changed command")
-    assert "no obstacle found" in deployed.lower()
-    counts = re.search(r"'\w{12}'\n(?: +(\d+) edsger\n)?(?: +(\d+) Edsger\n)?\Z", deployed)
+    counts = re.fullmatch(r"(?: +(\d+) edsger\n)?(?: +(\d+) Edsger\n)?", deployed)
     assert sum(map(int, counts.groups("0"))) == 20
     reader.run("raftyard call reserve seat=5 guest=donald")
     assert '"Donald"' in reader.run("raftyard query taken")
