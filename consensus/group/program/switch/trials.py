@@ -42,7 +42,8 @@ class LastTrial:
         self._begun = begun
         self._outcome = outcome
         self.cause = cause
-        self.avoids_migrations = outcome is Trial.FAILED
+        if outcome is not Trial.OMITTED:
+            self.avoids_migrations = outcome is Trial.FAILED
         self._on_change()
 
     def outcome_for(self, begun: SwitchState) -> Trial:

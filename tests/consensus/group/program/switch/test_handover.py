@@ -8,7 +8,7 @@ from consensus import MethodMachine, command, query
 from consensus.group.attachment import Attachment
 from consensus.group.program.switch import handover, rules
 from consensus.group.program.switch.handover import Handover
-from consensus.group.program.switch.rules import SwitchProgress, SwitchState, Trial
+from consensus.group.program.switch.rules import Action, SwitchProgress, SwitchState, Trial
 from consensus.hosting.leader import transfer_before_stop
 from tests.consensus.group.program.switch.groups import (
     WAIT_S,
@@ -70,6 +70,7 @@ def test_a_switch_finishes_without_the_last_member(replica_group, program, label
 @both_kinds
 def test_the_former_program_continues_after_a_handover_and_an_abort(replica_group, program):
     group = restarted(replica_group, program("v1", 1), program("v2", 2), "c", power_loss=True)
+    group.stop("b")  # it could return with the next program, so the group does not abort by itself
     begin_automatically(group, "c", "v2")
     wait_for_state(group, "c")
     begun = progress_of(group, "c").state
@@ -79,7 +80,7 @@ def test_the_former_program_continues_after_a_handover_and_an_abort(replica_grou
     aborted = progress_of(group, "a").state
     assert aborted.abort_index == aborted.step_index > begun.step_index
     group.lose_power("c")
-    group.start("c", machines=(program("v1", 1),))
+    group.start("b", "c", machines=(program("v1", 1),))
     assert_recovered(group, [1, 1, 1, 1])
     group.restart()
     assert progress_of(group, "b").state == aborted
@@ -133,7 +134,8 @@ def test_a_leader_that_needs_its_log_sends_no_state_of_begin(replica_group, monk
         "may_send",
         lambda *args, **more: answers.append(may_send(*args, **more)) or answers[-1],
     )
-    begin_automatically(group, "b", "v2")
+    group.replicas["a"]._run(lambda node: node.group.coordinator.propose_step(Action.BEGIN, "v2"))
+    answers.clear()
     wait_until_sync(lambda: len(answers) > 1 and progress_of(group, "a").error, WAIT_S)
     assert not any(answers)
     assert progress_of(group, "b").is_blocked

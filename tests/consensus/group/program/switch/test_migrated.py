@@ -1,6 +1,7 @@
 """A migration that fails only on some hosts: invariants 6 and 7 of the rules."""
 
 import asyncio
+import dataclasses
 
 import pytest
 from structlog.testing import capture_logs
@@ -10,12 +11,14 @@ from consensus.errors import SnapshotFailed
 from consensus.group.program.switch import rules
 from consensus.group.program.switch.coordinator import Coordinator
 from consensus.group.program.switch.handover import Handover
+from consensus.group.program.versions.admission import Admission
 from consensus.testing import check_release
 from statemachines import Counter
 from tests.consensus.group.program.switch.groups import (
     advice,
     assert_recovered,
     progress_of,
+    redeploy,
     shop_of,
 )
 from tests.consensus.group.program.switch.programs import in_memory, on_disk, with_factor
@@ -180,6 +183,87 @@ def test_a_repeated_migration_leaves_no_effect_of_the_first(replica_group, forme
     shop_of(group).sell()
     deploy(group, former, {"a": 100})
     assert_recovered(group, [10, 2, 2])
+
+
+def test_adopt_waits_for_a_voter_that_has_not_told_its_outcome(replica_group, monkeypatch):
+    group = begun(replica_group, in_memory)
+    may_adopt = rules.may_adopt
+    answers = []
+
+    def record(state, index, answering, others):
+        if "a" in others:
+            answers.append(may_adopt(state, index, answering, others))
+        return False
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Coordinator, "_save_levels", lambda _: asyncio.sleep(0.05))
+        patch.setattr(rules, "may_adopt", record)
+        group.stop()
+        deploy(group, in_memory, {"a": 100, "b": None})
+        advice(group, "migration.* failed", "b")
+        deploy(group, in_memory, {"b": None})
+        group.replicas["a"].transfer_leadership("b")
+        # The leader repeats a migration that has failed in a replay.
+        patch.setattr(Admission, "next_migration", lambda _: b"repeated")
+        wait_until_sync(lambda: answers, 60)
+        assert not any(answers)
+    assert_recovered(group, [100, 2])
+
+
+@dataclasses.dataclass
+class Host:
+    divisor: int = 1
+    runs: int = 0
+
+
+def on_host(host):
+    """Return a program whose migration counts its runs in `host`, and fails if `host` says so."""
+
+    class Shop(in_memory("v2", 2), version=2):
+        @migration(2)
+        def convert_prices(self):
+            host.runs += 1
+            self.sales = [price * 100 // host.divisor for price in self.sales]
+
+    return Shop
+
+
+@pytest.mark.parametrize("has_ended", [False, True])
+def test_a_member_whose_trial_has_failed_takes_the_migrated_state(replica_group, has_ended):
+    group = replica_group(in_memory("v1", 1), checking=False)
+    shop_of(group).sell()
+    group.replicas["a"].begin_switch("v2")
+    group.stop()
+    faulty = Host(divisor=0)
+    group.start("b", machines=(on_host(faulty),), wait=False)
+    advice(group, "the trial has failed", "b")
+    if has_ended:
+        group.stop("b")
+        (group.directory / "b" / "trial.json").write_text("{}")
+    faulty.runs = 0
+    group.start("a", machines=(on_host(Host()),), wait=False)
+    if has_ended:
+        group.start("c", machines=(on_host(Host()),))
+        group.start("b", wait=False, trial_timeout_s=0)
+    assert_recovered(group, [100, 2])
+    assert faulty.runs == 0
+
+
+def test_a_member_without_a_source_migrates_despite_its_trial(replica_group, monkeypatch):
+    group = replica_group(in_memory("v1", 1), checking=False)
+    shop_of(group).sell()
+    group.replicas["a"].begin_switch("v2")
+    host = Host(divisor=0)
+    with monkeypatch.context() as patch:
+        patch.setattr(rules, "takes_state", lambda *_: False)
+        patch.setattr("consensus.group.program.switch.coordinator.STALL_S", 0)
+        redeploy(group, on_host(host), "b")
+        advice(group, "the trial has failed", "b")
+        host.divisor = 1
+        redeploy(group, on_host(Host()), "a")
+        assert shop_of(group, "b").sell() == 2
+    redeploy(group, on_host(Host()), "c")
+    assert_recovered(group, [100, 2, 2])
 
 
 @pytest.mark.drill("migration-failed")
