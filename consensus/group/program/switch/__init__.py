@@ -9,6 +9,7 @@ A program has a *label*, and the label of the group is replicated state::
 | ``rules`` | the states, the steps and all decisions, without I/O |
 | ``entries`` | the formats in the log and in snapshots |
 | ``gate`` | applies the rules to the entries, calls and snapshots of one member |
+| ``lookahead`` | finds the first entry that the member must not pass |
 | ``coordinator`` | saves the state, proposes the steps, and moves the leadership |
 | ``requests`` | the requests for Begin and Abort |
 | ``handover`` | moves the leader's state to members that cannot apply the log |

@@ -17,11 +17,11 @@ from typing import Any, Final, NamedTuple
 from consensus.errors import DataDamaged, ReadFailed, StateUnavailable, StorageError, SwitchUnderWay
 from consensus.group.program.switch import entries as formats
 from consensus.group.program.switch import messages, rules
-from consensus.group.program.switch.entries import LabelledCommand, SwitchSection
+from consensus.group.program.switch.entries import SwitchSection
 from consensus.group.program.switch.levels import MachineLevels
+from consensus.group.program.switch.lookahead import Lookahead, Passage
 from consensus.group.program.switch.promises import Promises
 from consensus.group.program.switch.rules import (
-    Kind,
     Levels,
     Members,
     SwitchProgress,
@@ -82,7 +82,7 @@ class ProgramGate(Service):
     | has met a step of a leader with other migrations | either | no | no | yes |
 
     Only ``_update`` assigns ``is_current`` and ``is_settled``. It follows each change of ``state``,
-    ``_is_blocked`` and ``_has_machines``. A member without machines is always blocked.
+    ``_obstacle`` and ``_has_machines``. A member without machines is always blocked.
 
     From Begin on, ``is_saved`` says that the member can restart with another program.
     """
@@ -143,12 +143,9 @@ class ProgramGate(Service):
         """Called when ``progress`` has changed."""
         self._changed = asyncio.Event()
         """Set and replaced at each change, so it is never set when a wait begins."""
-        self._is_blocked = False
-        """Whether the member cannot pass its next entry."""
-        self._needed_label = ""
-        """The label of the program that could pass that entry; meaningless unless blocked."""
-        self._has_other_levels = False
-        """Whether that entry is a step that names other migrations than the machines have."""
+        self._lookahead = Lookahead(self.promises, self.trials, levels, stored_layout)
+        self._obstacle: Passage | None = None
+        """Why the member cannot pass its next entry; None unless it is blocked."""
         self._saved_levels: tuple[Levels, int] = (), 0
         """After Migrate, the levels of the state on disk, and an index at which it had them."""
         self._has_machines = True
@@ -223,21 +220,21 @@ class ProgramGate(Service):
     def progress(self) -> SwitchProgress:
         """What this member tells the others."""
         state = self.state.value
-        needed_label = self._needed_label if self._is_blocked else ""
+        obstacle = self._obstacle or Passage(0)
         way_back = self.way_back()
         levels, levels_index = self._saved_levels
         progress = SwitchProgress(
             self.label,
             state,
             self._is_blocked,
-            needed_label=needed_label,
+            needed_label=obstacle.needed_label,
             opened_ms=self._opened_ms,
             backup_path=way_back.path,
             backup_label=way_back.label,
             needs_restore=way_back.needs_restore,
             levels=levels,
             levels_index=levels_index,
-            has_other_levels=self._has_other_levels,
+            has_other_levels=obstacle.has_other_levels,
             state_index=self._parts.applier.applied.index if self._is_blocked_with_state else 0,
             **self._noted,
         )
@@ -251,6 +248,10 @@ class ProgramGate(Service):
             trial=self.trial,
             has_loaded_begin=self.label == state.next_label and self.loaded.next_label is not None,
         )
+
+    @property
+    def _is_blocked(self) -> bool:
+        return self._obstacle is not None
 
     @property
     def _is_blocked_with_state(self) -> bool:
@@ -425,9 +426,7 @@ class ProgramGate(Service):
             raise StateUnavailable(f"this member saves no state: {self.problem().text}")
         is_undecided = bool(self.promises.undecided(self.state.value))
         if is_undecided or self.promises.drops(self._parts.applier.applied.index):
-            raise StateUnavailable(
-                "this member saves no state: a switch may drop the next commands"
-            )
+            raise StateUnavailable("this member saves no state while a switch may drop commands")
 
     def _certain_to_run(self) -> Sequence[Committed]:
         """Return the commands that wait to be applied, or none if a switch may drop some.
@@ -450,56 +449,22 @@ class ProgramGate(Service):
         """Return how many of the next entries the member can pass; 0 blocks the member."""
         if not (self.is_enforced and self.may_block(entries)):
             return len(entries)
-        count = self._count_passable(entries) if self._has_machines else 0
-        if self._is_blocked != (not count):
-            self._is_blocked = not count
+        if not self._has_machines:
+            return 0
+        passage = self._lookahead.passage(self.label, self.state.value, entries)
+        obstacle = None if passage.entry_count else passage
+        if obstacle != self._obstacle:
+            self._obstacle = obstacle
             self._update()
-        return count
+        return passage.entry_count
 
     def can_continue(self) -> bool:
         """Return whether a blocked member can now pass its next entry."""
-        waiting = self._parts.applier.scheduler.next_run()
-        if waiting is None or not self._is_blocked_with_state or self._has_other_levels:
+        run = self._parts.applier.scheduler.next_run()
+        if run is None or not self._is_blocked_with_state or self.progress.has_other_levels:
             return False
-        return (
-            self._count_passable([Entry(waiting.term, waiting.index, 0, waiting.commands[0])]) > 0
-        )
-
-    def _count_passable(self, entries: Sequence[Entry]) -> int:
-        state = self.state.value
-        promises = self.promises.undecided(state)
-        for count, entry in enumerate(entries):
-            content = formats.read_entry(entry.command)
-            if any(entry.index > promise.applied_max for promise in promises):
-                may_pass = False
-            elif self._is_dropped_later(entry.index, content):
-                may_pass = True
-            elif isinstance(content, SwitchStep):
-                before = state
-                state = before.after(content, entry.index)
-                may_pass = rules.may_pass_step(self.label, before, state)
-                is_migrate = may_pass and state.label != before.label
-                if is_migrate and not rules.has_leaders_layout(self.stored_layout(), content):
-                    self._needed_label = before.label  # that program saves the state of Begin
-                    return count
-                if may_pass and content.levels and state != before:
-                    if count:  # the entries before the step can change the levels
-                        return count
-                    may_pass = self.levels.allow(content, entry.index)
-                    self._has_other_levels = not may_pass
-            else:
-                has_label = content.has_label(state.label)
-                may_pass = rules.may_apply(self.label, state, content.kind, has_label=has_label)
-                if content.kind is Kind.MIGRATION and self.trials.avoids_migrations:
-                    may_pass = state.drops(content.kind, has_label=has_label)
-            if not may_pass:
-                self._needed_label = state.label
-                return count
-        return len(entries)
-
-    def _is_dropped_later(self, index: int, content: SwitchStep | LabelledCommand) -> bool:
-        is_framework = isinstance(content, LabelledCommand) and content.kind is Kind.FRAMEWORK
-        return not is_framework and self.promises.drops(index)
+        entry = Entry(run.term, run.index, 0, run.commands[0])
+        return self._lookahead.passage(self.label, self.state.value, [entry]).entry_count > 0
 
     def needs_take(self, entries: Sequence[Entry]) -> bool:
         """Return False if no entry has the header of a label or an activation, and all run."""
@@ -526,7 +491,7 @@ class ProgramGate(Service):
         taken = []
         for entry in entries:
             content = formats.read_entry(entry.command)
-            if isinstance(content, SwitchStep) or self._is_dropped_later(entry.index, content):
+            if isinstance(content, SwitchStep) or self.promises.drops_entry(entry.index, content):
                 break
             if state.drops(content.kind, has_label=content.has_label(state.label)):
                 break
@@ -580,9 +545,7 @@ class ProgramGate(Service):
         self.migrate_index = 0
         self._opened_ms = 0
         self._has_machines = has_machines
-        self._is_blocked = not has_machines
-        self._needed_label = state.label
-        self._has_other_levels = False
+        self._obstacle = None if has_machines else Passage(0, state.label)
         self._saved_levels = self.levels.current() if state.is_migrating else (), 0
         self._saved_begin = 0
         self._save_error = ""

@@ -10,8 +10,8 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from consensus.group.program.switch.entries import steps_in
-from consensus.group.program.switch.rules import SwitchState
+from consensus.group.program.switch.entries import LabelledCommand, steps_in
+from consensus.group.program.switch.rules import Kind, SwitchState, SwitchStep
 from consensus.storage.json_file import JsonFile
 from consensus.types import Committed
 
@@ -84,6 +84,11 @@ class Promises:
     def drops(self, index: int) -> bool:
         """Return whether a later Begin drops the command or the step at ``index``."""
         return any(index in indexes for indexes in self.dropped)
+
+    def drops_entry(self, index: int, content: SwitchStep | LabelledCommand) -> bool:
+        """Like ``drops``, for any entry. Votes and corrections of the clock keep their effect."""
+        is_framework = isinstance(content, LabelledCommand) and content.kind is Kind.FRAMEWORK
+        return not is_framework and self.drops(index)
 
 
 def _parse(stored: dict[str, Any]) -> list[Promise]:

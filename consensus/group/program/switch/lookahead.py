@@ -1,0 +1,67 @@
+"""Finds the first of a member's next entries that the ``rules`` do not let it pass."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import NamedTuple
+
+from consensus.group.program.switch import rules
+from consensus.group.program.switch.entries import LabelledCommand, read_entry
+from consensus.group.program.switch.levels import MachineLevels
+from consensus.group.program.switch.promises import Promises
+from consensus.group.program.switch.rules import Kind, SwitchState, SwitchStep
+from consensus.group.program.switch.trials import LastTrial
+from consensus.types import Entry
+
+
+class Passage(NamedTuple):
+    """How many entries a member can pass now. If there is none, the other fields say why.
+
+    Args:
+        needed_label: the label of the program that could pass the next entry.
+        has_other_levels: that entry is a step that names other migrations than the machines have.
+    """
+
+    entry_count: int
+    needed_label: str = ""
+    has_other_levels: bool = False
+
+
+class Lookahead(NamedTuple):
+    """What decides about a member's entries, apart from its label; see ``ProgramGate``."""
+
+    promises: Promises
+    trials: LastTrial
+    levels: MachineLevels
+    stored_layout: Callable[[], str]
+
+    def passage(self, label: str, state: SwitchState, entries: Sequence[Entry]) -> Passage:
+        """Look at the entries that follow ``state``, for a member with this label."""
+        promises = self.promises.undecided(state)
+        for count, entry in enumerate(entries):
+            content = read_entry(entry.command)
+            if any(entry.index > promise.applied_max for promise in promises):
+                return Passage(count, state.label)
+            if self.promises.drops_entry(entry.index, content):
+                continue
+            if isinstance(content, SwitchStep):
+                after = state.after(content, entry.index)
+                if not rules.may_pass_step(label, state, after):
+                    return Passage(count, after.label)
+                is_migrate = after.label != state.label
+                if is_migrate and not rules.has_leaders_layout(self.stored_layout(), content):
+                    return Passage(count, state.label)  # that program saves the state of Begin
+                # The entries before the step can change the levels.
+                has_levels = bool(content.levels) and after != state
+                if has_levels and (count or not self.levels.allow(content, entry.index)):
+                    return Passage(count, after.label, has_other_levels=True)
+                state = after
+            elif not self._may_apply(label, state, content):
+                return Passage(count, state.label)
+        return Passage(len(entries))
+
+    def _may_apply(self, label: str, state: SwitchState, command: LabelledCommand) -> bool:
+        has_label = command.has_label(state.label)
+        if command.kind is Kind.MIGRATION and self.trials.avoids_migrations:
+            return state.drops(command.kind, has_label=has_label)
+        return rules.may_apply(label, state, command.kind, has_label=has_label)
