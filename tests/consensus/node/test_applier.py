@@ -27,7 +27,9 @@ class Member:
         self.failures.needs_parts.return_value = False
         self.failures.halt_at = lambda error, indexes: self.state.halt(f"{error} in {indexes}")
         self.applier = Applier(self.state, Mock(), self.proposals)
-        self.applier.layer = SimpleNamespace(machine=self, failures=self.failures)
+        self.applier.layer = SimpleNamespace(
+            delivered_in_pause=lambda batch: None, machine=self, failures=self.failures
+        )
 
     def deliver(self, index, *commands, clocks_ms=None):
         zeros = [0] * len(commands)

@@ -104,7 +104,7 @@ def test_the_former_program_keeps_the_commands_before_a_late_begin(
 @both_kinds
 def test_the_former_program_runs_no_dropped_command(replica_group, program, monkeypatch):
     group = stopped_before_a_sale(replica_group, program)
-    promise_without_begin(group, monkeypatch)
+    first_dropped = promise_without_begin(group, monkeypatch).drops_after + 1
     group.stop("c")
     monkeypatch.setattr(rules, "may_migrate", lambda *_: False)
     begin_automatically(group, "b", "v2")
@@ -117,7 +117,7 @@ def test_the_former_program_runs_no_dropped_command(replica_group, program, monk
     group.advance(0)
     assert_recovered(group, [1, 1, 1])
     group.stop()
-    with Replay(program("v1", 1)(), group.directory / "a", rerun_from=1) as replay:
+    with Replay(program("v1", 1)(), group.directory / "c", rerun_from=first_dropped) as replay:
         assert replay.machine.prices() == [1, 1, 1]
 
 
