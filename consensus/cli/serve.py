@@ -184,7 +184,7 @@ YOUNG_OBJECTS_MAX: Final = 50_000
     type=click.FloatRange(min=0),
     default=TRIAL_TIMEOUT_S,
     show_default=True,
-    help="Limit for the trial of the migrations during a switch; 0 omits the trial.",
+    help="Limit for each trial of the migrations, before or during a switch; 0 omits them.",
 )
 @click.option(
     "--log-level",

@@ -42,6 +42,7 @@ from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.router import Router
 from consensus.machines.state.attributes import shared_class_attributes
 from consensus.problems import cause_of
+from consensus.runtime.concurrency.starvation import own_jobs
 from consensus.runtime.logs import get_logger
 from consensus.runtime.system.files import replace_file
 from consensus.statemachine import StateSnapshot, Steps, freeze, releasing
@@ -263,11 +264,13 @@ class TrialRunner:
 
     async def _outcome_of(self, run: TrialRun) -> Outcome:
         run.start()
+        own_jobs.add(run)
         try:
             if not await run.ended.wait_async(self._timeout_s):
                 cause = f"it has not ended within {self._timeout_s:g} s"
                 return Trial.FAILED, messages.lacks_resources(cause)
         finally:
+            own_jobs.discard(run)
             run.abandon()
             await run.ended.wait_async(ABANDON_S)
         result = run.result()

@@ -10,6 +10,7 @@ from consensus.group.program.switch import handover
 from consensus.group.program.versions.activation import Activation
 from consensus.hosting.program import trial
 from consensus.problems import Code
+from consensus.runtime.concurrency.starvation import own_jobs
 from consensus.runtime.releases import RELEASE_0_7
 from tests.consensus.group.program.rollout.groups import (
     converting,
@@ -183,6 +184,7 @@ def test_an_early_trial_that_has_ended_the_process_is_repeated_later(replica_gro
     group = started(replica_group, size=1)
     redeploy(group, program)
     assert has_begun.wait(WAIT_S)
+    wait_until_sync(lambda: own_jobs, WAIT_S)  # no warning blames the program for that thread
     redeploy(group, program, crash=True)
     may_end.set()
     advice(group, "the process has ended during it")
