@@ -107,8 +107,8 @@ class Code(enum.StrEnum):
     REDUNDANCY_LOST = (
         "redundancy-lost",
         _WARNING,
-        "Repair or replace these voters before you stop another one. If they run, their own "
-        "problems say how.",
+        "Stop no further voter until these voters have caught up. Their other problems say what "
+        "each needs.",
     )
     """The named voters are unreachable, paused, without a state, or have another program. So the
     group tolerates fewer failures than its size allows.

@@ -210,7 +210,16 @@ class Drill:
     def roll(self, name, release):
         """Restart a member, and wait until the next member may stop."""
         self.restart(name, release, wait=False)
-        self.until(lambda: self.group.replicas[name].health().ready)
+        seen = []
+
+        def is_ready():
+            health = self.group.replicas[name].health()
+            seen[:] = health.problems
+            assert "rollout-failed" not in [problem.code for problem in seen]
+            return health.ready
+
+        with _showing(seen):
+            self.until(is_ready)
 
     def until(self, condition):
         """Wait for a condition that is expensive to test."""

@@ -39,7 +39,7 @@ def test_members_that_are_down_are_started_or_replaced(group, origin):
     group.run("b")
     group.write("c")
     assert "Start the member, or replace it" in group.problem("c", "member-unreachable").remedy
-    assert "Repair or replace" in group.problem("c", "redundancy-lost", "without a").remedy
+    assert "Stop no further" in group.problem("c", "redundancy-lost", "without a").remedy
     group.run("a")
     group.assert_whole("abc")
 

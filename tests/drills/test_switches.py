@@ -2,6 +2,7 @@
 
 import contextlib
 import re
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from structlog.testing import capture_logs
@@ -104,3 +105,38 @@ def test_the_last_former_member_crashes_in_a_rollout(drill, tmp_path, has_former
         drill.group.restore(backup, machines=(new.Shop,))
     drill.ends_well()
     assert (drill.shop().revenue() == len(drill.acknowledged) + 99) == has_former_program
+
+
+def with_script(drill, release, names, exit_code):
+    """Run ``raftyard switch`` with a script that restarts these members, and then exits."""
+    started, ended = drill.directory / f"started-{names}", drill.directory / f"ended-{names}"
+    script = f"touch {started}; until [ -e {ended} ]; do sleep 0.2; done; exit {exit_code}"
+
+    def restart():
+        try:
+            drill.until(started.exists)
+            drill.restart(names, release, wait=False)
+        finally:
+            ended.touch()
+
+    with ThreadPoolExecutor(1) as threads:
+        restarts = threads.submit(restart)
+        options = "--machine", f"{release.__name__}:Shop", "--timeout", WAIT_S
+        result = drill.invoke("switch", *options, "--", "sh", "-c", script)
+        restarts.result()
+    return result
+
+
+@pytest.mark.drill("member-unreachable")
+def test_a_script_ends_at_a_member_that_cannot_start(drill):
+    drill.found(drill.release())
+    new = drill.release(("PRICE = 1", "PRICE = 2"))
+    drill.group.stop("b")
+    drill.advice("member-unreachable")
+    result = with_script(drill, new, "a", exit_code=1)
+    assert (result.exit_code, "no answer from b" in result.output) == (4, True), result.output
+    drill.add("c")
+    result = with_script(drill, new, "ac", exit_code=0)
+    assert result.exit_code == 0, result.output
+    drill.restart("b", new)
+    drill.ends_well()

@@ -96,7 +96,7 @@ def test_a_release_that_has_added_the_command_of_a_timer_is_rolled_back(drill, r
     if remedy == "drop":
         output = drill.invoke(*rollback, "--skip-call=remind").output
         assert "only if it has --skip-call remind" in output
-        drill.deploy(drill.release(adding('__dropped__ = ["remind"]')))
+        drill.switch(drill.release(adding('__dropped__ = ["remind"]')))  # it replaces that switch
     else:
         assert "context.cancel" in refusal.output
         dropping = drill.release(adding('__dropped__ = ["remind"]'))

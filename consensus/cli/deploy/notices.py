@@ -102,9 +102,9 @@ def warnings_before(report: GroupReport | None) -> list[str]:
         )
     if report and (down := ", ".join(sorted(Voters(report).down()))):
         warnings.append(
-            f"warning: the voters {down} do not answer. Unless they start with this program, the "
-            "deploy command must continue with the other members, and commands may wait for each "
-            "restart"
+            f"warning: there is no answer from {down}. The switch needs a majority of the voters "
+            "with this program, so the deploy command must continue after a member that cannot "
+            "start"
         )
     return warnings
 

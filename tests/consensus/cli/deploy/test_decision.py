@@ -252,7 +252,7 @@ def test_no_rollback_is_advised_after_migrate():
 def test_a_voter_that_cannot_start_is_announced_and_prevents_no_abort():
     goal = GOAL._replace(before=group("v1", None, "v1", next_label=None))
     (warning,) = warnings_before(goal.before)
-    assert "b do not answer" in warning
+    assert "no answer from b" in warning
     assert decide(goal, group("v2", None, "v1"), FAILED).step is NextStep.ABORT
     for members in ("v2", "v2", "v1"), ("v2", None, "v2"):
         assert decide(goal, group(*members), FAILED).step is NextStep.WAIT
