@@ -106,8 +106,9 @@ class Group(NamedTuple):
 
     @property
     def silent_members(self) -> list[str]:
-        """The members that must answer before commands can be dropped."""
-        return sorted({*self.voters, *self.everyone} - self.rollouts.keys())
+        """The members that are down. ``everyone`` also has removed ones, which cannot start."""
+        known = self.everyone.keys() & self.switches.keys()
+        return sorted({*self.voters, *known} - self.rollouts.keys())
 
     def is_majority(self, voters: Collection[str]) -> bool:
         return 2 * len(voters) > len(self.voters)

@@ -189,3 +189,10 @@ def test_each_member_that_takes_part_has_a_short_text():
             text = messages.problem("a", group, wait, messages.trial_failed("X"))
             assert text or not rules.serving_voters(group)
             assert len((text or "").split()) <= WORDS_MAX
+
+
+def test_no_advice_names_a_removed_member():
+    group = group_of("unused unused")
+    group = group._replace(everyone={**group.everyone, "removed": SwitchProgress()})
+    assert rules.why_not_ready("a", group) is Wait.NO_SOURCE
+    assert messages.problem("a", group, Wait.NO_SOURCE, "") is None  # the switch names the program
