@@ -1,22 +1,29 @@
-"""The benchmark of switches."""
+"""The benchmark of deployments."""
 
 import subprocess
 import sys
 
+import click
 import pytest
 
-from benchmarks.library.switch.__main__ import main
+from benchmarks.library.switch.callers import Call
+from benchmarks.library.switch.deployment import check_bookings
 from tests.examples.running import ROOT
 
 
-def test_the_default_sizes_are_accepted():
-    assert main.make_context("switch", []).params["rows"] == (1000, 100_000, 1_000_000)
+@pytest.mark.parametrize("applied", [[0], [0, 1, 1], [0, 0]])
+def test_a_lost_or_repeated_command_is_reported(applied):
+    acknowledged = [Call(0.1, 0.0, number) for number in (1, 0)]
+    check_bookings([0, 1], acknowledged)
+    with pytest.raises(click.ClickException, match="lost or repeated"):
+        check_bookings(applied, acknowledged)
 
 
 @pytest.mark.slow
-def test_it_reports_a_wait_for_each_kind_of_restart():
-    command = [sys.executable, "-m", "benchmarks.switch", "--rows=10", "--rounds=1", "--markdown"]
-    output = subprocess.check_output([*command, "--timers"], cwd=ROOT, text=True, timeout=110)
-    rows, *waits = output.strip().splitlines()[-1].strip("| ").split(" | ")
-    assert rows == "10 with timers"
-    assert [float(wait.removesuffix(" s")) > 0 for wait in waits] == [True] * 3
+def test_it_reports_the_wait_of_a_rolling_restart():
+    command = [sys.executable, "-m", "benchmarks.switch", "--rows=10", "--timers", "--markdown"]
+    command += ["--leader=3", "--case=field"]
+    output = subprocess.check_output(command, cwd=ROOT, text=True, timeout=110)
+    orders, change, wait = output.strip().splitlines()[-1].strip("| ").split(" | ")
+    assert (orders, change) == ("10 with timers", "a new field")
+    assert float(wait.removesuffix(" s")) > 0

@@ -1,1 +1,1 @@
-"""The time for which commands wait during a switch, next to a clean stop and start."""
+"""The time for which commands wait while a release is deployed."""

@@ -17,7 +17,7 @@ import click
 
 from benchmarks.common.interrupts import end_on_signals
 from benchmarks.common.tables import Sheet
-from benchmarks.library.switch.shop import MACHINE, Shop, write_release
+from benchmarks.library.switch.shop import MACHINE, Shop, ShopRelease, label_of
 from benchmarks.library.trial.programs import ROWS_PER_MB, OnDisk
 from consensus import SyncClient, proxy
 from consensus.launcher.cluster import Cluster, Program
@@ -41,8 +41,8 @@ class Release:
 
 def shop_release(directory: Path, number: int) -> Release:
     """Write a release of the shop. The second one has a migration."""
-    path = directory / str(number)
-    return Release(write_release(path, number, migrates=number > 1), {"PYTHONPATH": str(path)})
+    environment = ShopRelease(number=number, version=number).write(directory / str(number))
+    return Release(label_of(environment), environment)
 
 
 def database_release(directory: Path, number: int) -> Release:
