@@ -1,0 +1,82 @@
+"""Real members use the cache of rows for the handover, also after an early trial, and free it."""
+
+from dataclasses import dataclass
+
+import pytest
+
+from consensus import MethodMachine, Table, command, migration, query
+from consensus.machines.state.known_rows import KnownRows
+from tests.consensus.group.program.rollout.groups import roll, wait_for_label
+from tests.consensus.group.program.switch.groups import in_node
+
+pytestmark = pytest.mark.slow
+
+ROWS = 100
+
+
+def program(version):
+    @dataclass
+    class Order:
+        customer: str
+        if version > 1:
+            paid: bool = False
+
+    class Shop(MethodMachine, label=f"v{version}", version=version, auto_switch=True):
+        def __init__(self):
+            self.orders = Table(indexes=["customer"])
+
+        @command
+        def put(self, numbers: list[int], customer: str) -> Order:
+            self.orders.update({number: Order(customer) for number in numbers})
+            return Order(customer)
+
+        @command
+        def delete(self, number: int):
+            del self.orders[number]
+
+        @query
+        def orders_of(self, customer: str):
+            return {key: row.paid for key, row in self.orders.where(customer=customer).items()}
+
+        if version > 1:
+
+            @migration(2)
+            def pay(self):
+                self.orders[3].paid = True
+
+    return Shop
+
+
+def has_cache(group, name):
+    def read(node):
+        return any(each.state.known_rows for each in node.group.router.with_methods.values())
+
+    return in_node(group, name, read)
+
+
+def test_a_prepared_member_reads_only_the_changed_rows(replica_group, monkeypatch):
+    former, new = program(1), program(2)
+    group = replica_group(former)
+    shop = group.proxy(former, member="c")
+    shop.put(list(range(ROWS)), "ann")
+    group.settle()
+    roll(group, new, "a")
+    assert [has_cache(group, name) for name in "abc"] == [True, False, False]
+    shop.put([3, ROWS], "bob")
+    group.proxy(former, member="b").delete(4)
+    sizes, group_of = [], KnownRows.group_of
+
+    def counted(known, pairs, read):
+        if known.has_first_load:
+            sizes.append(sum(pair not in known.by_pair for pair in pairs))
+        return group_of(known, pairs, read)
+
+    monkeypatch.setattr(KnownRows, "group_of", counted)
+    roll(group, new, "b", "c")
+    wait_for_label(group, "c", "v2")
+    assert sum(sizes) == 2
+    for name in "abc":
+        shop = group.proxy(new, member=name)
+        assert shop.orders_of("bob") == {3: True, ROWS: False}
+        assert list(shop.orders_of("ann")) == [*range(3), *range(5, ROWS)]
+        assert not has_cache(group, name)
