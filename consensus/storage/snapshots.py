@@ -17,6 +17,7 @@ import re
 import struct
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import contextmanager, suppress
+from functools import reduce
 from typing import Any, Final
 
 import attrs
@@ -25,6 +26,7 @@ from consensus.errors import DataDamaged, StorageError
 from consensus.raft.configuration import Configuration
 from consensus.raft.messages import SnapshotMeta
 from consensus.runtime import failpoints
+from consensus.runtime.checksums import extend_crc32c
 from consensus.storage.files import File, FileSystem
 from consensus.storage.records import crc32c
 
@@ -159,6 +161,11 @@ class SnapshotStore:
                 digest.update(file.read(offset, min(VERIFY_BYTES, end - offset)))
             if end < data_offset or file.read(end, _DIGEST_BYTES) != digest.digest():
                 raise ValueError("it does not match its checksum")
+
+    def verify_received(self, meta: SnapshotMeta, checksum: int) -> None:
+        """Verify a snapshot by the CRC-32C with which its data have arrived, which is faster."""
+        if reduce(extend_crc32c, self.contents(meta), 0) != checksum:
+            self.verify(meta)  # an intact snapshot of the same entry may have replaced the file
 
     def contents(self, meta: SnapshotMeta) -> Iterator[bytes]:
         """Yield the data of a snapshot that was verified."""

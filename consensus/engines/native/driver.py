@@ -608,7 +608,7 @@ class Driver:
     ) -> Iterator[Step]:
         """Read a snapshot in a job, which also brings it into the page cache for the restore."""
         del replaced  # ends an unfinished restore, now that its last future is done
-        yield from self._job_steps(partial(self.snapshots.verify, snapshot))
+        yield from self._job_steps(self.incoming.verifying_job(snapshot))
 
     def _restore_steps(self, steps: Iterator[Step], position: Position) -> Iterator[Step]:
         """Restore the state machine, then apply the entries that were committed meanwhile."""

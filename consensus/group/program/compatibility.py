@@ -124,7 +124,9 @@ class CompatibilityCheck:
         self._preview = preview
         self._router = router
         self._stored = stored
-        self._program = describe_program(router)
+        is_running = all(adapter.is_running for adapter in router.adapters.values())
+        # A running member has described its program already, and its commands wait for the check.
+        self._program = router.program if is_running else describe_program(router)
         self._adapters = router.with_methods
         self._last = self._by_current_names(stored.last_program)
         self._described: Program = {}

@@ -11,6 +11,7 @@ from consensus.errors import StorageError
 from consensus.raft.configuration import Configuration
 from consensus.raft.messages import SnapshotMeta
 from consensus.storage.files import RealFileSystem
+from consensus.storage.records import crc32c
 from consensus.storage.snapshots import READ_BYTES, SnapshotStore, StoredMeta, file_name
 from tests.consensus.storage.images import MemoryFiles, crash_images
 
@@ -177,3 +178,15 @@ def test_older_snapshots_are_removed() -> None:
     store.remove_before(10)
     assert files.names() == [file_name(meta_at(index).raft) for index in (10, 15)]
     assert store.newest() == meta_at(15)
+
+
+def test_a_received_snapshot_is_verified_by_the_checksum_of_its_transfer() -> None:
+    files = MemoryFiles()
+    store, meta = store_of(files), meta_at(10)
+    write(store, meta, b"state")
+    store.verify_received(meta.raft, crc32c(b"state"))
+    store.verify_received(meta.raft, crc32c(b"a snapshot that this one has replaced"))
+    (content,) = files.contents.values()
+    content[content.index(b"state")] ^= 2
+    with pytest.raises(StorageError, match="checksum"):
+        store.verify_received(meta.raft, crc32c(b"state"))

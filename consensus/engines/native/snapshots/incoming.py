@@ -8,15 +8,16 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
+from functools import partial
 
 import attrs
 
 from consensus.engines.native.snapshots.file import SnapshotFile
 from consensus.errors import SnapshotRefused
 from consensus.raft.core import Core
-from consensus.raft.messages import InstallSnapshot
+from consensus.raft.messages import InstallSnapshot, SnapshotMeta
 from consensus.runtime.checksums import extend_crc32c
-from consensus.storage.jobs import RunJob
+from consensus.storage.jobs import Job, RunJob
 from consensus.storage.snapshots import SnapshotStore, StoredMeta
 from consensus.types import NodeId
 
@@ -98,6 +99,7 @@ class IncomingSnapshots:
     _finishing: deque[SnapshotReceiver] = attrs.field(factory=deque, init=False)
     installed_bytes: int = attrs.field(default=0, init=False)
     """The size of the last complete snapshot."""
+    _installed: SnapshotReceiver | None = attrs.field(default=None, init=False)
 
     @property
     def received_bytes(self) -> int:
@@ -156,8 +158,15 @@ class IncomingSnapshots:
         if self._finishing and self._finishing[0].file.future.done():
             receiver = self._finishing.popleft()
             receiver.file.future.result()
-            self.installed_bytes = receiver.offset
+            self.installed_bytes, self._installed = receiver.offset, receiver
             self._install(self._message(receiver.header), receiver.header.meta)
+
+    def verifying_job(self, snapshot: SnapshotMeta) -> Job:
+        """Return the job that verifies a stored snapshot, which may be the last received one."""
+        installed = self._installed
+        if installed is not None and installed.header.meta.raft == snapshot:
+            return partial(self._store.verify_received, snapshot, installed.checksum)
+        return partial(self._store.verify, snapshot)
 
     def discard(self) -> None:
         """Remove an unfinished snapshot; its stream is refused."""

@@ -200,7 +200,8 @@ class Coordinator(Service):
 
     async def _run(self) -> None:
         gate = self._gate
-        exchanged_s = 0.0
+        exchanged_s = stepped_s = 0.0
+        step_index = -1
         while True:
             gate.note_time()
             progress = gate.progress
@@ -211,8 +212,11 @@ class Coordinator(Service):
                 continue
             if gate.state.value.is_open:
                 self._engine.elect_early()
+            if (latest := rules.latest_state(gate.members()).step_index) != step_index:
+                step_index, stepped_s = latest, time.monotonic()
+            urgent_s = _urgent_poll_s(time.monotonic() - stepped_s)
             awaits_source = self._handover.awaits_source()
-            if time.monotonic() >= exchanged_s + (URGENT_POLL_S if awaits_source else EXCHANGE_S):
+            if time.monotonic() >= exchanged_s + (urgent_s if awaits_source else EXCHANGE_S):
                 exchanged_s = time.monotonic()
                 self._exchange.request()
             leads = self._engine.status().leader == self._engine.node_id
@@ -221,7 +225,7 @@ class Coordinator(Service):
                     await self._lead(can_commit=can_commit)
             if gate.progress == progress:
                 is_urgent = awaits_source or (leads and progress.state.is_automatic)
-                await gate.wait_changed(URGENT_POLL_S if is_urgent else POLL_S)
+                await gate.wait_changed(urgent_s if is_urgent else POLL_S)
 
     def _follow(self) -> None:
         """Begin the work that does not depend on the member's role."""
@@ -360,3 +364,8 @@ class Coordinator(Service):
         (outcome,) = await self._parts.proposals.propose_all([command], timeout_s, loop)
         if isinstance(outcome, ConsensusError):
             raise outcome
+
+
+def _urgent_poll_s(step_age_s: float) -> float:
+    """Frequent polls would take the CPU time of the leader that saves or sends a large state."""
+    return min(max(URGENT_POLL_S, step_age_s / 10), POLL_S)
