@@ -23,6 +23,7 @@ from consensus.testing.lifecycle.registry import OPERATIONS
 from consensus.testing.lifecycle.search import PATIENCE_S, SEEDS_PER_EXAMPLES
 from tests.lifecycle import refactorings
 from tests.lifecycle.machines import subjects
+from tests.lifecycle.rollouts.search import Rollouts
 from tests.lifecycle.switches.search import Switches
 
 HANG_S = 900
@@ -30,6 +31,8 @@ REFACTORING_EVERY = 10
 """One of so many histories deploys a release from the matrix of refactorings."""
 SWITCHES_EVERY = 5
 """One of so many histories of ``--seeds`` has switches between programs."""
+ROLLOUTS_EVERY = 5
+"""One of so many histories deploys its programs by rolling restarts."""
 
 
 class Report(NamedTuple):
@@ -52,7 +55,18 @@ def switches(without: str, patience_s: float) -> Lifecycle:
     return Switches(without=without.split(",") if without else (), patience_s=patience_s)
 
 
+@functools.cache
+def rollouts(without: str, patience_s: float) -> Lifecycle:
+    return Rollouts(without=without.split(",") if without else (), patience_s=patience_s)
+
+
+def has_all_kinds(options: argparse.Namespace) -> bool:
+    return not (options.machines or options.switches or options.rollouts)
+
+
 def lifecycle_of(seed: int, options: argparse.Namespace) -> Lifecycle:
+    if options.rollouts or (has_all_kinds(options) and seed % ROLLOUTS_EVERY == 3):
+        return rollouts(options.without, options.patience)
     is_sample = not options.machines and seed in options.seeds and seed % SWITCHES_EVERY == 2
     if options.switches or is_sample:
         return switches(options.without, options.patience)
@@ -75,8 +89,7 @@ def run_seed(seed: int, options: argparse.Namespace) -> Report:
     test = lifecycle_of(seed, options)
     began_s = time.process_time()
     try:
-        has_all_kinds = not (options.machines or options.switches)
-        if has_all_kinds and seed % REFACTORING_EVERY == REFACTORING_EVERY - 1:
+        if has_all_kinds(options) and seed % REFACTORING_EVERY == REFACTORING_EVERY - 1:
             return run_refactoring(seed)
         result = test.explore(seed, options.steps)
         report = Report(
@@ -185,6 +198,7 @@ def main() -> int:
     add("--patience", type=float, default=PATIENCE_S, metavar="S", help="time for a recovery")
     add("--machines", default="", metavar="A,B", help="use only these machines")
     add("--switches", action="store_true", help="run only histories with switches")
+    add("--rollouts", action="store_true", help="run only histories with rolling restarts")
     add("--without", default="", metavar="A,B", help="omit these operations")
     options = parser.parse_args()
     if not (options.seeds or options.from_commit):

@@ -19,7 +19,8 @@ def judge(place: int, options: argparse.Namespace) -> list[str]:
     """Return what the tests have found. The test that the table names runs first."""
     defect, found = DEFECTS[place], []
     for test in options.tests or sorted(TESTS, key=lambda name: name != defect.test):
-        search = findings(defect.mutant, test, options.seeds)
+        history = defect.history if test == defect.test else None
+        search = findings(defect.mutant, test, options.seeds, history)
         if (first := next(search, None)) is None:
             continue
         found.append(

@@ -7,8 +7,9 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from typing import NamedTuple
 
-from consensus.testing.lifecycle import Lifecycle, Subject, Violation
+from consensus.testing.lifecycle import History, Lifecycle, Subject, Violation
 from tests.lifecycle.machines import subjects
+from tests.lifecycle.rollouts.search import Rollouts
 from tests.lifecycle.shop import Shop
 from tests.lifecycle.switches.search import Switches
 from tests.mutation import Mutant, applied
@@ -23,24 +24,29 @@ TESTS: dict[str, Callable[[], Lifecycle]] = {
     "shop": functools.cache(lambda: Lifecycle(Subject(Shop), patience_s=PATIENCE_S)),
     "machines": functools.cache(lambda: Lifecycle(*subjects(), patience_s=PATIENCE_S)),
     "switches": functools.cache(lambda: Switches(patience_s=PATIENCE_S)),
+    "rollouts": functools.cache(lambda: Rollouts(patience_s=PATIENCE_S)),
 }
-"""The histories of ``check_lifecycle(Shop)``, and two kinds of ``python -m tests.lifecycle``."""
+"""The histories of ``check_lifecycle(Shop)``, and three kinds of ``python -m tests.lifecycle``."""
 
 
 class Finding(NamedTuple):
     """A violation, with the histories and the CPU time since the beginning of the search."""
 
-    seed: int
+    seed: int | None
+    """None for the history in the table."""
     histories: int
     cpu_s: float
     violation: Violation
 
 
-def findings(mutant: Mutant, test: str, seeds: Iterable[int]) -> Iterator[Finding]:
-    """Yield a finding for each seed whose history exposes the defect."""
+def findings(
+    mutant: Mutant, test: str, seeds: Iterable[int], history: History | None = None
+) -> Iterator[Finding]:
+    """Yield a finding for ``history`` and for each seed, if they expose the defect."""
     began_s = time.process_time()
-    for histories, seed in enumerate(seeds, 1):
+    lifecycle = TESTS[test]()
+    for histories, seed in enumerate([None, *seeds] if history else seeds, 1):
         with applied(mutant):
-            violation = TESTS[test]().explore(seed, STEPS).violation
-        if violation and violation.guarantee != RECOVERY:
-            yield Finding(seed, histories, time.process_time() - began_s, violation)
+            result = lifecycle.replay(history) if seed is None else lifecycle.explore(seed, STEPS)
+        if result.violation and result.violation.guarantee != RECOVERY:
+            yield Finding(seed, histories, time.process_time() - began_s, result.violation)

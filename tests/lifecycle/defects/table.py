@@ -10,11 +10,15 @@ from consensus.codec.table.rows import Rows
 from consensus.group.calls.records import CallRecords
 from consensus.group.events.history import EventHistory
 from consensus.group.machine import GroupMachine
+from consensus.group.program.rollout import rules as rollout_rules
 from consensus.group.program.switch import rules
+from consensus.group.program.switch.handover import Handover
 from consensus.group.time.schedule import Schedule
 from consensus.machines.commands.runner import CommandRunner
 from consensus.machines.timers.pending import Timers
 from consensus.node.reads import LinearizableReads
+from consensus.testing.lifecycle import History
+from tests.lifecycle.rollouts import histories
 from tests.mutation import Mutant
 
 
@@ -27,6 +31,7 @@ class Defect(NamedTuple):
             changes, the search goes on with the next seeds, and only takes longer.
         gap: for a known gap, why the seeds do not find the defect reliably. Such a defect stays
             in the table, so that a better generator can be tried on it.
+        history: steps that expose the defect. They run before the seeds.
     """
 
     area: str
@@ -34,6 +39,7 @@ class Defect(NamedTuple):
     test: str = "shop"
     seed: int = 0
     gap: str = ""
+    history: History | None = None
 
 
 DOUBLED_CALL = Mutant(
@@ -172,6 +178,39 @@ DEFECTS = [
         ),
         "switches",
         seed=19,
+    ),
+    Defect(
+        "rollout",
+        Mutant(
+            "a leader that needs its log is a source",
+            Handover._report,
+            "self._gate.is_current and self._needs_log()",
+            "False",
+        ),
+        "rollouts",
+        history=histories.SOURCE_NEEDS_LOG,
+    ),
+    Defect(
+        "rollout",
+        Mutant(
+            "a member is ready beside the last voter that applies commands",
+            rollout_rules._wait_for_others,
+            "has_last and idle_voters(label, group)",
+            "False",
+        ),
+        "rollouts",
+        history=histories.THREE_LABELS,
+    ),
+    Defect(
+        "rollout",
+        Mutant(
+            "a Begin drops commands that only some members have never applied",
+            rules.has_never_applied_after,
+            "all(",
+            "any(",
+        ),
+        "rollouts",
+        history=histories.CRASH_IN_PAUSE,
     ),
     Defect(
         "switch",

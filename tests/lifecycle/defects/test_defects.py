@@ -26,7 +26,7 @@ def test_each_defect_fits_the_code() -> None:
 @pytest.mark.parametrize("defect", OTHERS, ids=lambda defect: defect.mutant.name)
 def test_a_fixed_seed_finds_the_defect(defect: Defect) -> None:
     seeds = [*SEEDS[defect.seed :], *SEEDS[: defect.seed]]
-    assert next(findings(defect.mutant, defect.test, seeds), None)
+    assert next(findings(defect.mutant, defect.test, seeds, defect.history), None)
 
 
 @pytest.mark.slow

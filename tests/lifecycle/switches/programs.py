@@ -16,6 +16,7 @@ from consensus.types import Entry
 from statemachines import SqliteMachine
 
 HANG_S = 120
+PERIOD_S = 3
 RARE_ITEMS = range(0, 100, 3)
 """Their sales halt a member, or make its state unstorable."""
 
@@ -67,6 +68,10 @@ class Program(NamedTuple):
     """Adds a command. Without that or a label, members cannot see that the price has changed."""
     pinned: str | None = None
     """A label that is written in the source."""
+    auto_switch: bool = False
+    """A rolling restart deploys it. Its machine in memory also has a periodic timer."""
+    changes_type: bool = False
+    """The stored credits of the customers have a former type, and no migration converts them."""
 
     @property
     def label(self) -> str:
@@ -74,7 +79,12 @@ class Program(NamedTuple):
 
     @property
     def options(self) -> dict[str, Any]:
-        return {"label": self.label} if self.label else {}
+        options = {"label": self.label, "auto_switch": self.auto_switch}
+        return {name: value for name, value in options.items() if value}
+
+    @property
+    def is_bad(self) -> bool:
+        return bool(self.defect) or self.changes_type
 
     @property
     def has_bad_migration(self) -> bool:
@@ -92,7 +102,13 @@ class Program(NamedTuple):
         return self.has_bad_migration and method.endswith(f"_{self.migrations + 1}")
 
     def corrected(self, pinned: str | None = None) -> "Program":
-        return Program(self.price, self.migrations, can_quote=self.can_quote, pinned=pinned)
+        return self._replace(
+            defect=Defect.NONE,
+            removes_field=False,
+            adds_class=False,
+            changes_type=False,
+            pinned=pinned,
+        )
 
 
 @functools.cache
@@ -197,7 +213,8 @@ def _notes_class(defect: Defect) -> type:
 
 def _customer_class(program: Program) -> type:
     name = "Buyer" if program.defect is Defect.NO_START else "Customer"
-    credit = [] if program.removes_field else [("credit", int, 0)]
+    credit_type = str if program.changes_type else int
+    credit = [] if program.removes_field else [("credit", credit_type, credit_type())]
     fields = [("item", int), *credit]
     kind = dataclasses.make_dataclass(name, fields, slots=True)
     kind.__module__ = __name__
@@ -259,6 +276,12 @@ def _in_memory(program: Program, host: str) -> type[MethodMachine]:
         @query
         def read(self) -> list[tuple[int, int]]:
             return list(self.sales)
+
+        if program.auto_switch:
+
+            @command
+            def order_regularly(self, item: int) -> None:
+                context.schedule(self.deliver, item, every=PERIOD_S, key="regular order")
 
         if program.can_quote:
 

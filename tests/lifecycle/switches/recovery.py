@@ -21,7 +21,7 @@ from consensus.testing.lifecycle.run import TIMEOUT_S, Extension
 from tests.lifecycle.switches.deployment import switch_command
 from tests.lifecycle.switches.load import Load
 from tests.lifecycle.switches.programs import FLAWS, LATE_DEFECTS, Defect, Program
-from tests.lifecycle.switches.run import NEEDS_OPERATOR, SwitchRun
+from tests.lifecycle.switches.run import SwitchRun
 
 PROGRAM = r"the program (?:'(?P<label>\w+)'|without a label)"
 LABEL_LINE = re.compile(r'label="(\w*)"')
@@ -45,6 +45,8 @@ class Remedy(enum.IntEnum):
     START = enum.auto()
     DEPLOY_AGAIN = enum.auto()
     REBUILD = enum.auto()
+    CONTINUE = enum.auto()
+    """The next restart of a rollout."""
 
 
 WAITING = (Code.SWITCH_OPEN, Code.LABEL_DIFFERS)
@@ -114,8 +116,9 @@ class Operator(Extension):
             self._load.keep_calling()
         shown = () if "begin_switch" in run.in_progress() else self._read(statuses)
         self._since_s = {advice: self._since_s.get(advice, now_s) for advice in shown}
-        pause_s = ELECTIONS_BEFORE_ACTING * run.election_s
-        lasting = [key for key, since_s in self._since_s.items() if since_s + pause_s < now_s]
+        lasting = [
+            it for it, since_s in self._since_s.items() if since_s + self._pause_s(it) < now_s
+        ]
         if not lasting:
             return
         self._since_s = {}
@@ -125,6 +128,9 @@ class Operator(Extension):
             self._follow(*advice)
         except ConsensusError as error:  # the status will show what remains to be done
             run.remedies.append(f"REFUSED {error}")
+
+    def _pause_s(self, advice: Advice) -> float:
+        return ELECTIONS_BEFORE_ACTING * self._run.election_s
 
     # -- remedies ------------------------------------------------------------------------------
 
@@ -262,7 +268,7 @@ class Operator(Extension):
         """The test also knows what no status shows yet, and keeps the load until one does."""
         run = self._run
         may_differ = run.may_differ()
-        codes = (*NEEDS_OPERATOR, *(DIFFERENCES if may_differ else ()))
+        codes = (*run.needs_operator, *(DIFFERENCES if may_differ else ()))
         if any(problem.code in codes for problems in statuses.values() for problem in problems):
             return True
         defects = {run.installed[name].defect for name in statuses}

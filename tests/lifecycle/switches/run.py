@@ -62,13 +62,19 @@ def _lacks_migration(machine: Any, program: Program) -> bool:
 class SwitchRun(Run):
     """With ``Setup.earlier``, the first program has no label. Without ``has_labels``, none has."""
 
+    auto_switch = False
+    """The class argument of all programs."""
+    needs_operator: Collection[Code] = NEEDS_OPERATOR
+    """The problems of a member that does not become ready by itself."""
+
     def __init__(self, *arguments: Any, has_labels: bool) -> None:
         super().__init__(*arguments)
         self.has_labels = has_labels
         # A recovery can take several remedies, each with restarts and elections.
         slowdown = self._options["election_timeout_ms"] / OPTIONS["election_timeout_ms"]
         self.patience_s *= min(slowdown, PATIENCE_FACTOR_MAX)
-        first = Program(pinned=None if has_labels and not self.setup.earlier else "")
+        pinned = None if has_labels and not self.setup.earlier else ""
+        first = Program(pinned=pinned, auto_switch=self.auto_switch)
         self.programs = [first]
         """The programs in the order of their publication."""
         self._by_label = {first.label: first}
@@ -98,7 +104,8 @@ class SwitchRun(Run):
         """
         last = self.programs[-1]
         pinned = None if self.has_labels else ""
-        program = Program(len(self.programs) + 1, last.migrations, pinned=pinned)
+        price = len(self.programs) + 1
+        program = Program(price, last.migrations, pinned=pinned, auto_switch=self.auto_switch)
         if change == "migration":
             program = program._replace(migrations=last.migrations + 1)
         elif change == "command":
@@ -119,9 +126,12 @@ class SwitchRun(Run):
             )
         names = hosts if isinstance(hosts, str) else {self.member(place).name for place in hosts}
         self.host.lacking[program] = names
+        return self._add(program)
+
+    def _add(self, program: Program) -> Program:
         self.programs.append(program)
         self._by_label[program.label] = program
-        if program.defect:
+        if program.is_bad:
             self.note_outcome(program, "published")
         return program
 
@@ -278,7 +288,7 @@ class SwitchRun(Run):
     def _wait_ready(self, member: MemberState) -> str:
         """Do not wait for a member that needs the operator, who acts between two attempts."""
         problems = self.problems()
-        if any(problem.code in NEEDS_OPERATOR for problem in problems.get(member.name, ())):
+        if any(problem.code in self.needs_operator for problem in problems.get(member.name, ())):
             return self.describe()
         return super()._wait_ready(member)
 

@@ -1,0 +1,32 @@
+"""Histories in which one rule of a rollout alone prevents a loss or an outage."""
+
+from consensus.testing.lifecycle import History, Setup, Step
+
+_PAUSE = [Step("publish"), Step("roll", count=1)]
+
+SOURCE_NEEDS_LOG = History(
+    Setup(("Till",), snapshot_entries=3),
+    [
+        Step("publish", change="class attribute"),
+        Step("roll"),
+        Step("publish"),
+        Step("upgrade", member=2),
+        Step("outlast"),
+    ],
+)
+"""A blocked member has a long log, and the leader's snapshot would lack a class attribute."""
+
+THREE_LABELS = History(
+    Setup(("Till",)), [*_PAUSE, Step("publish"), Step("upgrade", member=1, elections=6)]
+)
+"""The second member is prepared, and has no majority. Only the third applies commands."""
+
+CRASH_IN_PAUSE = History(
+    Setup(("Till",)),
+    [
+        Step("stop", member="all"),
+        *_PAUSE,
+        Step("deploy", how="crash"),
+    ],
+)
+"""No saved state has the last sale of the pause. Only the first member has never applied it."""

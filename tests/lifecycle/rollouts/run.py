@@ -1,0 +1,171 @@
+"""A group whose programs have ``auto_switch``."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Collection, Sequence
+from typing import Any
+from unittest import mock
+
+from consensus import Node, StateMachine
+from consensus.group.program.switch import handover
+from consensus.group.program.switch.rules import SwitchState
+from consensus.hosting.program import trial
+from consensus.problems import Code
+from consensus.testing.lifecycle import calls
+from consensus.testing.lifecycle.history import Violation
+from consensus.testing.lifecycle.run import MemberState
+from consensus.types import Entry
+from tests.lifecycle.switches.programs import PROGRAMS, Defect, Program
+from tests.lifecycle.switches.run import NEEDS_OPERATOR, SwitchRun
+
+STALL_ELECTIONS = 6
+CHANGES_TYPE = "changes a type"
+"""A change that ``raftyard switch`` deploys only with ``--force``."""
+
+
+async def _switch_state(node: Node) -> SwitchState:
+    return node.group.gate.state.value
+
+
+class RolloutRun(SwitchRun):
+    """Nobody begins a switch, so the restarts alone say which labels the group may take."""
+
+    auto_switch = True
+    needs_operator = (*NEEDS_OPERATOR, Code.ROLLOUT_OPEN, Code.ROLLOUT_FAILED)
+
+    def __init__(self, *arguments: Any) -> None:
+        super().__init__(*arguments, has_labels=True)
+        self.is_disturbed = False
+        """Whether the rollout may need more than the restarts with the last program."""
+        self._lock = threading.Lock()
+        self._running = self.default
+        """The program of the entry at ``_running_index``, the highest that was applied."""
+        self._running_index = 0
+        self._unused: set[str] = set()
+        """The members that have applied nothing since they have got their programs."""
+        self._allowed: set[str] = set()
+        """The labels that a majority of such members has had since the last change of the label."""
+        self._state = SwitchState()
+
+    def _adopt_founders(self) -> None:
+        super()._adopt_founders()
+        if "Till" in self.subjects:
+            calls.command(self, "Till", "order_regularly", {"item": 1}, timeout_s=self.patience_s)()
+
+    def publish(self, change: str, shapes: str = "", hosts: Collection[int] | str = ()) -> Program:
+        if change != CHANGES_TYPE:
+            return super().publish(change, shapes, hosts)
+        program = self.programs[-1].corrected()
+        has_till = "Till" in self.subjects
+        return self._add(program._replace(price=len(self.programs) + 1, changes_type=has_till))
+
+    def note_outcome(self, program: Program, outcome: str) -> None:
+        self.counts[f"release {program.defect or CHANGES_TYPE}: {outcome}"] = 1
+
+    def staying(self) -> list[MemberState]:
+        """Return the members that have their disks, and that nobody removes."""
+        return [member for member in self.members.values() if not member.is_leaving]
+
+    def switch_state(self) -> SwitchState:
+        """Return the newest state that the test has seen. The operator does not use it."""
+        live = [it.name for it in self.staying() if self.group.is_live(it.name)]
+        states = [self.group.replicas[name]._run(_switch_state) for name in live]
+        self._state = max([self._state, *states], key=lambda state: state.step_index)
+        return self._state
+
+    def disturb(self) -> None:
+        """Allow an Abort from now on. A receiver may stall, so the group gives it up sooner."""
+        self.is_disturbed = True
+        limit_s = STALL_ELECTIONS * self.election_s
+        self._cleanup.enter_context(mock.patch.object(handover, "STALL_S", limit_s))
+
+    def check_members(self) -> None:
+        """A member that a trial has ended prepares again, and must not be ended for that trial."""
+        hanging = self.host.hanging.copy()
+        super().check_members()
+        self.host.hanging -= hanging
+
+    def _runs_trial(self, name: str) -> bool:
+        return (self.group.replicas[name].directory / trial.NOTE.name).exists()
+
+    def snapshot_index(self, member: MemberState) -> int:
+        """Return the index in the log of a member's newest snapshot, or 0."""
+        paths = self.group.replicas[member.name].directory.glob("snap/*.snap")
+        return max((int(path.name.partition("-")[0]) for path in paths), default=0)
+
+    def _start_with(self, member: MemberState, program: Program) -> None:
+        before = self.installed[member.name]
+        with self._lock:
+            if program.label != before.label:
+                self._unused.add(member.name)
+            self._allow({**self.installed, member.name: program})
+        super()._start_with(member, program)
+
+    def _allow(self, installed: dict[str, Program]) -> None:
+        """A member that leaves or joins may or may not be a voter, so it counts in favour."""
+        voters = [member for member in self.staying() if member.is_voter]
+        labels = [installed[name].label for name in self._unused]
+        self._allowed.update(label for label in labels if 2 * labels.count(label) > len(voters))
+        self.requested |= self._allowed
+
+    def before_applying(self, machine: StateMachine, entries: Sequence[Entry]) -> None:
+        if program := PROGRAMS.get(type(machine)):
+            with self._lock:
+                self._note_program(program, entries[0].index)
+                members = list(self.members.values())
+                self._unused -= {it.name for it in members if machine in it.machines.values()}
+        super().before_applying(machine, entries)
+
+    def _note_program(self, program: Program, index: int) -> None:
+        if index <= self._running_index:
+            return
+        former = self._running
+        self._running = program
+        self._running_index = index
+        if program.label == former.label:
+            return
+        if kind := self._wrong_switch(former, program):
+            details = f"{program} has followed {former} at index {index}"
+            self.records.violations.append(Violation(1, kind, details))
+        self.counts["event label changed"] += 1
+        self._allowed.discard(former.label)
+        self._allow(self.installed)
+
+    def _wrong_switch(self, former: Program, program: Program) -> str:
+        if program.label not in self._allowed:
+            return "switch without a majority of new programs"
+        if program.changes_type:
+            return "switch that needs --force"
+        if self.needs_log(former):
+            return "switch from a state that needs its log"
+        return ""
+
+    def needs_log(self, program: Program) -> bool:
+        """Return whether a program has applied a sale whose effect its snapshots lack."""
+        log = self.records.log.copy()
+        return program.defect is Defect.CLASS_ATTRIBUTE and any(
+            PROGRAMS.get(classes[0]) == program and b'"method":"sell"' in log[index][1].command
+            for index, classes in self.records.classes.copy().items()
+            if index in log and log[index][0] == "Till"
+        )
+
+    def check_next_may_stop(self, member: MemberState) -> None:
+        """Call it when a member is ready, and no other has stopped since that member's start.
+
+        If no member has the group's program, commands wait whichever member stops next.
+        """
+        state = self.switch_state()
+        label = state.label
+        if self.installed[member.name].label == label or state.is_migrating:
+            return
+        self.counts["event prepared member ready"] += 1
+        voters = [each.name for each in self.members.values()]
+        live = [each.name for each in self.staying() if self.group.is_live(each.name)]
+        applying = [name for name in live if self.installed[name].label == label]
+        if len(applying) == 1 and len(voters) > 2:
+            details = f"{member.name} is ready, and only {applying} can apply commands"
+            raise Violation(1, "ready before the last former member may stop", details)
+        if len(live) < len(voters):
+            details = f"{member.name} is ready, and only {live} have their data and run"
+            raise Violation(1, "ready while a voter is down", details)
