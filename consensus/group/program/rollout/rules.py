@@ -334,6 +334,8 @@ def _wait_for_others(label: str, group: Group) -> Wait | None:
         return Wait.SILENT_VOTERS
     if preparing_voters(group):
         return Wait.OTHERS_PREPARING
+    if not any(group.switches[name].has_reached(group.state) for name in group.rollouts):
+        return Wait.NO_SOURCE  # no further restart with this label would supply the state
     # Without a serving voter, or before Finish, commands wait whichever member stops next.
     has_last = len(serving_voters(group)) == 1 and not group.state.is_migrating
     return Wait.LAST_SERVING if has_last and idle_voters(label, group) else None

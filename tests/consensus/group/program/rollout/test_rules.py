@@ -138,6 +138,7 @@ def test_abort(words, is_stalled, cause):
         ("prepared prepared current", SETTLED, Wait.HANDOVER),
         ("complete complete current", BEGUN, Wait.HANDOVER),
         ("prepared prepared down", SETTLED, Wait.NO_SOURCE),
+        ("prepared third stale", SETTLED, Wait.NO_SOURCE),
         ("prepared stale current", SETTLED, Wait.LAST_SERVING),
         ("prepared failed current", SETTLED, Wait.LAST_SERVING),
         ("prepared third current", SETTLED, Wait.LAST_SERVING),
