@@ -58,6 +58,17 @@ groups:
           summary: "Commands of {{ $labels.job }} wait for a switch"
           description: Repeat the deployment, or deploy the former release. `raftyard status` has the cause.
 
+      # The members report this problem five minutes after the first restart.
+      - alert: RaftyardRolloutPaused
+        expr: |
+          min by (job) (raftyard_voters_applying{job=~"raftyard.*"})
+            and on (job) raftyard_problem{job=~"raftyard.*", code="rollout-paused"}
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "Only {{ $value }} of the voters of {{ $labels.job }} can apply commands"
+          description: Finish the rolling restart, or deploy the former release. `raftyard status` names the next member.
+
       - alert: RaftyardDiskLow
         expr: raftyard_problem{job=~"raftyard.*", code="disk-low"} > 0
         for: 1m
@@ -69,7 +80,7 @@ groups:
       - alert: RaftyardWarning
         expr: |
           max by (job, code) (raftyard_problem{job=~"raftyard.*", severity="warning",
-            code!~"member-unreachable|redundancy-lost|timer-failing|consumer-stuck|backup-overdue|switch-open|disk-low"}) > 0
+            code!~"member-unreachable|redundancy-lost|timer-failing|consumer-stuck|backup-overdue|switch-open|rollout-open|rollout-paused|disk-low"}) > 0
         for: 30m
         labels: { severity: warning }
         annotations:

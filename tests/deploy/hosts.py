@@ -33,7 +33,8 @@ class Hosts(contextlib.ExitStack):
         self.directory = directory
         self.ports = collections.defaultdict(lambda: free_ports(1)[0])
         self.processes = {}
-        self.stderr = None
+        self.stdout = self.stderr = None
+        self.unit = UNIT
 
     def address(self, host, port):
         return f"127.0.0.1:{self.ports[host, str(port)]}"
@@ -48,6 +49,7 @@ class Hosts(contextlib.ExitStack):
         process = self.processes[host] = subprocess.Popen(
             [self.localize(host, word) for word in command],
             cwd=self.directory / host,
+            stdout=self.stdout,
             stderr=self.stderr,
             env=os.environ | variables | {"PATH": f"{sys.prefix}/bin:{os.environ['PATH']}"},
         )
@@ -106,7 +108,7 @@ def start_unit(hosts, host, group="shop", **overrides):
     variables |= {"NAME": host[-1], "CREDENTIALS_DIRECTORY": str(hosts.directory), **overrides}
     hosts.directory.mkdir(exist_ok=True)
     (hosts.directory / "secret").write_text(SECRET)
-    line = re.search(r"(?m)^ExecStart=(.*)", UNIT.replace("\\\n", ""))[1]
+    line = re.search(r"(?m)^ExecStart=(.*)", hosts.unit.replace("\\\n", ""))[1]
     command = []
     for word in line.replace("/var/lib/raftyard/", "").replace("%i", group).split():
         if re.fullmatch(r"\$\w+", word):

@@ -46,7 +46,7 @@ class Pods(ForkedHosts):
         return [pod["spec"]["containers"][0] for pod in pods if "hostname" in pod["spec"]]
 
     def _watch(self):
-        while not self._stopping.wait(0.3):
+        while not self._stopping.wait(0.5):
             pods = self._api.get(f"{NAMESPACE}/pods").json()["items"]
             self._listed = {pod["metadata"]["uid"]: pod for pod in pods}
             for uid in self._listed.keys() - self._tasks.keys():

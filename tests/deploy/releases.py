@@ -15,13 +15,16 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from consensus import CommandFailed, MethodMachine, SyncClient, command, proxy, query
+from statemachines import Locks, hold
 from tests.deploy.hosts import ROOT, SECRET, TIMEOUT_S
 from tests.waiting import wait_until_sync
 
 MACHINE = "shop:Shop"
+WITH_LOCKS = "shop:with_locks"
 PACKAGE = ROOT / "examples/shop"
 IMPORTS = """import os, sys, time
-from consensus import migration
+from consensus import MachineSet, migration
+from statemachines import Locks
 
 IS_MEMBER = "serve" in sys.argv
 {at_import}
@@ -48,7 +51,7 @@ METHODS = """
 
     @command
     def start_ticks(self):
-        context.schedule(self.tick, every=0.5, key="tick")
+        context.schedule(self.tick, every=1, key="tick")
 
     @command
     def tick(self):
@@ -62,6 +65,19 @@ METHODS = """
     @query
     def count_ticks(self):
         return self.ticks
+
+    @query
+    def count_sales(self):
+        return len(self.orders)
+
+    @command
+    def audit(self):
+        return len(self.orders)
+"""
+PROGRAM = """
+
+def with_locks():
+    return MachineSet(Shop=Shop(), Locks=Locks())
 """
 MIGRATION = """
     @migration({version})
@@ -113,6 +129,7 @@ class Releases:
         source += METHODS.format(price=price)
         for version, statement in enumerate(migrations, 2):
             source += MIGRATION.format(version=version, statement=statement)
+        source += PROGRAM
         init = "def __init__(self) -> None:"
         for old, new in (
             (f"label={SOURCE_LABEL}", f"label={label}, version={1 + len(migrations)}"),
@@ -147,6 +164,12 @@ class Shop(MethodMachine):
     @query
     def count_ticks(self): ...
 
+    @query
+    def count_sales(self): ...
+
+    @command
+    def audit(self): ...
+
 
 class Load(contextlib.ExitStack):
     """Starts a periodic timer, and sells and renews a lease until ``verify``. No call may fail.
@@ -162,14 +185,14 @@ class Load(contextlib.ExitStack):
         self.expects_unstorable = False
         self._endpoints = endpoints
         self._stopping = threading.Event()
-        threads = self.enter_context(ThreadPoolExecutor())
+        self._threads = threads = self.enter_context(ThreadPoolExecutor())
         self.client = self.enter_context(SyncClient(endpoints, secret=SECRET))
         self.callback(self._stopping.set)
         self.shop = proxy(self.client, Shop, timeout_s=300)
         self._callers = [threads.submit(self._sell), threads.submit(self._renew)]
 
     def _sell(self):
-        while not self._stopping.wait(0.1):
+        while not self._stopping.wait(0.25):
             number = len(self.acknowledged)
             began_s = time.monotonic()
             price = self._call(self.shop.sell, number) or dict(self.shop.read()[0])[number]
@@ -178,7 +201,7 @@ class Load(contextlib.ExitStack):
 
     def _renew(self):
         self._call(self.shop.start_ticks)
-        while not self._stopping.wait(1):
+        while not self._stopping.wait(2):
             self._call(self.shop.renew)
 
     def _call(self, method, *arguments):
@@ -209,3 +232,42 @@ class Load(contextlib.ExitStack):
         ticks = self.shop.count_ticks()
         wait_until_sync(lambda: self.shop.count_ticks() > ticks, TIMEOUT_S)
         wait_until_sync(lambda: not self.client.report().problems, TIMEOUT_S)
+
+
+class LoadWithLocks(Load):
+    """Also holds one lock throughout, takes another again and again, and watches the sales.
+
+    The members must run ``WITH_LOCKS``.
+    """
+
+    TTL_S = 600
+
+    def __init__(self, endpoints):
+        super().__init__(endpoints)
+        self._locks = proxy(self.client, Locks, timeout_s=300)
+        self._held = contextlib.ExitStack()
+        self._lease = self._held.enter_context(hold(self._locks, "door", ttl_s=self.TTL_S))
+        self._tokens = []
+        self._counts = []
+        self._watch = self.enter_context(self.shop.count_sales.watch())
+        self._watcher = self._threads.submit(self._note_counts)
+        self._callers.append(self._threads.submit(self._take_lock))
+
+    def _note_counts(self):
+        for count in self._watch:
+            self._counts.append(count)
+
+    def _take_lock(self):
+        while not self._stopping.wait(2):
+            with hold(self._locks, "till", ttl_s=self.TTL_S) as lease:
+                self._tokens.append(lease.token)
+
+    def verify(self, migrated):
+        super().verify(migrated)
+        wait_until_sync(lambda: self._counts[-1:] == [len(self.acknowledged)], TIMEOUT_S)
+        assert not self._watcher.done()
+        assert self._counts == sorted(set(self._counts))
+        assert self._tokens == sorted(set(self._tokens)) != []
+        assert self._locks.holder("till") is None
+        assert (self._locks.holder("door")["token"], self._lease.lost) == (self._lease.token, False)
+        self._held.close()

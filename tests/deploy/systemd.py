@@ -1,4 +1,4 @@
-"""Runs the manual's deploy script, with stand-ins for ssh and systemd."""
+"""Runs the manual's deploy scripts, with stand-ins for ssh and systemd."""
 
 from __future__ import annotations
 
@@ -15,13 +15,19 @@ from concurrent.futures import ThreadPoolExecutor
 from tests.deploy.hosts import ROOT, SECRET, Hosts, start_unit
 from tests.deploy.releases import MACHINE
 
-PAGE = (ROOT / "docs/library/PRODUCTION.md").read_text()
+
+def script_of(page):
+    return re.search(r"(?s)(#!/bin/sh.*?)```", (ROOT / "docs/library" / page).read_text())[1]
+
+
 SCRIPTS = {
-    "deploy.sh": re.search(r"(?s)(#!/bin/sh.*?)```", PAGE)[1],
+    "deploy.sh": script_of("PRODUCTION.md"),
+    "restart.sh": script_of("DEPLOYMENTS.md"),
     # `timeout` passes the deploy script's signal on to the whole remote command.
     "ssh": """#!/bin/sh
-        cd "$HOSTS/$3" && test ! -e down || exit 255
-        line=$(echo "$4" | sed "s|/opt/raftyard/shop/||; s|localhost:9001|$(cat probes)|")
+        if [ "$1" = -o ]; then shift 2; fi
+        cd "$HOSTS/$1" && test ! -e down || exit 255
+        line=$(echo "$2" | sed "s|/opt/raftyard/shop/||; s|localhost:9001|$(cat probes)|")
         exec timeout 300 sh -c "$line"
     """,
     "systemctl": """#!/bin/sh
@@ -34,12 +40,18 @@ RESTART_S = 5
 
 
 class Units(Hosts):
-    """Three hosts, whose members start at the first deployment."""
+    """Three hosts, whose members start at the first deployment.
+
+    Attributes:
+        statuses: what ``systemctl status`` would show of each host's last start.
+    """
 
     names = ("host-a", "host-b", "host-c")
 
-    def __init__(self, directory):
+    def __init__(self, directory, machine=MACHINE):
         super().__init__(directory)
+        self.statuses = {}
+        self._machine = machine
         self.endpoints = [self.address(host, 8001) for host in self.names]
         self.start_delay_s = 0
         self._stopping = threading.Event()
@@ -60,9 +72,19 @@ class Units(Hosts):
         for supervisor in self._supervisors:
             supervisor.result()
 
+    def restart_with(self, release):
+        """Run the guide's script; return its exit code and its output."""
+        return self._run(release, "deploy.sh", release)
+
     def deploy(self, release, *options, command=None):
-        """Run the command from a release; return its exit code and its output."""
-        command = command or ["deploy.sh", release]
+        """Run ``raftyard switch`` from a release; return its exit code and its output."""
+        switch = "raftyard", "switch", "--machine", self._machine, "--timeout=60", *options
+        return self._run(release, *switch, "--", *(command or ["restart.sh", release]))
+
+    def release_of(self, host):
+        return (self.directory / host / "current").resolve()
+
+    def _run(self, release, *command):
         variables = {
             "PATH": f"{self.directory}:{sys.prefix}/bin:{os.environ['PATH']}",
             "HOSTS": str(self.directory),
@@ -71,7 +93,7 @@ class Units(Hosts):
             "no_proxy": "*",
         }
         result = subprocess.run(
-            ["raftyard", "switch", "--machine", MACHINE, "--timeout=60", *options, "--", *command],
+            command,
             cwd=release,
             env=os.environ | variables,
             stdout=subprocess.PIPE,
@@ -109,17 +131,24 @@ class Units(Hosts):
 
     def _start(self, host):
         """Start the current release, and return whether it has reported its start."""
-        release = str((self.directory / host / "current").resolve())
+        settings = {"MACHINE": self._machine, "START": "", "PYTHONPATH": str(self.release_of(host))}
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
             manager.bind("")
             manager.settimeout(0.1)
             address = f"@{manager.getsockname()[1:].decode()}"
             with self._lock:
-                process = start_unit(
-                    self, host, MACHINE=MACHINE, START="", PYTHONPATH=release, NOTIFY_SOCKET=address
-                )
-            while process.poll() is None and not self._stopping.is_set():
-                with contextlib.suppress(TimeoutError):
-                    if b"READY=1" in manager.recv(1000):
-                        return True
+                process = start_unit(self, host, NOTIFY_SOCKET=address, **settings)
+            # As with systemd, a restart also ends a start that is under way.
+            while not (self._stopping.is_set() or (self.directory / host / "restart").exists()):
+                has_ended = process.poll() is not None
+                try:
+                    message = manager.recv(4096).decode()
+                except TimeoutError:
+                    if has_ended:
+                        break
+                    continue
+                if status := re.search(r"(?m)^STATUS=(.*)", message):
+                    self.statuses[host] = status[1]
+                if "READY=1" in message:
+                    return True
         return False

@@ -1,4 +1,4 @@
-"""Real processes under load go through deployments with the manual's script for systemd.
+"""Real processes under load go through deployments with ``raftyard switch`` and its script.
 
 ``python -m tests.deploy.test_deployments`` runs a longer series.
 """
@@ -47,7 +47,7 @@ class Site(contextlib.ExitStack):
         return output
 
 
-@pytest.mark.drill("PRODUCTION.md#deploy-a-release")
+@pytest.mark.drill("DEPLOYMENTS.md#exit-codes")
 @pytest.mark.drill("refusal: no group answers")
 def test_the_remedy_for_each_exit_code_works(tmp_path):
     with Site(tmp_path) as site:
@@ -62,8 +62,6 @@ def test_the_remedy_for_each_exit_code_works(tmp_path):
             site.deploy(first, 5, "was aborted", price=1)
             site.deploy(second, 5, "repeat the deployment", price=2)
         site.deploy(second, 0, "needs no switch", price=2)
-        site.deploy(site.release(3, PASSES, label=OTHER_LABEL), 4, "'wheel' instead", price=2)
-        site.deploy(site.release(3, PASSES), 0, "commands wait", price=3)
         site.load.verify(migrated=[2])
 
 
@@ -84,6 +82,8 @@ def good_releases(site):
 
 def bad_releases(site, good):
     site.deploy(site.release(5, PASSES, RAISES), 1, "ValueError", price=4)
+    site.deploy(site.release(5, PASSES, label=OTHER_LABEL), 4, "'wheel' instead", price=4)
+    site.deploy(good, 0, "needs no switch", price=4)
     for bad in (
         site.release(5, PASSES, RAISES_ON_MEMBERS),
         site.release(5, PASSES, KILLS_MEMBERS),

@@ -38,6 +38,7 @@ def test_systemd_accepts_the_unit(tmp_path):
 def test_manifests_match_the_schemas_of_kubernetes():
     directory = DEPLOY / "kubernetes"
     names = yaml.safe_load((directory / "kustomization.yaml").read_text())["resources"]
+    names.append("jobs.yaml")
     command = [Path(sys.executable).with_name("kubernetes-validate"), "--strict", *names]
     output = subprocess.check_output(command, cwd=directory, text=True)
     assert output.count("passed for resource") == 6

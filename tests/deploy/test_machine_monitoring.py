@@ -45,6 +45,11 @@ SERIES = {
         problem("switch-open", "warning"): (None, "1"),
         problem("clock-differs", "warning"): ("1", None),
     },
+    "RolloutPaused": {
+        "raftyard_voters_applying": ("2", "2"),
+        problem("rollout-paused", "warning"): (None, "1"),
+        problem("rollout-open", "warning"): ("1", "1"),
+    },
     "DiskLow": {
         problem("disk-low", "warning"): (None, "1"),
         problem("clock-differs", "warning"): ("1", None),
@@ -53,6 +58,7 @@ SERIES = {
         problem("disk-low", "warning"): ("1", None),
         problem("clock-differs", "warning"): (None, "1"),
         problem("timer-failing", "warning"): ("1", None),
+        problem("rollout-open", "warning"): ("1", None),
     },
     "FrequentElections": {"raftyard_term": ("9", "0+1")},
     "MemberBehind": {'raftyard_member_lag member="a"': ("500", "20000")},

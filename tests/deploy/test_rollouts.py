@@ -1,123 +1,183 @@
-"""The manual's procedures for Kubernetes, with a real API server and real controllers.
+"""The installed shop gets good and bad releases by rolling restarts, while clients use it.
 
-No kubelet runs, and ``deploy.sh`` imitates the order in which Helm and Argo CD run the hooks.
-``python -m tests.deploy.test_rollouts`` runs more cases, with the manifests' own delays.
+One story runs with the commands that the manual has for systemd, and with those for Kubernetes. The
+operator does only what the manual and the members say.
 """
 
 import contextlib
-import os
 import re
-import shutil
-import subprocess
-import tempfile
 import time
-from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
 import pytest
 
-from examples.kubernetes.control_plane import MEMBERS, PORTS, ControlPlane
-from tests.deploy.hosts import DEPLOY, ROOT, SECRET, TIMEOUT_S
-from tests.deploy.pods import Pods
-from tests.deploy.releases import (
-    KILLS_MEMBERS,
-    MACHINE,
-    PASSES,
-    RAISES,
-    RAISES_ON_MEMBERS,
-    Load,
-    Releases,
-)
-from tests.interop import free_ports, require_kubernetes
-from tests.waiting import wait_until_sync
+from consensus import ConsensusError, with_options
+from tests.deploy.cluster import PAGE, Cluster, block
+from tests.deploy.hosts import TIMEOUT_S
+from tests.deploy.releases import PASSES, RAISES, WITH_LOCKS, LoadWithLocks, Releases
+from tests.deploy.systemd import Units
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(1200)]
 
-PAGE = (ROOT / "docs/library/KUBERNETES.md").read_text()
-OTHER_LABEL = "'wheel' if IS_MEMBER else 'checkout'"
-MANIFESTS = "deploy/machine/kubernetes"
+POLL_S = 0.5
+HALTS_ON_ERROR = "atomic=True", "atomic=True, halt_on_error=True"
+MISSPELLS_AUDIT = "audit(self):\n        return len(self.orders)", "audit(self): len(self.oders)"
 
 
-def block(title):
-    return re.search(rf"(?s)# {title}\n.*?```sh\n(.*?)```", PAGE)[1]
+def wait_for(find):
+    """Return the first true result. Each attempt is expensive, so they are rare."""
+    ends_s = time.monotonic() + TIMEOUT_S
+    while not (found := find()):
+        assert time.monotonic() < ends_s
+        time.sleep(POLL_S)
+    return found
 
 
-class Cluster(contextlib.ExitStack):
+class Site(contextlib.ExitStack):
+    """Three members under load. A subclass has the operator's commands.
+
+    Attributes:
+        journal: the file with the output of all members.
+    """
+
     def __init__(self, directory):
         super().__init__()
-        self.directory = directory
-        self.release = Releases(directory)
-        self._programs = require_kubernetes()
-        shutil.copytree(DEPLOY / "kubernetes", directory / MANIFESTS)
-        self.edit("statefulset.yaml", "statemachines:Map", MACHINE)
+        self.journal = directory / "journal"
+        self.output = self.enter_context(self.journal.open("a"))
+        self.callback(lambda: print(self.journal.read_text()))
 
-    def install(self, *gates):
-        """Start the control plane, found the group, and return its release."""
-        plane = self.enter_context(ControlPlane(self.directory, self._programs, free_ports(PORTS)))
-        store, *others = MEMBERS
-        for name in others:  # the example's own tests cover a replicated store
-            del plane.client_urls[name], plane._peer_urls[name]
-        plane.start_members(store)
-        plane.start_apiserver(*gates)
-        plane._launch(
-            "controllers",
-            plane.programs["kube-controller-manager"],
-            *("--kubeconfig=kubeconfig", "--secure-port=0", "--leader-elect=false"),
-            "--controllers=statefulset,job,garbagecollector,serviceaccount",
-            *gates,
-        )
-        self.pods = self.enter_context(Pods(self.directory, plane.api))
-        first = self.release(1)
-        self.set_image(first)
-        assert self.run(re.sub(r"secret=\$.*", f"secret='{SECRET}'", block("Found the group")))
-        assert self.run("kubectl wait jobs --all --for=condition=Complete --timeout=3m")
-        self.load = self.enter_context(Load(self.pods.endpoints))
-        assert self.load.price() == 1
+    def wait_for_line(self, pattern):
+        """Return the first match in the output of the members."""
+        return wait_for(lambda: re.search(pattern, self.journal.read_text()))
+
+
+class SystemdSite(Site):
+    def __init__(self, directory):
+        super().__init__(directory)
+        self.release = Releases(directory, auto_switch=True)
+        self.units = self.enter_context(Units(directory, WITH_LOCKS))
+        self.units.stdout = self.units.stderr = self.output
+
+    def install(self):
+        self.deploy(first := self.release(1))
+        self.load = self.enter_context(LoadWithLocks(self.units.endpoints))
         return first
 
-    def edit(self, name, pattern, replacement):
-        path = self.directory / MANIFESTS / name
-        text, count = re.subn(pattern, replacement, path.read_text())
-        assert count
-        path.write_text(text)
+    def deploy(self, release):
+        code, output = self.units.restart_with(release)
+        assert code == 0, (output, self.units.statuses)
 
-    def set_image(self, release):
-        self.edit("kustomization.yaml", "newTag: .*", f"newTag: {release.name}")
+    deploy_fix = deploy
 
-    def run(self, script):
-        """Return whether commands succeed. They can reach only this cluster."""
-        variables = {
-            "PATH": f"{self._programs}:{os.environ['PATH']}",
-            "KUBECONFIG": str(self.directory / "kubeconfig"),
-            "HOME": str(self.directory),
-        }
-        command = ["timeout", "400", "sh", "-ec", script]
-        code = subprocess.call(command, cwd=self.directory, env=variables)
-        assert code != 124, f"{script} hangs"
-        return code == 0
+    def deploy_until_failure(self, release):
+        """Return the reason that the operator sees."""
+        assert self.units.restart_with(release)[0] != 0
+        # The unit starts the member again and again, so the status has the reason at times.
+        return wait_for(lambda: re.search("was not deployed.*", self.units.statuses["host-a"]))[0]
+
+    def members_with(self, release):
+        return sum(self.units.release_of(host) == release for host in self.units.names)
+
+
+class KubernetesSite(Site):
+    def __init__(self, directory):
+        super().__init__(directory)
+        self.cluster = self.enter_context(Cluster(directory, auto_switch=True))
+        self.cluster.edit("statefulset.yaml", "minReadySeconds: .*", "minReadySeconds: 0")
+        self.cluster.output = self.output
+        self.release = self.cluster.release
+        self.members_with = self.cluster.pods_with
+
+    def install(self):
+        first = self.cluster.install()
+        self.load = self.cluster.load
+        return first
+
+    @contextlib.contextmanager
+    def _updating(self, release):
+        self.cluster.set_image(release)
+        with self.cluster.start(block("Deploy a release")) as update:
+            try:
+                yield update
+            finally:
+                update.terminate()
 
     def deploy(self, release):
-        self.set_image(release)
-        return self.run(f"{MANIFESTS}/deploy.sh")
+        with self._updating(release) as update:
+            assert update.wait() == 0
 
-    def pods_with(self, release):
-        return sum(member["image"].endswith(release.name) for member in self.pods.containers())
+    def deploy_until_failure(self, release):
+        """Return the reason that the operator sees."""
+        with self._updating(release) as update:
+            reason = self.wait_for_line("will not be deployed.*")[0]
+            assert not self.cluster.run(
+                "kubectl wait pod/machine-2 --for=condition=Ready --timeout=5s"
+            )
+            assert update.poll() is None
+        return reason
+
+    def deploy_fix(self, release):
+        with self._updating(release) as update:
+            wait_for(lambda: self.members_with(release))
+            assert self.cluster.run(re.search(r"Continue it with `(.*?)`", PAGE)[1])
+            assert update.wait() == 0
 
 
-def fail_and_roll_back(cluster, bad, good):
-    price = cluster.load.price()
-    assert not cluster.deploy(bad)
-    assert cluster.load.price() == price
-    assert cluster.pods_with(bad) == 1
-    assert cluster.deploy(good)
-    assert cluster.pods_with(good) == 3
+def deploy_releases(site):
+    """The price of a sale shows which release has applied it."""
+
+    def assert_runs(release, price):
+        assert (site.members_with(release), site.load.price()) == (3, price)
+
+    first = site.install()
+    assert_runs(first, price=1)
+
+    site.deploy(second := site.release(2))
+    assert_runs(second, price=2)
+
+    switch_index = site.load.client.report().switch_index
+    failing = site.release(3, RAISES)
+    assert "ValueError" in site.deploy_until_failure(failing)
+    assert (site.members_with(failing), site.load.price()) == (1, 2)
+    assert site.load.client.report().switch_index == switch_index  # so no command has waited
+
+    site.deploy(first)
+    assert_runs(first, price=1)
+
+    site.deploy(halting := site.release(4, PASSES, changes=[HALTS_ON_ERROR, MISSPELLS_AUDIT]))
+    assert_runs(halting, price=4)
+    with contextlib.suppress(ConsensusError):
+        with_options(site.load.shop, timeout_s=5).audit()
+    label = site.wait_for_line(r'(?s)the state machine failed at index.*?label=\\?"(\w+)')[1]
+    site.deploy_fix(fix := site.release(4, PASSES, label=repr(label), changes=[HALTS_ON_ERROR]))
+    assert_runs(fix, price=4)
+
+
+def fix_a_state_that_cannot_be_saved(site):
+    """The bad release has ``source_label`` again, so it follows the last fix by a switch."""
+    stores = (
+        "self.restock(line)\n        self.pay(",
+        "self.share = 1j; self.restock(line); self.pay(",
+    )
+    registers = "PAYMENT_S = ", "consensus.register_type(complex, str, complex)\nPAYMENT_S = "
+    site.load.expects_unstorable = True
+    site.deploy(site.release(5, PASSES, changes=[stores]))
+
+    def advised_label():
+        report = site.load.client.report()
+        remedies = [each.remedy for each in report.problems if each.code == "state-unstorable"]
+        return re.search(r'label=("\w+")', "".join(remedies))
+
+    label = wait_for(advised_label)[1]
+    changes = [stores, registers]
+    site.deploy(site.release(5, PASSES, label=label, at_import="import consensus", changes=changes))
+    assert site.load.price() == 5
 
 
 def refuse_manifest(cluster):
     """Kubernetes cannot change the size in the template of a volume claim."""
     switch_index = cluster.load.client.report().switch_index
     cluster.edit("statefulset.yaml", "storage: 10Gi", "storage: 20Gi")
-    assert not cluster.deploy(cluster.release(9))
+    assert not cluster.deploy(cluster.release(9, PASSES))
     assert cluster.load.client.report().switch_index == switch_index
     cluster.edit("statefulset.yaml", "storage: 20Gi", "storage: 10Gi")
 
@@ -126,94 +186,27 @@ def add_volume_for_backups(cluster):
     cluster.edit("kustomization.yaml", "# patches", "patches")
     assert cluster.run(block("Add a volume for backups"))
     assert sum("/mnt/backups" in str(member) for member in cluster.pods.containers()) == 3
-    wait_until_sync(lambda: list(cluster.directory.glob("backups/*.backup")), TIMEOUT_S)
-    assert cluster.run("kubectl delete pod machine-2")  # ``verify`` needs its return
+    wait_for(lambda: list(cluster.directory.glob("backups/*.backup")))
 
 
-@pytest.mark.drill("KUBERNETES.md#deploy-a-release")
+@pytest.mark.drill("PRODUCTION.md#deploy-a-release", "PRODUCTION.md#when-a-release-fails")
+@pytest.mark.drill("PRODUCTION.md#roll-back", "PRODUCTION.md#fix-a-release-that-has-started")
+def test_with_systemd(tmp_path):
+    with SystemdSite(tmp_path) as site:
+        deploy_releases(site)
+        fix_a_state_that_cannot_be_saved(site)
+        site.load.verify(migrated=[2])
+
+
+@pytest.mark.drill("KUBERNETES.md#deploy-a-release", "KUBERNETES.md#deploy-with-jobs")
 @pytest.mark.drill("KUBERNETES.md#add-a-volume-for-backups")
-def test_a_failed_trial_a_rollback_a_migration_and_a_new_volume(tmp_path):
-    with Cluster(tmp_path) as cluster:
-        cluster.edit("statefulset.yaml", "minReadySeconds: .*", "minReadySeconds: 0")
-        first = cluster.install()
-        refuse_manifest(cluster)
-        fail_and_roll_back(cluster, cluster.release(2, RAISES_ON_MEMBERS), first)
-        assert cluster.deploy(cluster.release(2, PASSES))
-        assert cluster.load.price() == 2
-        add_volume_for_backups(cluster)
-        cluster.load.verify(migrated=[2])
-
-
-def test_the_script_prints_each_line_of_a_job_once_and_before_its_end(tmp_path):
-    """The stand-in for kubectl extends the log at each wait. The Job fails at the third."""
-    (tmp_path / "kubectl").write_text(
-        """#!/bin/sh
-        case $1 in
-            wait) echo "line $(wc -l <log)" >>log; echo waited >>output; grep -q 2 log ;;
-            logs) cat log ;;
-            get) echo FailureTarget ;;
-        esac
-        """
-    )
-    (tmp_path / "kubectl").chmod(0o700)
-    (tmp_path / "log").touch()
-    with (tmp_path / "output").open("a") as output:
-        variables = {"PATH": f"{tmp_path}:{os.defpath}"}
-        script = DEPLOY / "kubernetes/deploy.sh"
-        assert subprocess.call(script, cwd=tmp_path, env=variables, stdout=output, timeout=60) == 1
-    lines = (tmp_path / "output").read_text().splitlines()
-    assert lines == ["waited", "line 0", "waited", "line 1", "waited", "line 2"]
-
-
-def with_max_unavailable():
-    """With this feature gate, the controller replaces no pod while one is unready."""
-    with tempfile.TemporaryDirectory() as directory, Cluster(Path(directory)) as cluster:
-        first = cluster.install("--feature-gates=MaxUnavailableStatefulSet=true")
-        assert not cluster.deploy(cluster.release(2, label=OTHER_LABEL))
-        assert (cluster.pods_with(first), cluster.load.price()) == (2, 1)
-        second = cluster.release(2, PASSES)
-        with ThreadPoolExecutor() as threads:
-            deployment = threads.submit(cluster.deploy, second)
-            for pod, count in ("machine-2", 0), ("machine-0", 2):
-                assert cluster.run(
-                    f"kubectl wait pod/{pod} --for=condition=Ready=false --timeout=3m"
-                )
-                time.sleep(40)
-                assert cluster.pods_with(second) == count
-                assert cluster.run(f"kubectl delete pod {pod}")
-            assert deployment.result()
-        cluster.load.verify(migrated=[2])
-
-
-def main():
-    with tempfile.TemporaryDirectory() as directory, Cluster(Path(directory)) as cluster:
-        first = cluster.install()
-        assert not cluster.deploy(cluster.release(2, RAISES))
-        assert cluster.pods_with(first) == 3
-        fail_and_roll_back(cluster, cluster.release(2, KILLS_MEMBERS), first)
-
-        # Without the Jobs, the update stalls at the first pod. So it does after an early abort.
-        second = cluster.release(2, PASSES)
-        cluster.set_image(second)
-        assert cluster.run(f"kubectl apply --kustomize {MANIFESTS} --selector '!raftyard/step'")
-        assert not cluster.run("kubectl rollout status statefulset/machine --timeout=30s")
-        cluster.load.client.begin_switch(
-            cluster.load.client.report().details["machine-2"].label, 60
-        )
-        assert cluster.run("kubectl wait pod/machine-2 --for=condition=Ready")
-        cluster.load.client.abort_switch()
-        assert not cluster.run("kubectl rollout status statefulset/machine --timeout=20s")
-        assert (cluster.pods_with(second), cluster.load.price()) == (1, 1)
-        assert cluster.deploy(second)
-
-        switch_index = cluster.load.client.report().switch_index
-        assert cluster.deploy(cluster.release(2, PASSES))
-        assert cluster.load.client.report().switch_index == switch_index
-        add_volume_for_backups(cluster)
-        cluster.load.verify(migrated=[2])
-        print(f"each member has all {len(cluster.load.acknowledged)} acknowledged sales")
-
-
-if __name__ == "__main__":
-    main()
-    with_max_unavailable()
+def test_with_kubernetes(tmp_path):
+    """The other procedures follow on the same control plane, whose start takes long."""
+    with KubernetesSite(tmp_path) as site:
+        deploy_releases(site)
+        add_volume_for_backups(site.cluster)
+        site.cluster.enable_jobs()
+        refuse_manifest(site.cluster)
+        assert site.cluster.deploy(site.release(5, PASSES))
+        assert site.load.price() == 5
+        site.load.verify(migrated=[2])

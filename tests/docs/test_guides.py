@@ -16,7 +16,7 @@ from tests.examples.reader import Reader, blocks
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 
 WRITING = (ROOT / "docs/library/WRITING.md").read_text()
-PRODUCTION = (ROOT / "docs/library/PRODUCTION.md").read_text()
+DEPLOYMENTS = (ROOT / "docs/library/DEPLOYMENTS.md").read_text()
 FILES = dict(re.findall(r"(?s)as `(\w+\.py)`[^\n]*\n\n```python\n(.*?)```", WRITING))
 SHOP = FILES["shop.py"]
 NEW_COMMAND = """
@@ -53,7 +53,6 @@ class Host(Hosts):
 
     def deploy(self, program):
         (self.directory / "shop.py").write_text(program)
-        self.reader.run("raftyard switch --machine shop:Shop --timeout 60")
         self.stop("host-a")
         self.serve()
 
@@ -108,14 +107,14 @@ def test_an_order_survives_releases_and_rollbacks(reader, host):
     host.deploy(with_the_migration())
     host.restock(1)
     assert host.query("orders_of customer=ada")[0]["has_delivery"]
-    arguments = re.search(r"`(version=3.*?)`", PRODUCTION)[1]
+    arguments = re.search(r"`(version=3.*?)`", DEPLOYMENTS)[1]
     host.deploy(SHOP.replace("atomic=True", f"atomic=True, {arguments}"))
     host.restock(1)
     assert len(host.query("orders_of customer=ada")) == 1
     assert host.query("available item=tea") == 111
 
 
-@pytest.mark.drill("PRODUCTION.md#roll-back")
+@pytest.mark.drill("DEPLOYMENTS.md#rollbacks")
 def test_a_rollback_follows_a_migration_with_a_dropped_field(reader, host):
     def place():
         reader.run("raftyard call place customer=ada lines='[]' --timeout 60")

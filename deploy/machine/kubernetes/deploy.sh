@@ -2,6 +2,10 @@
 # Applies the manifests of this directory in the order of the hooks in jobs.yaml.
 set -e
 manifests=$(dirname "$0")
+if ! grep -q '^[^#]*jobs\.yaml' "$manifests/kustomization.yaml"; then
+    echo "Add jobs.yaml to the resources in $manifests/kustomization.yaml." >&2
+    exit 1
+fi
 
 # Prints the new lines of a Job's log every 10 s, for at most 30 minutes. Fails unless the Job succeeds.
 # `kubectl wait` cannot wait for one of two conditions, so wait for any, and then require success.

@@ -1,5 +1,6 @@
-# Two Jobs for each deployment and each rollback. They use the Service machine-members, because the
-# Service machine has only ready pods. The check needs memory and /tmp for a copy of the data.
+# Two Jobs that deploy a release with `raftyard switch`. Enable them in kustomization.yaml.
+# They use the Service machine-members, because the Service machine has only ready pods.
+# The check needs memory and /tmp for a copy of the data.
 ---
 # Runs before the rolling update. It checks the program, and begins a switch if the label is new.
 apiVersion: batch/v1

@@ -1,7 +1,7 @@
-# Apply these files with deploy.sh or Argo CD, which run the Jobs in their order.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
-resources: [services.yaml, statefulset.yaml, jobs.yaml]
+# For `raftyard switch`, add jobs.yaml, and apply the files with deploy.sh or Argo CD.
+resources: [services.yaml, statefulset.yaml]
 # For scheduled backups on a second volume:
 # patches: [{ path: backups.yaml, target: { kind: StatefulSet } }]
 images:
@@ -9,6 +9,7 @@ images:
   - name: machine
     newName: localhost/machine
     newTag: local
+# The Jobs get the machine of the StatefulSet.
 replacements:
   - source:
       kind: StatefulSet

@@ -25,7 +25,8 @@ spec:
     - { name: peer, port: 7001, targetPort: peer }
     - { name: metrics, port: 9001, targetPort: metrics }
 ---
-# Keeps a majority running while nodes are drained.
+# Keeps a majority running while nodes are drained. It counts a prepared pod as healthy, so drain
+# no node during an update.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

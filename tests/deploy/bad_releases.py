@@ -1,8 +1,8 @@
 """The guide's shop gets releases that pass the check and then go wrong, and then their fixes.
 
-The members are real processes under load, and the guide's script deploys. The operator does only
-what the commands and the members print. The suite runs a sample;
-``python -m tests.deploy.test_bad_releases`` runs each kind of bad release.
+The members are real processes under load, and ``raftyard switch`` deploys. The operator does only
+what the commands and the members print. ``python -m tests.deploy.bad_releases`` runs each kind of
+bad release. ``test_rollouts.py`` has two of them with rolling restarts.
 """
 
 import contextlib
@@ -12,15 +12,12 @@ import tempfile
 import time
 from pathlib import Path
 
-import pytest
 from click.testing import CliRunner
 
 from consensus import cli
 from tests.deploy.hosts import SECRET, TIMEOUT_S
 from tests.deploy.releases import PASSES, Load, Releases
 from tests.deploy.systemd import Units
-
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 
 POLL_S = 0.5
 ALLOW_DOWN = ("--allow-down", "--timeout=2")
@@ -179,17 +176,6 @@ def fails_to_migrate_on_one_host(operator):
         operator.deploy(operator.release(price, migrations=[*migrations, failing]))
         operator.is_well(price)
         migrations.append(PASSES)
-
-
-@pytest.mark.drill("state-unstorable", "member-halted")
-@pytest.mark.drill("PRODUCTION.md#fix-a-release-that-has-started")
-def test_fixes_under_the_label_of_the_group(tmp_path):
-    """The second bad release has ``source_label`` again, so it follows the fix by a switch."""
-    with Operator(tmp_path) as operator:
-        operator.install()
-        stores_a_value_that_cannot_be_saved(operator)
-        halts_the_members(operator)
-        operator.load.verify(migrated=[])
 
 
 def main():
