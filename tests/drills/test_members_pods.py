@@ -132,7 +132,7 @@ def test_a_rollout_with_a_wrong_mount_replaces_one_member(pods, tmp_path):
     pods.assert_whole()
 
 
-@pytest.mark.drill("KUBERNETES.md#recover-from-a-lost-majority")
+@pytest.mark.drill("KUBERNETES.md#continue-with-one-pod")
 def test_two_lost_pods_replace_nobody_until_the_third_recovers_the_group(pods):
     def silence_s():
         lost = survivor.report().members[1:]
@@ -156,7 +156,9 @@ def test_two_lost_pods_replace_nobody_until_the_third_recovers_the_group(pods):
     pods.assert_whole()
 
 
-@pytest.mark.drill("KUBERNETES.md#restore-a-backup", "KUBERNETES.md#add-or-remove-a-member")
+@pytest.mark.drill(
+    "KUBERNETES.md#found-the-group-from-a-backup", "KUBERNETES.md#add-or-remove-a-member"
+)
 def test_restored_pods_gain_and_lose_a_member(pods, tmp_path, monkeypatch):
     pods.client.backup(tmp_path / "backup")
     pods.lose(0, 1, 2)
