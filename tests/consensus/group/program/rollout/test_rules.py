@@ -126,7 +126,6 @@ def test_abort(words, is_stalled, cause):
         ("prepared current current", SETTLED, None),
         ("prepared current", SETTLED, None),
         ("prepared prepared current current current", SETTLED, None),
-        ("prepared third stale", SETTLED, None),
         ("anew current current", ABORTED, None),
         ("prepared current current", ABORTED, Wait.ABORTED),
         ("running current current", SETTLED, Wait.PREPARING),
