@@ -1,8 +1,7 @@
 """What a rollout does next. These functions read no clock, send no request and print nothing.
 
-A rollout aborts only while a majority has the former program, and one of these voters runs.
-Otherwise the switch stays open, so that either the former or a corrected program can follow. A
-voter that has been down since before the deployment counts as one with the former program.
+A rollout aborts only while a majority runs the former program. Otherwise the switch stays open, so
+that either the former or a corrected program can follow. ``_fails_at_down_voter`` is the exception.
 
 A *third label* is neither the former nor the next one. A member that the deploy command has started
 with a third label never becomes ready, so the command would wait for it. But a failed release also
@@ -175,6 +174,8 @@ def _decide_by_report(goal: Goal, voters: Voters, state: RolloutState) -> Decisi
         return Decision(NextStep.YIELD, "another request has ended the switch")
     if _can_abort(goal, voters) and (cause := _cause_to_abort(goal, voters, state)):
         return Decision(NextStep.ABORT, cause)
+    if _fails_at_down_voter(goal, voters, state):
+        return Decision(NextStep.ABORT, state.failure)
     remedy = "Deploy the former or a corrected program"
     if voters.are_majority(labels := third_labels(goal, voters, state)):
         cause = _other_program(goal, labels)
@@ -276,13 +277,26 @@ def _is_stuck(goal: Goal, voters: Voters, state: RolloutState) -> bool:
 
 
 def _can_abort(goal: Goal, voters: Voters) -> bool:
-    report = voters.report
-    is_own = report.next_label == goal.label
-    former = voters.with_label(report.label)
-    if not (is_own and former) or report.is_migrating:
+    return _is_before_migrate(goal, voters.report) and voters.have_majority(voters.report.label)
+
+
+def _is_before_migrate(goal: Goal, report: GroupReport) -> bool:
+    return report.next_label == goal.label and not report.is_migrating
+
+
+def _fails_at_down_voter(goal: Goal, voters: Voters, state: RolloutState) -> bool:
+    """Return whether only a voter that was down before keeps a failed command from an abort.
+
+    A repeated deployment would fail at that voter again. After the abort, one voter with the former
+    program suffices for commands, because the restarted voters keep the log.
+    """
+    has_failed_itself = state.failure and not state.stop_cause
+    if not (has_failed_itself and goal.before) or failed_migrations(goal, voters, state):
         return False
-    never_started = voters.down() & Voters(goal.before).down() if goal.before else set()
-    return voters.are_majority({*former, *never_started})
+    former = voters.with_label(voters.report.label)
+    still_down = voters.down() & Voters(goal.before).down()
+    has_majority = bool(former) and voters.are_majority({*former, *still_down})
+    return has_majority and _is_before_migrate(goal, voters.report)
 
 
 def _lateness(goal: Goal) -> str:

@@ -254,7 +254,7 @@ def test_a_voter_that_cannot_start_is_announced_and_prevents_no_abort():
     (warning,) = warnings_before(goal.before)
     assert "no answer from b" in warning
     assert decide(goal, group("v2", None, "v1"), FAILED).step is NextStep.ABORT
-    for members in ("v2", "v2", "v1"), ("v2", None, "v2"):
+    for members in ("v2", "v2", "v1"), ("v2", None, "v2"), ("v2!", None, "v1"):
         assert decide(goal, group(*members), FAILED).step is NextStep.WAIT
     assert decide(GOAL, group("v2", None, "v1"), FAILED).step is NextStep.WAIT
 
