@@ -33,14 +33,17 @@ def test_the_guide_shows_the_files_without_their_headers():
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "checker",
-    [["mypy", "--strict"], ["pyright", "--pythonpath", sys.executable]],
+    ("checker", "path_variable"),
+    [
+        (["mypy", "--strict"], "MYPYPATH"),
+        (["pyright", "--pythonpath", sys.executable], "PYTHONPATH"),
+    ],
     ids=["mypy", "pyright"],
 )
-def test_the_types_are_correct(checker):
-    shop = ROOT / "examples/shop/shop.py"
-    command = [sys.executable, "-m", *checker, shop, *EXAMPLE.glob("*.py")]
-    variables = os.environ | {"PYRIGHT_PYTHON_IGNORE_WARNINGS": "1", "PYTHONPATH": str(shop.parent)}
+def test_the_types_are_correct(checker, path_variable):
+    command = [sys.executable, "-m", *checker, *EXAMPLE.glob("*.py")]
+    variables = os.environ | {"PYRIGHT_PYTHON_IGNORE_WARNINGS": "1"}
+    variables[path_variable] = str(ROOT / "examples/shop")
     done = subprocess.run(command, cwd=ROOT, env=variables, capture_output=True, text=True)
     assert done.returncode == 0, done.stdout + done.stderr
 
