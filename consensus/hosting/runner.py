@@ -318,7 +318,9 @@ class Runner:
             return []
         directory = engine.data_directory
         kept = discarded.kept_directories(directory / MACHINES_DIRECTORY) if directory else []
-        return [messages.awaits_repair(damage, kept, leader)]
+        # If all members have discarded their states, one of them leads nevertheless.
+        is_intact = leader and leader != engine.node_id and self.reporter.has_told_state(leader)
+        return [messages.awaits_repair(damage, kept, leader if is_intact else None)]
 
     def begin_rebuild(self, reason: str) -> None:
         """Discard the state on an operator's request, however often that has happened."""

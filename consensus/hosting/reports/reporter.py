@@ -148,6 +148,13 @@ class Reporter:
             needed_label=needed_label(progress, {status.node_id, *answering}),
         )
 
+    def has_told_state(self, name: NodeId) -> bool:
+        """Return whether another member has said in its last details that it has its state."""
+        if name not in self._heard:
+            return False
+        _, details = self._heard[name]
+        return details.has_state
+
     def timers(self, offset: int, limit: int) -> tuple[PendingTimer, ...]:
         """Return a part of the pending timers. The work grows with ``offset + limit`` only."""
         machine = self._runner.node.group.machine
