@@ -198,9 +198,9 @@ def _address_refusal(config: TransportConfig, registry: PeerRegistry, hello: wir
     mismatch = f"this is {config.node_id}, not {hello.receiver}"
     if not registry.members:
         return (
-            f"{mismatch}, and it waits to join. If {hello.receiver} is lost, remove that member "
-            'while a majority runs. If a majority is lost, see "Recover from a lost majority" in '
-            "the manual"
+            f"{mismatch}, and it waits to join. With --replace-lost (in Python: replace_lost=), "
+            f"it replaces {hello.receiver} by itself. If it keeps waiting, its health check says "
+            'why. If a majority is lost, see "Recover from a lost majority" in the manual'
         )
     return (
         f"{mismatch}. {hello.sender} has a wrong address for {hello.receiver}: compare the URLs "

@@ -91,6 +91,8 @@ class PeerConnection:
         self._peer = peer
         self._traffic = traffic
         self._failures = LogThrottle()
+        self._latest_reasons: dict[Endpoint, str] = {}
+        """Why the latest attempt at each endpoint has failed, since the last connection."""
         self._lost = False
         self._peer_is_up = asyncio.Event()
         self._endpoint = Endpoint(address, config.tls_client is not None)
@@ -270,6 +272,7 @@ class PeerConnection:
                 else:
                     self._endpoint = endpoint
                     self.refusal = None
+                    self._latest_reasons.clear()
                     return connection
 
         attempts = [partial(attempt, endpoint) for endpoint in endpoints]
@@ -296,8 +299,7 @@ class PeerConnection:
         event, reason = self._describe(endpoint, error)
         if event == UNREACHABLE:
             return None
-        has_ended = isinstance(error, ssl.SSLEOFError | ConnectionError | EOFError)
-        return Refusal(reason, isinstance(error, OtherGroup), is_certain=not has_ended)
+        return Refusal(reason, isinstance(error, OtherGroup), is_certain=not _has_ended(error))
 
     def _endpoints(self) -> Sequence[Endpoint]:
         network = self._config.network
@@ -316,11 +318,20 @@ class PeerConnection:
 
     def _log_failure(self, endpoint: Endpoint, error: Exception, unreachable_s: float) -> None:
         event, reason = self._describe(endpoint, error)
+        is_repeated = self._latest_reasons.get(endpoint) == reason
+        self._latest_reasons[endpoint] = reason
         if event == UNREACHABLE and unreachable_s < UNREACHABLE_S:
             return
+        if event != UNREACHABLE and _has_ended(error) and not is_repeated:
+            return  # the end of a peer's process also ends a handshake, but only one
         address = endpoint.address
         if self._failures.is_due((address, reason)):
             log.warning(event, peer=self._peer, address=address, reason=reason)
+
+
+def _has_ended(error: Exception) -> bool:
+    """Return whether the peer has closed a connection without giving a reason."""
+    return isinstance(error, ssl.SSLEOFError | ConnectionError | EOFError)
 
 
 def _abandon(dialling: asyncio.Task[Dialled] | None) -> None:

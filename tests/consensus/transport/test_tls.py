@@ -8,6 +8,7 @@ import ssl
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
+from unittest import mock
 
 import pytest
 from structlog.testing import capture_logs
@@ -136,6 +137,20 @@ async def test_untrusted_member_is_refused(
             assert running["a"].heard == running["eve"].heard == []
         assert told("eve", to_others) == 2, "each says it once"
     assert failures == []
+
+
+async def test_a_peer_that_ends_during_one_handshake_is_not_suspected(authority: Authority) -> None:
+    def end_process(_: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        server.close()
+        writer.transport.abort()
+
+    server = await asyncio.start_server(end_process, "127.0.0.1", 0)
+    port = server.sockets[0].getsockname()[1]
+    async with server, parties(a=contexts(authority, "a")) as running:
+        with capture_logs() as logs, mock.patch("consensus.transport.peer.UNREACHABLE_S", 0):
+            running["a"].transport.add_peer("b", f"127.0.0.1:{port}")
+            await wait_until(lambda: "connection refused" in str(logs), PATIENCE_S, "b is down")
+    assert [line["event"] for line in logs] == ["a peer cannot be reached"]
 
 
 async def test_ask_members_explains_tls_errors(tmp_path: Path, authority: Authority) -> None:
