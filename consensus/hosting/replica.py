@@ -13,6 +13,8 @@ from collections.abc import Callable, Coroutine, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Self, TypeVar, Unpack, overload
 
+import attrs
+
 from consensus.calls.callers import MachineCaller
 from consensus.calls.options import CallOptions
 from consensus.errors import ConfigError, Stopped
@@ -246,13 +248,15 @@ class Replica(ThreadedMember):
         from consensus.hosting.start import joining, stored_member
 
         check_address("address", address)
-        if join:
+        if join is not None:  # an installer's unset variable must not found an empty group
             check_address("join", join)
+        if restore == "":
+            raise ConfigError("restore= is empty: give the path of a backup, or omit it")
         if join and restore:
             raise ConfigError("restore founds a new group, and join enters a running one: use one")
         path = Path(directory).absolute()
         creation = stored_member.new_creation(path, address, join or "", bool(replace_lost))
-        replica = cls._of(path, stored_member.StoredMember.created_by(creation), {}, options)
+        replica = cls._of(path, stored_member.StoredMember.created_by(creation), options)
         joining.check_arguments(replica._settings)
         if restore:
             stored_member.store_restored(path, creation, restore, options.get("cluster"))
@@ -293,16 +297,10 @@ class Replica(ThreadedMember):
         if address is not None:
             check_address("address", address)
             moved[stored.name] = address
-        return cls._of(path, stored, moved, options)
+        return cls._of(path, attrs.evolve(stored, moved=moved), options)
 
     @classmethod
-    def _of(
-        cls,
-        directory: Path,
-        stored: StoredMember,
-        moved: Mapping[str, str],
-        options: Mapping[str, Any],
-    ) -> Self:
+    def _of(cls, directory: Path, stored: StoredMember, options: Mapping[str, Any]) -> Self:
         for name in _NOT_OPTIONS:
             if name in options:
                 raise ConfigError(
@@ -311,7 +309,7 @@ class Replica(ThreadedMember):
                 )
         replica = cls(
             stored.name,
-            {**stored.members, **moved},
+            {**stored.members, **stored.moved},
             directory,
             join=stored.join,
             replace_lost=stored.replace_lost,
@@ -385,7 +383,10 @@ class Replica(ThreadedMember):
                 self._host = self._create_host(self._machines if only is None else only)
             elif self._host.thread.closed:
                 raise Stopped("a Replica is started once: create a new one")
-        self._host.start()
+        if self._stored is None:
+            self._host.start()
+        else:
+            self._stored.start(self.directory, self._host)
 
     def _run(self, function: Callable[[Node], Coroutine[Any, Any, T]]) -> T:
         """Run ``function(node)`` in the member's thread."""

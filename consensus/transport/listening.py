@@ -72,8 +72,9 @@ def listen_error(address: str, error: Exception) -> ConfigError:
         reason = f"the host name cannot be resolved ({detail}); correct it, or {remedy}"
     elif number == errno.EADDRNOTAVAIL:
         reason = (
-            f"{host} is not an address of this machine. If other members reach this one through "
-            f"NAT or a load balancer, {remedy}"
+            f"{host} is not an address of this machine. If the machine has a new address, start "
+            "the member with that address (address= of Replica.open). If other members reach this "
+            f"one through NAT or a load balancer, {remedy}"
         )
     elif number == errno.EADDRINUSE:
         reason = (

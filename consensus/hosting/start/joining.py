@@ -117,9 +117,15 @@ def _peer_addresses(settings: MemberSettings, members: tuple[Member, ...]) -> di
         if has_name == has_address:
             addresses[member.id] = member.address
         elif has_name or not settings.replaces_lost:
+            remedy = "Use a new name and address"
+            if has_address:
+                remedy = (
+                    "Use another address. If that member is lost, remove it first, or join with "
+                    "replace_lost=True (--replace-lost)"
+                )
             raise errors.ConfigError(
-                f"cannot join the group: it has a member {member.id!r} at {member.address}. Use a "
-                "new name and address; an address is free again when its member is removed"
+                f"cannot join the group: it has a member {member.id!r} at {member.address}. "
+                + remedy
             )
     corrected = corrected_addresses(settings, addresses)
     wildcards.check_corrections(corrected, settings.address)

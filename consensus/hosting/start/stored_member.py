@@ -19,14 +19,16 @@ import contextlib
 import secrets
 from collections.abc import Iterator, Mapping
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import attrs
 
 from consensus.backup.file import storage_errors
 from consensus.backup.restore import clear_directory, restore_backup
 from consensus.engines.native.startup.bootstrap import stored_configuration
-from consensus.errors import StorageError
+from consensus.errors import ConfigError, StorageError
+from consensus.hosting.start.addresses import logged_addresses
+from consensus.runtime.logs import get_logger
 from consensus.storage.creation_record import CreationRecord
 from consensus.storage.directory import (
     IDENTITY,
@@ -38,7 +40,13 @@ from consensus.storage.directory import (
 from consensus.storage.durable import lock_file, make_directory, sync_parent, unlock_file
 from consensus.storage.host_record import HostRecord
 
+if TYPE_CHECKING:
+    from consensus.hosting.threaded import RunnerThread
+
+log = get_logger(__name__)
+
 NAME_BYTES: Final = 5
+_REPEAT_CREATION: Final = "to change the address, join= or replace_lost=, repeat Replica.create"
 
 
 @attrs.frozen(kw_only=True)
@@ -49,6 +57,7 @@ class StoredMember:
         name, members, join, replace_lost: see ``Replica``.
         options: of the engine.
         is_from_log: ``members`` is from the log, because ``host.json`` has no addresses.
+        moved: the new addresses that ``open`` has received, which replace those of ``members``.
     """
 
     name: str
@@ -57,6 +66,7 @@ class StoredMember:
     replace_lost: bool = False
     options: Mapping[str, Any] = attrs.Factory(dict)
     is_from_log: bool = False
+    moved: Mapping[str, str] = attrs.Factory(dict)
 
     @classmethod
     def created_by(cls, creation: CreationRecord) -> StoredMember:
@@ -80,6 +90,23 @@ class StoredMember:
                 record = HostRecord.read(directory)
                 record.addresses = record.addresses or dict(self.members)
                 record.write(directory)
+
+    def start(self, directory: Path, host: RunnerThread) -> None:
+        """Start the member, and add the advice that concerns ``create`` and ``open``."""
+        try:
+            host.start()
+        except ConfigError as error:
+            if stored_identity(directory) is None:
+                error.args = (f"{error} ({_REPEAT_CREATION})",)
+            raise
+        if others := self.moved.keys() - {self.name}:
+            known = host.read(lambda runner: logged_addresses(runner.node))
+            if unknown := others - known.keys():  # or this member's log does not have them yet
+                log.warning(
+                    "members= has unknown names, which are ignored",
+                    unknown=", ".join(sorted(unknown)),
+                    members=", ".join(known),
+                )
 
 
 def new_creation(directory: Path, address: str, join: str, replace_lost: bool) -> CreationRecord:
@@ -111,7 +138,8 @@ def store_restored(
 ) -> None:
     """Store the only member of a group that begins with a backup."""
     members = {creation.name: creation.address}
-    restore_backup(backup, creation.name, members, directory, cluster=cluster)
+    info = restore_backup(backup, creation.name, members, directory, cluster=cluster)
+    log.info("restored a backup", path=str(backup), created=info.created)
 
 
 def read_member(directory: Path) -> StoredMember:

@@ -2,10 +2,12 @@
 
 import asyncio
 import contextlib
+import errno
 import inspect
 import itertools
 import os
 import shutil
+import socket
 from pathlib import Path
 
 import pytest
@@ -22,9 +24,14 @@ from consensus.engines.native.options import MemberOptions
 from consensus.hosting.replica_options import ReplicaOptions
 from consensus.hosting.start import joining
 from consensus.launcher.ports import free_addresses
+from consensus.transport import wire_pb2 as wire
+from consensus.transport.codec import WIRE_VERSION
+from consensus.transport.handshake import answer_hello
+from consensus.transport.listening import listen_error
 from statemachines import Counter
 from tests.consensus.hosting.hosts import SECRET, TIMING
 from tests.consensus.served import Notes
+from tests.consensus.transport.parties import party
 from tests.waiting import wait_until_sync
 
 TIMEOUT_S = 60
@@ -120,7 +127,8 @@ def test_a_damaged_directory_is_neither_replaced_nor_a_new_group(product, lost):
 def test_a_wrong_join_is_corrected_by_another_creation(product, monkeypatch):
     product.install("a")
     product.create("b", join=product.at["x"])
-    with monkeypatch.context() as patch, pytest.raises(ConfigError, match="cannot join"):
+    advice = "cannot join.* repeat Replica.create"
+    with monkeypatch.context() as patch, pytest.raises(ConfigError, match=advice):
         patch.setattr(joining, "FIND_TIMEOUT_S", 0)
         product.start("b")
     outdated = Replica.open(product.home / "b")
@@ -130,11 +138,52 @@ def test_a_wrong_join_is_corrected_by_another_creation(product, monkeypatch):
     assert product.start("b").all() == ["first"]
 
 
-def test_a_restore_needs_its_backup_only_during_the_call(product, backup):
+def test_a_taken_address_is_corrected_as_the_error_says(product):
+    host, port = product.at["b"].split(":")
+    product.create("b")
+    with socket.create_server((host, int(port))):
+        with pytest.raises(ConfigError, match=r"cannot listen.* repeat Replica\.create"):
+            product.start("b")
+        product.at["b"] = product.at["x"]
+        product.create("b")
+        product.start("b").add("first")
+    product.stop("b")
+    host, port = product.at["b"].split(":")
+    with socket.create_server((host, int(port))), pytest.raises(ConfigError) as raised:
+        product.start("b")
+    assert "Replica.create" not in str(raised.value), "the directory has a member now"
+
+
+def test_a_host_that_has_lost_its_address_is_told_how_to_move():
+    error = listen_error("127.0.0.1:1", OSError(errno.EADDRNOTAVAIL, "not available"))
+    assert "address= of Replica.open" in str(error)
+
+
+def test_a_move_of_an_unknown_name_is_reported(product, caplog):
+    product.install("a")
+    product.stop()
+    product.start("a", members={product.at["b"]: product.at["x"]})
+    (warning,) = [text for text in caplog.messages if "unknown names" in text]
+    assert product.at["b"] in warning
+    assert product["a"].name in warning
+
+
+def test_a_successor_does_not_ask_for_the_removal_of_the_lost_member():
+    successor = party("new", 1)
+    hello = wire.Hello(version=WIRE_VERSION, cluster="c", sender="b", receiver="lost")
+    envelope = wire.Envelope(hello=hello)
+    refusal = answer_hello(successor.transport._config, successor, envelope, "0.8").refusal
+    assert "replaces lost by itself" in refusal
+    assert "remove that member" not in refusal
+
+
+def test_a_restore_needs_its_backup_only_during_the_call(product, backup, caplog):
+    caplog.set_level("INFO", "consensus")
     with pytest.raises(StorageError):
         product.create("b", restore=backup.with_name("missing"))
     product.create("b", join=product.at["x"])
     product.create("b", restore=backup)
+    assert "restored a backup" in caplog.text
     backup.unlink()
     with pytest.raises(StorageError, match="already has the member"):
         product.create("b")
@@ -152,6 +201,8 @@ def test_a_backup_is_checked_against_a_list_of_machines(backup):
     [
         ({"join": "a"}, "is not an address"),
         ({"join": True}, "is not an address"),
+        ({"join": ""}, "is not an address"),
+        ({"restore": ""}, "restore= is empty"),
         ({"join": "127.0.0.1:1"}, "is this member"),
         ({"join": "127.0.0.1:2", "restore": "x"}, "use one"),
         ({"replace_lost": True}, "needs the address of a running member"),
@@ -202,6 +253,9 @@ def test_a_lost_host_is_replaced_and_a_lost_majority_is_recovered(product, caplo
     lost = product["a"].name
     product.stop("a")
     shutil.rmtree(product.home / "a")
+    product.create("a", join=product.at["b"])
+    with pytest.raises(ConfigError, match=r"replace_lost=True.* repeat Replica\.create"):
+        product.start("a")
     product.create("a", join=product.at["b"], replace_lost=True)
     product.start("a")
     product.stop("a")  # the next start still replaces
