@@ -289,12 +289,12 @@ class Engine(abc.ABC):
         return all(is_at_least(known.get(each.id, ""), release) for each in self.status().members)
 
     def _control_transfers(
-        self, may_send: Callable[[NodeId, bool], bool], commands_wait: Callable[[], bool]
+        self, may_send: Callable[[NodeId], bool], commands_wait: Callable[[], bool]
     ) -> None:
         """Let the host decide about the snapshots that this member sends.
 
         Args:
-            may_send: receives a member, and whether that member has requested the state.
+            may_send: returns whether a member may get this member's state now.
             commands_wait: returns whether a transfer need not leave time for commands.
         """
         return

@@ -213,7 +213,7 @@ class Driver:
         is_intact = not (core.wants_state or self.restoring)
         has_index = self._position.index >= max(1, request.command_index)
         may_send = core.is_leader and is_intact and has_index
-        if may_send and self.outgoing.may_send(request.sender, True):
+        if may_send and self.outgoing.may_send(request.sender):
             self._send(InstallSnapshot(core.node_id, request.sender, core.term, core.log.snapshot))
 
     def _continue_state_request(self) -> None:

@@ -185,7 +185,7 @@ class NativeEngine(Engine):
                 driver.cancel_state_request()
 
     def _control_transfers(
-        self, may_send: Callable[[NodeId, bool], bool], commands_wait: Callable[[], bool]
+        self, may_send: Callable[[NodeId], bool], commands_wait: Callable[[], bool]
     ) -> None:
         outgoing = self.member.driver.outgoing
         outgoing.may_send = may_send

@@ -63,6 +63,8 @@ class ReportTable:
         self.node_id = node_id
         self.own = MemberReport(version=time.time_ns(), program={}, hashes=[], trace=[])
         self.others: dict[NodeId, MemberReport] = {}
+        self._heard_s: dict[NodeId, float] = {}
+        """When each member has last sent a message itself."""
         self.original: Program | None = None
         """The program of the last run, if its log was applied again with changed commands."""
         self.has_new_label = False
@@ -99,6 +101,13 @@ class ReportTable:
         others = self.others.copy()
         return {name: report for name, report in others.items() if self._has_own_label(report)}
 
+    def told_label(self, name: NodeId, age_max_s: float) -> str | None:
+        """Return a member's label, if that member itself has reported within ``age_max_s``."""
+        if name not in self.others or name not in self._heard_s:
+            return None
+        is_fresh = time.monotonic() - self._heard_s[name] < age_max_s
+        return self.others[name].get("label", "") if is_fresh else None
+
     def programs(self) -> dict[NodeId, Program]:
         return {name: report["program"] for name, report in self._reports().items()}
 
@@ -129,7 +138,9 @@ class ReportTable:
         return {**self.others, self.node_id: self.own}
 
     def receive(self, table: Mapping[str, Any]) -> None:
-        """Take the newer reports of another member's ``message``."""
+        """Take the newer reports of another member's ``message``. The sender's is the last."""
+        if table["reports"]:
+            self._heard_s[next(reversed(table["reports"]))] = time.monotonic()
         for name, report in table["reports"].items():
             if not report.keys() >= {"version", "program", "hashes", "trace"}:
                 raise ValueError("a report is incomplete")

@@ -72,7 +72,7 @@ class OutgoingSnapshots:
     _freeze: Callable[[], tuple[StoredMeta, StateSnapshot]]
     _command_index_at: Callable[[int], int]
     _commands_within: Callable[[float], int]
-    may_send: Callable[[NodeId, bool], bool] = lambda peer, is_requested: True
+    may_send: Callable[[NodeId], bool] = lambda peer: True
     commands_wait: Callable[[], bool] = lambda: False
     _number: int = attrs.field(default=0, init=False)
     _closed: bool = attrs.field(default=False, init=False)
@@ -117,14 +117,14 @@ class OutgoingSnapshots:
         Raises:
             ReadFailed: this member's own state machine is being restored, or must not be sent.
         """
+        if not self.may_send(peer):
+            raise ReadFailed("this member's state must not replace that member's log")
         kept = self._snapshots.get(peer)
         if kept is not None:
             if not kept.arrived and kept.meta.raft.index >= self._core.log.snapshot.index:
                 kept.ended = None
                 return kept
             self._forget(peer)
-        if not self.may_send(peer, False):
-            raise ReadFailed("this member's state must not replace that member's log")
         meta, frozen = self._freeze()
         self._number += 1
         snapshot_id = f"{self._core.node_id}/{self._incarnation}/{self._number}".encode()

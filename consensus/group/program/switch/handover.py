@@ -13,6 +13,7 @@ state itself, so the former program finds the leader's bytes after an Abort (inv
 from __future__ import annotations
 
 import contextlib
+import math
 import time
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
@@ -36,6 +37,9 @@ log = get_logger("consensus.group.switch.handover")
 
 STALL_S: Final = 120.0
 """A receiver that makes no progress for so long is given up."""
+
+FRESH_TIMEOUTS: Final = 2
+"""For so many election timeouts after a report, a leader that needs its log trusts the label."""
 
 _TAKE_STATE: Final = "take the state of the leader"
 
@@ -99,11 +103,12 @@ class Handover(Service):
             answering=sorted(self._engine._answering_members()),
         )
 
-    def _may_send(self, receiver: str, is_requested: bool) -> bool:
+    def _may_send(self, receiver: str) -> bool:
         self._report()
-        known = self._gate.members().get(receiver)
-        label = None if known is None else known.label
-        return rules.may_send(self._gate.progress, label, is_requested=is_requested)
+        own = self._gate.progress
+        # A member that needs a snapshot has often just restarted, perhaps with another program.
+        age_max_s = FRESH_TIMEOUTS * self._engine.election_timeout_s if own.needs_log else math.inf
+        return rules.may_send(own, self._exchange.table.told_label(receiver, age_max_s))
 
     def keeps_leadership(self) -> bool:
         """Return whether this leader is the source of a handover that has not ended."""

@@ -510,17 +510,17 @@ def may_store_unopened(name: str, leader: str, members: Members) -> bool:
     return own.is_blocked and own.label != state.label and has_source and not state.is_open
 
 
-def may_send(own: SwitchProgress, receiver_label: str | None, *, is_requested: bool) -> bool:
+def may_send(own: SwitchProgress, receiver_label: str | None) -> bool:
     """Return whether a leader sends its state. ``receiver_label`` is None if it is not known.
 
     A member with another label cannot replay the log, so a loss in the snapshot would be final.
-    Before Begin, such a member still gets the snapshots without which it could not vote.
+    That includes a snapshot that it stores unopened, because its next start loads that snapshot.
     """
     if receiver_label == own.label:
         return True
     if own.state.next_label is not None:
         return own.is_source(own.state)
-    return not (own.needs_log and is_requested and receiver_label is not None)
+    return not own.needs_log
 
 
 def droppable_after(label: str, members: Members, voters: Collection[str]) -> int:

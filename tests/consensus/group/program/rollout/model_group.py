@@ -175,7 +175,7 @@ class ModelGroup:
     def send_state(self, member, begun):
         """Answer a request, which may be out of date. ``begun`` is the state that it has named."""
         leader = self.members[self.leader]
-        may_send = rules.may_send(leader.progress(), member.label, is_requested=True)
+        may_send = rules.may_send(leader.progress(), member.label)
         if leader is member or not (may_send and leader.may_save):
             return False
         data = leader.memory.saved()

@@ -1,13 +1,14 @@
 """Members that have restarted before Begin take the state of the leader."""
 
 import asyncio
+import dataclasses
 
 import pytest
 
-from consensus import MethodMachine, command, query
+from consensus import MethodMachine, command, query, with_options
 from consensus.group.attachment import Attachment
 from consensus.group.program.switch import handover, rules
-from consensus.group.program.switch.handover import Handover
+from consensus.group.program.switch.handover import FRESH_TIMEOUTS, Handover
 from consensus.group.program.switch.rules import Action, SwitchProgress, SwitchState, Trial
 from consensus.hosting.leader import transfer_before_stop
 from tests.consensus.group.program.switch.groups import (
@@ -132,7 +133,7 @@ def test_a_leader_that_needs_its_log_sends_no_state_of_begin(replica_group, monk
     monkeypatch.setattr(
         rules,
         "may_send",
-        lambda *args, **more: answers.append(may_send(*args, **more)) or answers[-1],
+        lambda *args: answers.append(may_send(*args)) or answers[-1],
     )
     group.replicas["a"]._run(lambda node: node.group.coordinator.propose_step(Action.BEGIN, "v2"))
     answers.clear()
@@ -140,6 +141,71 @@ def test_a_leader_that_needs_its_log_sends_no_state_of_begin(replica_group, monk
     assert not any(answers)
     assert progress_of(group, "b").is_blocked
     assert_only_labels_differed(group)
+
+
+@pytest.mark.slow
+def test_a_leader_that_needs_its_log_sends_no_state_to_another_label(replica_group, monkeypatch):
+    """The leader's last report of c is from before the restart, and has the group's label."""
+    group = replica_group(in_memory("v1", 1), snapshot_entries=5)
+    group.replicas["a"].transfer_leadership("a")
+    group.stop("c")
+    for _ in range(30):
+        shop_of(group, "a").sell()
+
+    def is_compacted(node):
+        return node.engine.member.driver.log_commands < 20
+
+    wait_until_sync(lambda: in_node(group, "a", is_compacted), WAIT_S)
+    answers = []
+    may_send = rules.may_send
+    monkeypatch.setattr(Attachment, "needs_log", lambda *_: True)
+    monkeypatch.setattr(
+        rules, "may_send", lambda *args: answers.append(may_send(*args)) or answers[-1]
+    )
+    monkeypatch.setattr(handover, "FRESH_TIMEOUTS", 0)
+    group.start("c", machines=(in_memory("v2", 2),), wait=False)
+    wait_until_sync(lambda: any(answers) or len(answers) > 2, WAIT_S)
+    monkeypatch.setattr(handover, "FRESH_TIMEOUTS", FRESH_TIMEOUTS)
+    count = len(answers)
+    group.replicas["c"]._run(lambda node: node.group.monitor.exchange.refresh())
+    wait_until_sync(lambda: any(answers) or len(answers) > count + 2, WAIT_S)
+    assert not any(answers)
+    redeploy(group, in_memory("v1", 1), "c")
+    assert with_options(shop_of(group, "c"), timeout_s=WAIT_S).prices() == [1] * 30
+    assert_only_labels_differed(group)
+
+
+def noting(label, *, has_note):
+    @dataclasses.dataclass(slots=True)
+    class Sale:
+        price: int
+        if has_note:
+            note: str = ""
+
+    class Shop(MethodMachine, label=label):
+        def __init__(self):
+            self.sales = []
+
+        @command
+        def sell(self, sale: Sale | None = None):
+            self.sales.append(sale or Sale(1, "paid"))
+
+        @query
+        def prices(self):
+            return [sale.note for sale in self.sales]
+
+    return Shop
+
+
+@pytest.mark.slow
+def test_a_removed_field_survives_a_handover_and_an_abort(replica_group):
+    former = noting("v1", has_note=True)
+    group = restarted(replica_group, former, noting("v2", has_note=False), "c")
+    group.replicas["a"].begin_switch("v2")
+    wait_for_state(group, "c")
+    group.replicas["a"].abort_switch()
+    redeploy(group, former, "c")
+    assert_recovered(group, ["paid"] * 3)
 
 
 @pytest.mark.slow
@@ -211,9 +277,9 @@ def test_a_blocked_member_compacts_its_log(replica_group, program, outcome):
 )
 def test_only_a_current_leader_that_has_saved_is_a_source(leader):
     assert rules.takes_handover("b", "a", {"a": SOURCE, "b": RECEIVER}, "abc")
-    assert rules.may_send(SOURCE, "v2", is_requested=False)
+    assert rules.may_send(SOURCE, "v2")
     assert not rules.takes_handover("b", "a", {"a": leader, "b": RECEIVER}, "abc")
-    assert not rules.may_send(leader, "v2", is_requested=False)
+    assert not rules.may_send(leader, "v2")
 
 
 @pytest.mark.parametrize(
