@@ -303,6 +303,10 @@ class Engine(abc.ABC):
         """Return how much this member has of the snapshot that it receives now."""
         return 0
 
+    def _has_lost_entries(self) -> bool:
+        """Return whether the log at this start may have lacked entries that it once had."""
+        return False
+
     def _has_long_log(self) -> bool:
         """Return whether the log is due for a compaction."""
         return False

@@ -110,6 +110,8 @@ class Driver:
         self._retention = Retention(config, wal, self.snapshots, storage.program_changes)
         self.damage = start.damage
         """The damage that was found on disk and is being repaired; empty if there is none."""
+        self.has_lost_entries = self.core.repairing
+        """Whether the member was repairing its log at this start. The repair does not reset it."""
         self.torn_bytes = start.torn_bytes
         """Length of the unfinished record that was cut off the log."""
         self.closed = False

@@ -194,6 +194,9 @@ class NativeEngine(Engine):
     def _received_bytes(self) -> int:
         return self.member.driver.incoming.received_bytes
 
+    def _has_lost_entries(self) -> bool:
+        return self.member.driver.has_lost_entries
+
     def _has_long_log(self) -> bool:
         return self.member.driver.needs_compaction
 

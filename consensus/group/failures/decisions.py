@@ -36,6 +36,8 @@ class Decisions:
         """The indexes of votes, and of the commands that must pass ``hold`` and ``settle``."""
         self.applied_max: float = math.inf
         """This member has acknowledged no later command before its start."""
+        self.has_lost_entries = False
+        """Whether the log was damaged at the start, so that ``applied_max`` may be too low."""
         self.begun_index = 0
         """The end of the latest batch. A mark up to this index may come too late to hold it."""
         self._start_term: float = math.inf
@@ -72,8 +74,8 @@ class Decisions:
             yield from self.store_steps(limit if is_held else None)
 
     def store_steps(self, applied_max: int | None) -> Steps[None]:
-        """Write the notes to disk, with this ``Notes.applied_max``."""
-        self.notes.applied_max = applied_max
+        """Write the notes to disk, with this ``Notes.applied_max`` if the member can know that."""
+        self.notes.applied_max = None if self.has_lost_entries else applied_max
         if self._directory is not None:
             yield (written := self.files.submit(FILE.write, self._directory, self.notes.content()))
             if (error := written.exception()) is not None:

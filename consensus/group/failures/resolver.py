@@ -88,6 +88,7 @@ class Resolver:
         """Prepare for the first command, which follows ``applied_index``."""
         self._restored_index = applied_index
         self._states.remove_up_to(applied_index)
+        self._decisions.has_lost_entries = self._parts.engine._has_lost_entries()
         return self._decisions.open_steps(at_start, applied_index)
 
     def note_failure(self, index: int) -> None:
@@ -133,7 +134,10 @@ class Resolver:
 
     @property
     def applied_max(self) -> int | None:
-        """The last command that a blocked member may have applied; None if votes follow it."""
+        """The last command that a blocked member may have applied.
+
+        It is None if votes follow that command, or if the member has lost a part of its log.
+        """
         has_votes = max(self.marked, default=0) >= self._pauses.index
         return self._decisions.notes.applied_max if self.is_blocked and not has_votes else None
 

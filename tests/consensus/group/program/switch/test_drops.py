@@ -161,6 +161,38 @@ def test_nothing_is_dropped_after_a_member_was_removed(replica_group):
     assert_only_labels_differed(group)
 
 
+@pytest.mark.slow
+def test_nothing_is_dropped_after_a_member_has_lost_its_log(replica_group):
+    """Only a has applied the acknowledged sale, and its damaged log no longer shows that."""
+    group = replica_group(in_memory("v1", 1))
+    shop_of(group).sell()
+    group.restart()
+    for name in "bc":
+        redeploy(group, in_memory("v2", 2), name)
+    (segment,) = group.directory.glob("a/wal/*.wal")
+    shop_of(group, "a").sell()
+    wait_blocked(group, "b", "c")
+    shop_of(group, "a").sell()
+    group.stop("a", crash=True)
+    first, between, second = segment.read_bytes().rsplit(b"sell", 2)
+    segment.write_bytes(first + b"sold" + between + b"sell" + second)
+
+    def report_of_a(node):
+        return node.group.drops.members(), node.group.failures.resolver.is_blocked
+
+    for _ in range(2):  # the second start finds an intact log
+        group.start("a", machines=(in_memory("v2", 2),), wait=False)
+        wait_until_sync(lambda: in_node(group, "a", report_of_a)[1], WAIT_S)
+        for name in "bca" * 2:
+            group.replicas[name]._run(lambda node: node.group.monitor.exchange.refresh())
+        members, _ = in_node(group, "a", report_of_a)
+        assert rules.droppable_after("v2", members, "abc") == 0
+        group.stop("a")
+    group.start("a", machines=(in_memory("v1", 1),), wait=False)
+    redeploy(group, in_memory("v1", 1), "b", "c")
+    assert_recovered(group, [1, 1, 1, 1])
+
+
 BLOCKED = SwitchProgress("v2", SwitchState("v1"), is_blocked=True, state_index=5, applied_max=5)
 
 
