@@ -113,7 +113,7 @@ class _Unstorable(Exception):
 @contextlib.contextmanager
 def logged_migration(machine: str, version: int) -> Iterator[None]:
     """Log the start and end of a migration, during which the member applies no other command."""
-    log.info("a migration has started; commands wait for it", machine=machine, version=version)
+    log.info("a migration has started", machine=machine, version=version)
     began_s, outcome = time.monotonic(), "failed"
     try:
         yield
