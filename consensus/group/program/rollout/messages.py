@@ -14,6 +14,7 @@ from consensus.group.program.switch.messages import (
     program,
     without_program,
 )
+from consensus.group.program.switch.rules import state_holders
 from consensus.problems import Code, Problem, advised
 
 _WAIT: Final = "Wait before you restart the next member"
@@ -28,7 +29,7 @@ def problem(name: str, group: Group, wait: Wait | None, cause: str) -> Problem |
     if wait is not None and wait.is_failure:
         return _failure(name, group, wait, cause)
     if wait is Wait.HANDOVER:
-        return handover(group)
+        return handover(name, group)
     if wait is Wait.NO_SOURCE:
         return _no_source(group)
     if wait is Wait.PREPARING:
@@ -121,9 +122,16 @@ def aborted(cause: AbortCause, limit_s: float) -> str:
     }[cause]
 
 
-def handover(group: Group) -> Problem | None:
-    """Return the problem of any member while an automatic Begin is due or open."""
+def handover(name: str, group: Group) -> Problem | None:
+    """Return the problem of any member while an automatic Begin is due or open.
+
+    A blocked leader has that of the switch: its successor may need a snapshot that it cannot send.
+    """
     state = group.state
+    own = group.switches[name]
+    is_blocked_leader = own.is_blocked and bool(own.answering)
+    if is_blocked_leader and group.rollouts.keys() & state_holders(group.switches):
+        return None
     label = rules.due_label(group)
     if label is None:
         label = state.next_label or ""

@@ -262,7 +262,8 @@ class RolloutService(Service):
         if not self.preparation:
             state = self._state()
             is_involved = state.is_automatic and gate.label in (state.label, state.next_label)
-            return messages.handover(self.reports.group()) if is_involved else None
+            name = self._engine.node_id
+            return messages.handover(name, self.reports.group()) if is_involved else None
         if self.preparation is not Preparation.FAILED and not self._has_reports:
             return None if self.reports.own.is_new else messages.waits_for_leader(gate.label)
         cause = self._cause or messages.trial_failed(gate.trials.cause)

@@ -196,3 +196,19 @@ def test_no_advice_names_a_removed_member():
     group = group._replace(everyone={**group.everyone, "removed": SwitchProgress()})
     assert rules.why_not_ready("a", group) is Wait.NO_SOURCE
     assert messages.problem("a", group, Wait.NO_SOURCE, "") is None  # the switch names the program
+
+
+@pytest.mark.parametrize(
+    ("words", "advises_wait"),
+    [
+        ("prepared prepared current", False),
+        ("prepared prepared complete", False),
+        ("unused unused unused", True),
+    ],
+)
+def test_a_blocked_leader_does_not_rely_on_its_successor(words, advises_wait):
+    group = group_of(words)
+    group.switches["a"] = group.switches["a"]._replace(answering=["a", "b", "c"])
+    assert rules.why_not_ready("a", group) is Wait.HANDOVER
+    assert bool(messages.problem("a", group, Wait.HANDOVER, "")) is advises_wait
+    assert messages.problem("b", group, Wait.HANDOVER, "")
