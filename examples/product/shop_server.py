@@ -55,7 +55,7 @@ async def orders(customer: str) -> list[Order]:
 @app.get("/health/{probe}")
 async def health(probe: Literal["live", "serving", "ready"]) -> JSONResponse:
     found = await replica.health.aio()
-    problems = [f"{problem.code}: {problem}" for problem in found.problems]
+    problems = [f"{each.code}: {each.cause}. {each.remedy}" for each in found.problems]
     return JSONResponse(problems, 200 if getattr(found, probe) else 503)
 
 

@@ -2,6 +2,7 @@
 
 import contextlib
 import itertools
+import json
 import os
 import re
 import shutil
@@ -11,6 +12,8 @@ import sys
 import httpx
 import pytest
 
+from consensus import Replica
+from consensus.problems import Code, remedy_of
 from tests.docs.manual import ROOT
 from tests.examples.product import GUIDE, TIMEOUT_S, Load, Server, Versions
 from tests.waiting import wait_until_sync
@@ -29,6 +32,21 @@ def test_the_guide_shows_the_files_without_their_headers():
     listings = re.findall(r"(?s)as `(\w+\.\w+)`:\n\n```\w+\n(.*?)```", GUIDE)
     files = [*EXAMPLE.glob("*.py"), EXAMPLE / "pyproject.toml"]
     assert dict(listings) == {path.name: path.read_text().partition("\n\n")[2] for path in files}
+
+
+@pytest.mark.slow
+def test_a_failed_probe_has_the_remedy(tmp_path):
+    Replica.create(tmp_path / "data", "127.0.0.1:1")
+    program = "import asyncio, shop_server as s; print(asyncio.run(s.health('live')).body.decode())"
+    variables = {
+        "SHOP_HOME": str(tmp_path),
+        "SHOP_SECRET": "the secret of this test",
+        "PYTHONPATH": os.pathsep.join(map(str, [EXAMPLE, ROOT / "examples/shop", ROOT])),
+    }
+    answer = subprocess.check_output([sys.executable, "-c", program], env=os.environ | variables)
+    (problem,) = json.loads(answer)
+    assert problem.startswith("member-halted: the member does not run")
+    assert problem.endswith(remedy_of(Code.MEMBER_HALTED))
 
 
 @pytest.mark.slow
