@@ -385,8 +385,11 @@ class Replica(ThreadedMember):
                 raise Stopped("a Replica is started once: create a new one")
         if self._stored is None:
             self._host.start()
-        else:
-            self._stored.start(self.directory, self._host)
+            return
+        with self._stored.advising_creation(self.directory):
+            self._host.start()
+        if self._stored.moved:
+            self._stored.check_moved_names(self.members())
 
     def _run(self, function: Callable[[Node], Coroutine[Any, Any, T]]) -> T:
         """Run ``function(node)`` in the member's thread."""

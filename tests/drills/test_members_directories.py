@@ -62,7 +62,7 @@ def test_an_empty_directory_is_mounted_again_or_replaced(group, origin):
 
     group.stop("a")
     group.at["d"] = group.at["a"]
-    with pytest.raises(ConfigError, match="free again when its member is removed"):
+    with pytest.raises(ConfigError, match="is lost, remove it first"):
         group.join("d", "b")
     group["b"].wait_ready(TIMEOUT_S)
     group["b"].remove_member("a")

@@ -17,9 +17,9 @@ from __future__ import annotations
 
 import contextlib
 import secrets
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import attrs
 
@@ -27,7 +27,6 @@ from consensus.backup.file import storage_errors
 from consensus.backup.restore import clear_directory, restore_backup
 from consensus.engines.native.startup.bootstrap import stored_configuration
 from consensus.errors import ConfigError, StorageError
-from consensus.hosting.start.addresses import logged_addresses
 from consensus.runtime.logs import get_logger
 from consensus.storage.creation_record import CreationRecord
 from consensus.storage.directory import (
@@ -39,9 +38,6 @@ from consensus.storage.directory import (
 )
 from consensus.storage.durable import lock_file, make_directory, sync_parent, unlock_file
 from consensus.storage.host_record import HostRecord
-
-if TYPE_CHECKING:
-    from consensus.hosting.threaded import RunnerThread
 
 log = get_logger(__name__)
 
@@ -91,22 +87,25 @@ class StoredMember:
                 record.addresses = record.addresses or dict(self.members)
                 record.write(directory)
 
-    def start(self, directory: Path, host: RunnerThread) -> None:
-        """Start the member, and add the advice that concerns ``create`` and ``open``."""
+    def check_moved_names(self, known: Collection[str]) -> None:
+        """Warn of new addresses for other names. No error: the log may lack a new member."""
+        if unknown := self.moved.keys() - {self.name, *known}:
+            log.warning(
+                "members= has unknown names, which are ignored",
+                unknown=", ".join(sorted(unknown)),
+                members=", ".join(known),
+            )
+
+    @staticmethod
+    @contextlib.contextmanager
+    def advising_creation(directory: Path) -> Iterator[None]:
+        """Add to the ``ConfigError`` of a start that ``create`` can still replace the member."""
         try:
-            host.start()
+            yield
         except ConfigError as error:
             if stored_identity(directory) is None:
                 error.args = (f"{error} ({_REPEAT_CREATION})",)
             raise
-        if others := self.moved.keys() - {self.name}:
-            known = host.read(lambda runner: logged_addresses(runner.node))
-            if unknown := others - known.keys():  # or this member's log does not have them yet
-                log.warning(
-                    "members= has unknown names, which are ignored",
-                    unknown=", ".join(sorted(unknown)),
-                    members=", ".join(known),
-                )
 
 
 def new_creation(directory: Path, address: str, join: str, replace_lost: bool) -> CreationRecord:
