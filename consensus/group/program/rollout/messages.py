@@ -30,7 +30,7 @@ def problem(name: str, group: Group, wait: Wait | None, cause: str) -> Problem |
         return _failure(name, group, wait, cause)
     if wait is Wait.HANDOVER:
         return handover(name, group)
-    if wait is Wait.NO_SOURCE:
+    if wait is Wait.NO_SOURCE or (wait is Wait.SILENT_VOTERS and not group.has_state):
         return _no_source(group)
     if wait is Wait.PREPARING:
         text = f"this member checks {program(label)}, and tries its migrations on a copy"
@@ -147,11 +147,14 @@ def _no_source(group: Group) -> Problem | None:
     if not silent:
         return None
     furthest = max((group.switches[name] for name in group.rollouts), key=attrgetter("state_index"))
+    # A member can be blocked at Migrate, and does not know the later label of its group then.
+    is_latest = furthest.is_blocked and furthest.state == group.state
+    needed = furthest.needed_label if is_latest else group.state.label
     return advised(
         Code.SWITCH_OPEN,
         "commands wait, because no member that answers has applied all commands. Nothing is lost",
         silent,
-        remedy=f"Start {_names(silent)}. After a crash, a member needs {_former(group)}"
+        remedy=f"Start {_names(silent)}. After a crash, a member needs {program(needed)}"
         + without_program(furthest),
     )
 

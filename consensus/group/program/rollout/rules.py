@@ -110,6 +110,11 @@ class Group(NamedTuple):
         known = self.everyone.keys() & self.switches.keys()
         return sorted({*self.voters, *known} - self.rollouts.keys())
 
+    @property
+    def has_state(self) -> bool:
+        """Whether an answering member has the states of the latest step."""
+        return any(self.switches[name].has_reached(self.state) for name in self.rollouts)
+
     def is_majority(self, voters: Collection[str]) -> bool:
         return 2 * len(voters) > len(self.voters)
 
@@ -334,7 +339,7 @@ def _wait_for_others(label: str, group: Group) -> Wait | None:
         return Wait.SILENT_VOTERS
     if preparing_voters(group):
         return Wait.OTHERS_PREPARING
-    if not any(group.switches[name].has_reached(group.state) for name in group.rollouts):
+    if not group.has_state:
         return Wait.NO_SOURCE  # no further restart with this label would supply the state
     # Without a serving voter, or before Finish, commands wait whichever member stops next.
     has_last = len(serving_voters(group)) == 1 and not group.state.is_migrating

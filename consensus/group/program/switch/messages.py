@@ -64,7 +64,9 @@ def _first_to_start(members: Members, answering: Collection[str]) -> str | None:
     running = {name: members[name] for name in answering}
     state = latest_state(running)
     newest = [name for name, progress in running.items() if progress.state == state]
-    return None if state_holders(running) else min(newest)
+    if state_holders(running):
+        return None
+    return max(sorted(newest), key=lambda name: running[name].state_index)
 
 
 def problem(members: Members, view: Standpoint) -> Problem | None:

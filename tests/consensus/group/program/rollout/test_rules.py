@@ -212,3 +212,20 @@ def test_a_blocked_leader_does_not_rely_on_its_successor(words, advises_wait):
     assert rules.why_not_ready("a", group) is Wait.HANDOVER
     assert bool(messages.problem("a", group, Wait.HANDOVER, "")) is advises_wait
     assert messages.problem("b", group, Wait.HANDOVER, "")
+
+
+@pytest.mark.parametrize(
+    ("words", "state", "needed"),
+    [
+        ("prepared third down", SETTLED, "v1"),
+        ("prepared down down", SwitchState("v1", "v4", step_index=20), "v4"),
+    ],
+)
+def test_the_advice_names_the_program_that_continues_the_log(words, state, needed):
+    group = group_of(words, state)
+    for name in group.rollouts:
+        group.switches[name] = group.switches[name]._replace(needed_label=needed)
+    wait = Wait.NO_SOURCE if state.is_open else rules.why_not_ready("a", group)
+    text = messages.problem("a", group, wait, "")
+    assert "commands wait" in text
+    assert f"needs the program {needed!r}" in text

@@ -49,3 +49,10 @@ def test_only_a_member_that_answers_is_named_for_its_kept_backup():
     members = {name: SwitchProgress("v2", migrating, backup_path=f"/{name}") for name in "ab"}
     assert "copy /a from a" in messages.has_migrated(members, "ab")
     assert "copy /b from b" in messages.has_migrated(members, "b")
+
+
+def test_the_member_with_the_most_commands_is_named():
+    members = {"a": BLOCKED, "b": BLOCKED._replace(state_index=9)}
+    text = problem(members, Standpoint("a", "ab", answering="ab"))
+    assert "Start b with the program 'v1'" in text
+    assert "--rerun-from 10`" in text
