@@ -231,7 +231,7 @@ def test_a_blocked_leader_asks_for_its_program_if_the_other_member_is_behind_its
 
     def asking_members():
         problems = {name: str(group.replicas[name].status().problems) for name in "ab"}
-        return [name for name in "ab" if f"Start {name} with the program 'v1'" in problems[name]]
+        return [name for name in "ab" if f"start {name} with the program 'v1'" in problems[name]]
 
     wait_until_sync(asking_members, 30)
     redeploy(group, in_memory("v1", 1), "a")
