@@ -14,8 +14,7 @@ from consensus.codec.table import rows, rowtree
 from consensus.group.descriptions.programs import describe_program
 from consensus.group.program.compatibility import CompatibilityCheck, StoredData
 from consensus.group.program.passed_calls import PassedCalls
-from consensus.group.program.switch.entries import SWITCH
-from consensus.group.program.switch.gate import SwitchSection
+from consensus.group.program.switch.entries import SWITCH, SwitchSection
 from consensus.group.program.switch.rules import SwitchState
 from consensus.group.time.schedule import TIME, Schedule
 from consensus.machines.adapter import adapter_of
@@ -206,7 +205,7 @@ def test_rows_of_another_writer_are_read_again(release):
     [({"label": "one"}, True), ({"label": "two"}, False), ({"next_label": "two"}, False)],
 )
 def test_only_a_member_that_awaits_a_handover_has_a_cache(release, switch, has_cache):
-    section = SwitchSection(lambda state: None)
+    section = SwitchSection()
     section.value = SwitchState(**switch)
     chunks = list(Member(release(*BASE)).router.snapshot({SWITCH: section.snapshot()}).chunks())
     member = Member(release(*BASE, LABEL))
