@@ -58,8 +58,8 @@ def test_the_remedy_for_each_exit_code_works(tmp_path):
         site.deploy(first, 0, "needs no switch", price=1)
         second = site.release(2, PASSES, changes=[("auto_switch=False", "auto_switch=True")])
         with site.units.down("host-c"):
-            site.deploy(site.release(2, at_import=DOES_NOT_START), 3, "--allow-down")
-            site.deploy(first, 5, "was aborted", *ALLOW_DOWN, price=1)
+            site.deploy(site.release(2, RAISES_ON_MEMBERS), 3, "Deploy the former")
+            site.deploy(first, 5, "was aborted", price=1)
             site.deploy(second, 5, "repeat the deployment", price=2)
         site.deploy(second, 0, "needs no switch", price=2)
         site.load.verify(migrated=[2])
@@ -97,7 +97,7 @@ def releases_without_a_host(site, good):
     with site.units.down("host-b"):
         site.deploy(site.release(5, PASSES, at_import=DOES_NOT_START), 3, "--allow-down")
         site.deploy(good, 5, "was aborted", *ALLOW_DOWN, price=4)
-        site.deploy(site.release(5, PASSES, RAISES_ON_MEMBERS), 4, "deploy that program")
+        site.deploy(site.release(5, PASSES, RAISES_ON_MEMBERS), 3, "or a corrected program")
         corrected = site.release(5, PASSES, PASSES)
         site.deploy(corrected, 5, "repeat the deployment", price=5)
     site.deploy(corrected, 0, "needs no switch", price=5)
