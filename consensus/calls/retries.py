@@ -29,9 +29,7 @@ class Retry:
     @property
     def left_s(self) -> float:
         """The timeout of the next attempt."""
-        left_s = self._ends_s - time.monotonic()
-        if left_s >= ATTEMPT_S_MAX:
-            return ATTEMPT_S_MAX
+        left_s = min(self._ends_s - time.monotonic(), ATTEMPT_S_MAX)
         return round(left_s * 100) / 100 if left_s > 0.01 else 0.01  # ``round(x, 2)`` is slow
 
     def allows(self, error: BaseException, *, deduplicated: bool = False) -> bool:
@@ -44,11 +42,8 @@ class Retry:
         harmless = isinstance(error, ProposalDropped | ReadFailed) or (
             deduplicated and isinstance(error, OutcomeUnknown)
         )
-        return harmless and self.has_time() and not getattr(error, "is_final", False)
-
-    def has_time(self) -> bool:
-        """Return whether another attempt can begin before the timeout."""
-        return time.monotonic() + self.pause_s() < self._ends_s
+        has_time = time.monotonic() + self.pause_s() < self._ends_s
+        return harmless and has_time and not getattr(error, "is_final", False)
 
     async def pause(self) -> None:
         """Wait before the next attempt."""

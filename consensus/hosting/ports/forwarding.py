@@ -139,7 +139,7 @@ class Forwarder:
                 uncertain = uncertain or response
             elif response.status is not HTTPStatus.SERVICE_UNAVAILABLE:
                 return uncertain or response
-            if not (retry.has_time() and self._link.node.group.parts.state.is_running):
+            if retry.left_s <= retry.pause_s() or not self._link.node.group.parts.state.is_running:
                 return uncertain or response
             await retry.pause()
 
