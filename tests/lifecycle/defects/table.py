@@ -17,7 +17,7 @@ from consensus.group.time.schedule import Schedule
 from consensus.machines.commands.runner import CommandRunner
 from consensus.machines.timers.pending import Timers
 from consensus.node.reads import LinearizableReads
-from consensus.testing.lifecycle import History
+from consensus.testing.lifecycle import History, Setup, Step
 from tests.lifecycle.rollouts import histories
 from tests.mutation import Mutant
 
@@ -49,6 +49,23 @@ DOUBLED_CALL = Mutant(
     "first_sent_ms = None",
 )
 LOST_TIMERS = Mutant("a loaded snapshot drops the timers", Schedule._load, "in rows:", "in ():")
+
+RESTART_WITHOUT_SWITCH = History(
+    Setup(("Till",)),
+    [
+        Step("publish"),
+        Step("deploy", member=1),
+        Step("command", machine="Till", method="sell", arguments={"item": 1}, timeout_s=30),
+        Step("await_trial"),
+    ],
+)
+ONLY_LEADER_MIGRATES = History(
+    Setup(("Till",)),
+    [
+        Step("check_and_begin", change="late host", hosts="followers"),
+        Step("deploy_and_lose_leader"),
+    ],
+)
 
 DEFECTS = [
     Defect("calls", DOUBLED_CALL),
@@ -156,6 +173,8 @@ DEFECTS = [
             "True",
         ),
         "switches",
+        seed=7,
+        history=RESTART_WITHOUT_SWITCH,
     ),
     Defect(
         "switch",
@@ -177,7 +196,7 @@ DEFECTS = [
             "True",
         ),
         "switches",
-        seed=19,
+        history=ONLY_LEADER_MIGRATES,
     ),
     Defect(
         "rollout",
