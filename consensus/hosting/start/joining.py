@@ -301,8 +301,16 @@ async def join(
         except (errors.Halted, errors.Stopped):
             raise
         except errors.ConsensusError as error:
-            report(_why_not_joined(error, holder))
+            is_in_rollout = isinstance(error, errors.ReadFailed) and node.group.rollout.preparation
+            report(_awaits_rollout() if is_in_rollout else _why_not_joined(error, holder))
         await asyncio.sleep(RETRY_S)
+
+
+def _awaits_rollout() -> Problem:
+    """Return the problem of a learner that cannot catch up, although no member need be down."""
+    cause = f"{NOT_JOINED}: it catches up when the group takes its program"
+    remedy = "Continue the rollout, or start this member with the group's program"
+    return advised(Code.NOT_JOINED, cause, remedy=remedy)
 
 
 def _why_not_joined(error: errors.ConsensusError, holder: str) -> Problem:

@@ -9,6 +9,7 @@ from consensus import MethodMachine, ReadFailed, migration
 from consensus.group.program.switch import handover
 from consensus.group.program.versions.activation import Activation
 from consensus.hosting.program import trial
+from consensus.hosting.start import joining
 from consensus.problems import Code
 from consensus.runtime.concurrency.starvation import own_jobs
 from consensus.runtime.releases import RELEASE_0_7
@@ -212,7 +213,8 @@ def test_the_abort_of_an_operator_is_not_undone(replica_group):
     assert codes(group) == {Code.ROLLOUT_FAILED}
 
 
-def test_a_new_member_is_ready_with_a_label_that_a_voter_has_prepared(replica_group):
+def test_a_new_member_is_ready_with_a_label_that_a_voter_has_prepared(replica_group, monkeypatch):
+    monkeypatch.setattr(joining, "READ_TIMEOUT_S", 1)
     group = started(replica_group, ports=True)
     group.join("d", machines=[release(2)], wait=False)
     advice(group, "no voter has checked the program 'v2'", "d")
@@ -220,6 +222,7 @@ def test_a_new_member_is_ready_with_a_label_that_a_voter_has_prepared(replica_gr
     roll(group, release(2), "a")
     wait_until_ready(group, "d")
     assert not group.replicas["d"].health().serving
+    advice(group, "not joined the group yet: .*takes its program. Continue the rollout", "d")
     roll(group, release(2), "b", "c")
     assert_recovered(group, [1, 2])
 
