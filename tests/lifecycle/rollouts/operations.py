@@ -292,10 +292,12 @@ def destroy(run: RolloutRun, member: int | str = 0) -> None:
 def outlast(run: RolloutRun) -> None:
     """Sell until each member with another program has compacted its log, if it may do that."""
     installer = _installer(run)
-    program = run.program(run.switch_state().label)
+    state = run.switch_state()
+    program = run.program(state.label)
     blocked = _outdated(run, (), program)
     is_complete = len(run.majority()) == len(run.members) > len(blocked) > 0
-    if not (is_complete and run.setup.snapshot_entries):
+    cannot_finish = state.is_open and 2 * len(blocked) >= len(run.members)
+    if cannot_finish or not (is_complete and run.setup.snapshot_entries):
         raise Skip
     installer.require_service()
     index = max(run.replica(member).status().engine.log_index for member in blocked)
