@@ -191,7 +191,7 @@ def a_second_snapshot_takes_the_first_ones_file_away(stage: Stage) -> None:
     mutant=Mutant(
         "a snapshot's state does not reach the machine",
         Driver._begin_restore,
-        "self._host.restore_steps(position, self.snapshots.contents(stored.raft))",
+        "self._host.restore_steps(position, SnapshotContents(self.snapshots, stored.raft))",
         "iter(())",
     ),
 )
