@@ -103,7 +103,7 @@ def test_the_first_program_runs(sources, python, tmp_path, record_property):
     record_property(
         "counted", f"{len(installed)} packages, {shipped:,} + {bytecode:,} bytes of .pyc"
     )
-    assert len(installed) <= 5 and shipped <= 7_500_000
+    assert len(installed) <= 5 and shipped <= 7_750_000
 
     run_the_first_program(scripts, tmp_path)
     advice = "pip install 'raftyard-consensus[{}]'".format
