@@ -55,11 +55,12 @@ ROTATING = (
     "tests/statemachines/orm/",
 )
 NOT_ROTATING = (
+    "tests/drills/",
     "tests/examples/test_readme.py",
     "tests/examples/test_tutorial.py",
     "tests/upgrade/",
 )
-"""The guides and the upgrade from the previous release."""
+"""The drills, the guides and the upgrade from the previous release."""
 OLDER_RELEASES = set(ALL_COMMITS) - {PREVIOUS_COMMIT}
 
 
