@@ -23,6 +23,7 @@ POLL_S = 0.05
 FIRST_NAMED = re.compile(rf"Restart (?P<member>\w+) next, with {PROGRAM}")
 ANY_NAMED = re.compile(r"Restart (?P<member>\w+) with that program")
 OWN = re.compile(rf"(this member|, or) with {PROGRAM}")
+NO_WAY_BACK = "Switch to a corrected program"
 AGAIN = "To try again, restart this member"
 
 
@@ -115,6 +116,8 @@ class Installer(Operator):
         own = self._run.installed[name]
         text = f"{problem.text} {problem.remedy}"
         former = OWN.search(text)
+        if problem.code is Code.ROLLOUT_FAILED and NO_WAY_BACK in text:
+            return [Advice(Remedy.AFTER_FAILED_MIGRATION, name)]
         if problem.code is Code.ROLLOUT_FAILED:
             if former and (self.goes_back or not (own.is_bad or AGAIN in text)):
                 return [Advice(Remedy.START, name, former["label"])]
@@ -154,5 +157,6 @@ class Installer(Operator):
         self.goes_back = False
         names = [member.name for member in run.staying()]
         bad = [it for it in names if run.installed[it].is_bad]
-        self._restart(names if program.pinned else bad or names[:1], program)
+        others = [it for it in names if run.installed[it] != program]
+        self._restart(names if program.pinned else bad or others[:1], program)
         return ""

@@ -47,6 +47,7 @@ class RolloutRun(SwitchRun):
         self._allowed: set[str] = set()
         """The labels that a majority of such members has had since the last change of the label."""
         self._state = SwitchState()
+        self._trials_ns: dict[str, int] = {}
 
     def _adopt_founders(self) -> None:
         super()._adopt_founders()
@@ -80,14 +81,15 @@ class RolloutRun(SwitchRun):
         limit_s = STALL_ELECTIONS * self.election_s
         self._cleanup.enter_context(mock.patch.object(handover, "STALL_S", limit_s))
 
-    def check_members(self) -> None:
-        """A member that a trial has ended prepares again, and must not be ended for that trial."""
-        hanging = self.host.hanging.copy()
-        super().check_members()
-        self.host.hanging -= hanging
-
     def _runs_trial(self, name: str) -> bool:
-        return (self.group.replicas[name].directory / trial.NOTE.name).exists()
+        """Return True once for each trial. The note of a trial outlasts the member's crash."""
+        try:
+            written_ns = (self.group.replicas[name].directory / trial.NOTE.name).stat().st_mtime_ns
+        except FileNotFoundError:
+            return False
+        is_new = self._trials_ns.get(name) != written_ns
+        self._trials_ns[name] = written_ns
+        return is_new
 
     def snapshot_index(self, member: MemberState) -> int:
         """Return the index in the log of a member's newest snapshot, or 0."""
