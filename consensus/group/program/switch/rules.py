@@ -375,15 +375,18 @@ def may_finish(
     return 2 * len(holders) > len(voters)
 
 
-def may_adopt(state: SwitchState, index: int, answering: Members, voters: Collection[str]) -> bool:
-    """Return whether the voters have told the outcome of their migrations up to ``index``.
+def may_adopt(state: SwitchState, index: int, answering: Members, others: Collection[str]) -> bool:
+    """Return whether the other voters have told the outcome of their migrations up to ``index``.
 
-    After a restart, a voter may still have to repeat the only migration that has succeeded.
+    After a restart, a voter may still have to repeat the only migration that has succeeded. While
+    the leadership moves, nobody seems to answer, so the leader must also hear a majority.
     """
-    return all(
+    heard = [progress for name, progress in answering.items() if name in others]
+    has_majority = 2 * (len(heard) + 1) > len(others) + 1
+    return has_majority and all(
         progress.state == state and (progress.tried_index is None or progress.tried_index >= index)
-        for name, progress in answering.items()
-        if name in voters and progress.label == state.label and not progress.is_blocked
+        for progress in heard
+        if progress.label == state.label and not progress.is_blocked
     )
 
 

@@ -205,7 +205,7 @@ def test_adopt_waits_for_a_voter_that_has_not_told_its_outcome(replica_group, mo
         group.replicas["a"].transfer_leadership("b")
         # The leader repeats a migration that has failed in a replay.
         patch.setattr(Admission, "next_migration", lambda _: b"repeated")
-        wait_until_sync(lambda: answers, 60)
+        wait_until_sync(lambda: len(answers) > 6, 60)  # also after the transfer
         assert not any(answers)
     assert_recovered(group, [100, 2])
 

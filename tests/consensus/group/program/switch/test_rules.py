@@ -39,3 +39,13 @@ def test_of_abort_and_migrate_the_first_wins():
 def test_a_delayed_migrate_has_no_effect_on_a_later_switch():
     begun_again = SwitchState("v1", "v2", False, 9)
     assert begun_again.after(SwitchStep(Action.MIGRATE, "v2", 5), 10) == begun_again
+
+
+@pytest.mark.parametrize(
+    ("heard", "others", "expected"),
+    [("", "", True), ("", "bc", False), ("b", "bc", True), ("b", "bcd", False)],
+)
+def test_adopt_needs_the_outcomes_of_a_majority(heard, others, expected):
+    state = rules.SwitchState("v2", is_migrating=True, step_index=5)
+    answering = {name: rules.SwitchProgress("v2", state, tried_index=6) for name in "a" + heard}
+    assert rules.may_adopt(state, 6, answering, set(others)) is expected
