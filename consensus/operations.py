@@ -42,7 +42,6 @@ if TYPE_CHECKING:
 declare_types(
     __name__,
     {
-        "collections.abc": ("Iterable",),  # attrs copies the annotation of a converter
         "consensus": ("BackupInfo", "LogFilter", "LoggedCommand"),
         "consensus.report": ("GroupReport", "PendingTimer"),
     },

@@ -7,7 +7,7 @@ each command or log entry are named tuples, which are created four times as fast
 from __future__ import annotations
 
 import enum
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple, Protocol
 
 import attrs
@@ -299,7 +299,7 @@ class MachineVersion:
     declared: int
 
 
-def as_problems(texts: Iterable[str]) -> tuple[Problem, ...]:
+def as_problems(texts: Sequence[str]) -> tuple[Problem, ...]:
     """Convert plain texts, such as those of a machine, so that each problem has a code."""
     return tuple(map(Problem.of, texts))
 
