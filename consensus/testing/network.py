@@ -9,8 +9,8 @@ import ssl
 import threading
 import time
 import weakref
-from collections.abc import Callable, Collection
-from typing import Final, cast
+from collections.abc import Callable, Collection, Coroutine
+from typing import Any, Final, cast
 
 from consensus.launcher.ports import HOST
 from consensus.runtime.net.addresses import join_address
@@ -156,15 +156,27 @@ class LocalPort:
         self.name = name
         self.is_detached = False
         self._network = network
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks: set[asyncio.Task[object]] = set()
         self._senders: dict[asyncio.Transport, str] = {}
         """The member at the other end of each connection."""
         self._unread: set[asyncio.Transport] = set()
 
     def accept_peers(self, accepted: Accepted) -> None:
+        """Accept connections until the loop cancels its tasks, also if the member stops itself.
+
+        A connection that arrived later would start a task that the ending loop never finishes.
+        """
         self._accepted = accepted
         self._loop = asyncio.get_running_loop()
         self._network.attach(self)
+        until_cancelled = self._start_task(asyncio.Event().wait())
+        until_cancelled.add_done_callback(lambda _: self._network.detach(self))
+
+    def _start_task(self, work: Coroutine[Any, Any, object]) -> asyncio.Task[object]:
+        task = asyncio.create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        return task
 
     async def connect_peer(self, address: str) -> Streams:
         connection, peer = self._network.connect(self.name, address)
@@ -209,13 +221,8 @@ class LocalPort:
                 self._senders[transport] = sender
                 self._pause_silent()
 
-        def start() -> None:
-            task = asyncio.create_task(accept())
-            self._tasks.add(task)
-            task.add_done_callback(self._tasks.discard)
-
         close_if_dropped = weakref.finalize(accept, connection.close)
         try:
-            self._loop.call_soon_threadsafe(start)
+            self._loop.call_soon_threadsafe(lambda: self._start_task(accept()))
         except RuntimeError:  # the member was stopped
             close_if_dropped()
