@@ -46,8 +46,8 @@ def outage(request, replica_group, monkeypatch):
     monkeypatch.setattr(outages, "ANSWER_S", HOUR_S if is_switch else 0.05)
     member = group.replicas["a"]
     yield group, lambda: member.begin_switch("two") if is_switch else group.stop("b", crash=True)
-    group.problems()
     group.stop(crash=True)
+    group.problems()
 
 
 def test_holders_and_singletons_leave_without_their_release(outage, monkeypatch):
@@ -130,8 +130,8 @@ def test_recipes_end_with_one_message_on_a_removed_member(replica_group, caplog,
         pass
     (message,) = messages(caplog)
     assert "a singleton cannot run" in message and "removed" in message
-    group.problems()
     group.forget("c")
+    group.problems()
 
 
 def test_an_outage_is_logged_once(monkeypatch):
@@ -186,5 +186,5 @@ def test_recipes_wait_quietly_on_a_prepared_member_and_continue_after_the_switch
             assert [each.result(PATIENCE_S) for each in results] == ["held", "job", "ring"]
             assert ran.wait(PATIENCE_S)
         finally:
-            group.problems()
             group.stop()
+            group.problems()

@@ -395,6 +395,7 @@ def test_a_switch_is_aborted_if_the_state_cannot_be_saved(replica_group):
     with pytest.raises(SwitchRefused, match="aborted: a cannot save its state"):
         group.replicas["a"].begin_switch("v2")
     group.proxy(Leaky).set(True)
+    group.stop()
     group.problems()
 
 

@@ -234,6 +234,7 @@ def test_a_backup_is_not_kept_through_a_finish_that_the_member_has_missed(replic
     group.replicas["a"].begin_switch("v3")
     redeploy(group, in_memory("v3", 3, convert="mistake"))
     wait_until_sync(lambda: not path.exists(), WAIT_S)
+    group.stop()
     group.problems()
 
 
@@ -265,6 +266,7 @@ def test_a_trial_changes_no_object_of_the_member(replica_group, place):
     group = begun(replica_group, in_memory("v1", 1), size=1, checking=False)
     redeploy(group, create)
     assert shop_of(group).prices() == [1, 500]
+    group.stop()
     group.problems()
 
 

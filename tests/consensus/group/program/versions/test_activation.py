@@ -124,8 +124,8 @@ def test_a_member_without_a_state_reports_no_release(replica_group, monkeypatch)
     wait_until_sync(lambda: Code.STATE_DISCARDED in codes(), 30)
     assert Code.RELEASE_WAITS not in codes()
     assert group.replicas["c"].report().active_release == ""
-    group.problems()
     group.stop("c")
+    group.problems()
 
 
 def test_a_later_release_is_refused_with_a_remedy():
@@ -139,8 +139,8 @@ def test_a_plain_machine_receives_no_header_after_a_rebuild(replica_group):
     group.settle()
     with pytest.raises(Halted):
         group.replicas["b"].rebuild()
-    group.problems()
     group.stop("b")
+    group.problems()
     machine = RecordingMachine()
     group.start("b", machines=[lambda: machine])
     group.callers["b"][0].propose(b"after")
