@@ -8,7 +8,6 @@ all answers during the history must agree with that one sequence of states.
 
 from __future__ import annotations
 
-import contextlib
 import errno
 import importlib
 import itertools
@@ -18,9 +17,10 @@ from dataclasses import dataclass
 from typing import Any
 from zoneinfo import ZoneInfoNotFoundError
 
+from consensus import NodeStatus
 from consensus.codec.current import active_release
-from consensus.errors import ConsensusError
 from consensus.machines.running import RUNNING, RunningCommand
+from consensus.problems import Code, Problem
 from consensus.runtime.releases import RELEASE_0_4, RELEASE_0_5
 from consensus.testing.lifecycle import calls, faults
 from consensus.testing.lifecycle.arguments import Arguments
@@ -120,7 +120,8 @@ class Hosts(Extension):
 
         The only member that has applied a command may be a learner, or may have been lost since.
         A restart cannot reproduce what a failure has left on a removed member, or in a state with a
-        command that was skipped afterwards. That needs a skip.
+        command that was skipped afterwards. That needs a skip. So does a member that has applied a
+        skipped command, if the others wait for its state after a later command.
         """
         run = self.run
         live = [each for each in run.members.values() if run.group.is_live(each.name)]
@@ -133,19 +134,22 @@ class Hosts(Extension):
             self.end()
             run.counts.update(["outcome no voter has the state"])
             for member in needy:
-                self._restart_or_skip(member, statuses[member.name].paused_index)
+                self._restart_or_skip(member, statuses[member.name])
             self._working_s = time.monotonic()
 
-    def _restart_or_skip(self, member: MemberState, index: int) -> None:
-        run = self.run
+    def _restart_or_skip(self, member: MemberState, status: NodeStatus) -> None:
+        run, index = self.run, status.paused_index
+        problems = map(Problem.of, status.problems)
+        has_applied_skipped = any(it.code is Code.SKIPPED_COMMAND_APPLIED for it in problems)
         staying = {name for name, each in run.members.items() if not each.is_leaving}
         failed_on = {name for at, name in self._failed_on if at == index}
         follows_skip = bool(failed_on) and max(run.records.skipped, default=index) < index
-        if (index, member.name) in self._restarted_at and (failed_on - staying or follows_skip):
+        needs_skip = failed_on - staying or follows_skip or has_applied_skipped
+        if (index, member.name) in self._restarted_at and needs_skip:
             self._orphaned.add(index)
-            run.records.skipped.add(index)
-            with contextlib.suppress(ConsensusError):
-                run.replica(member).skip_entry(index)
+            if has_applied_skipped:
+                run.records.skipped_again |= run.records.skipped
+            run.skip(run.replica(member), index)
         else:
             self._restarted_at.add((index, member.name))
             run.group.stop(member.name)
@@ -169,7 +173,8 @@ class Hosts(Extension):
         for index in run.records.skipped & run.records.log.keys():
             machine, last = run.records.log[index][0], (index, 1)
             was_applied = last in self._passed or index <= self._earlier_index
-            is_lost = index in self._orphaned or (was_applied and last not in self._final)
+            was_replaced = index in self._orphaned | run.records.skipped_again
+            is_lost = was_replaced or (was_applied and last not in self._final)
             if is_lost and machine in machines_of(run):
                 self._forget_answers(machine)
 

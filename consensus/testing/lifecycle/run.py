@@ -16,6 +16,7 @@ from typing import Any, Final, Self
 import attrs
 
 from consensus.errors import ConsensusError, MemberWasRemoved, Removed
+from consensus.group.failures.notes import Note, Notes
 from consensus.hosting.replica import Replica
 from consensus.machines.adapter import adapter_of
 from consensus.machines.method_adapter import MethodAdapter
@@ -483,9 +484,15 @@ class Run:
             # A rebuilt member abstains only if it knows that it has not applied the command.
             mute = {*gone, *(rebuilt if paused_s > ABSTENTION_S else ())}
             if Code.VOTE_UNDECIDABLE in problems or (pending and mute & set(pending.subjects)):
-                self.records.skipped.add(index)
-                with contextlib.suppress(ConsensusError):
-                    replica.skip_entry(index)
+                self.skip(replica, index)
+
+    def skip(self, replica: Replica, index: int) -> None:
+        """Ask a member to skip a command. A member that already knows a skip replaces it."""
+        self.records.skipped.add(index)
+        with contextlib.suppress(ConsensusError):
+            replica.skip_entry(index)
+        if Notes.read(replica.directory).by_index.get(index, Note()).skips > 1:
+            self.records.skipped_again.add(index)
 
     def settle(self) -> None:
         """End all faults, and wait until the operations have ended and all members are ready."""
