@@ -53,9 +53,11 @@ def label_of(adapters: Iterable[Adapter]) -> str:
     """Return the label of the program with these machines; "" if no machine declares a label.
 
     Raises:
-        ConfigError: the machines declare different labels, or a label lacks its source.
+        ConfigError: the machines declare different labels, a label lacks its source, or a program
+            with ``auto_switch`` has no label.
     """
-    labels = {type(adapter.machine)._raftyard_options.label for adapter in adapters} - {""}
+    declared = [type(adapter.machine)._raftyard_options for adapter in adapters]
+    labels = {options.label for options in declared} - {""}
     for label in labels:
         require_sources(label)
     if len(labels) > 1:
@@ -65,6 +67,11 @@ def label_of(adapters: Iterable[Adapter]) -> str:
         )
     if _overriding_label is not None:
         return _overriding_label
+    if not labels and any(options.auto_switch for options in declared):
+        raise ConfigError(
+            "auto_switch=True needs a label, because only a new label begins a switch. Add the "
+            "class argument label=source_label(__name__)"
+        )
     return str(next(iter(labels), ""))
 
 

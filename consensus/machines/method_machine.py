@@ -99,7 +99,7 @@ class MethodMachine(StateMachine, adapter=_new_adapter):
     members serve with the former program. When a majority of the voters has passed, the group
     switches by itself. Restart the next member only when ``health().ready`` is true. A rolling
     restart with an earlier program that has ``auto_switch`` is a rollback. One machine declares the
-    argument for the whole program. New in 0.8.
+    argument for the whole program, which needs a label. New in 0.8.
 
     A program that converts the stored state declares a higher ``version``; see ``migration``. A
     switch activates that version. After a rolling restart, the group activates the version when all

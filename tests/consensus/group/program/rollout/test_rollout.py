@@ -5,7 +5,7 @@ import threading
 
 import pytest
 
-from consensus import MethodMachine, ReadFailed, migration
+from consensus import ConfigError, MethodMachine, ReadFailed, check_release, migration
 from consensus.group.program.switch import handover
 from consensus.group.program.versions.activation import Activation
 from consensus.hosting.program import trial
@@ -14,6 +14,7 @@ from consensus.problems import Code
 from consensus.runtime.concurrency.starvation import own_jobs
 from consensus.runtime.releases import RELEASE_0_7
 from tests.consensus.group.program.rollout.groups import (
+    automatic,
     converting,
     release,
     roll,
@@ -250,6 +251,18 @@ def test_the_argument_is_true_or_false():
 
         class Shop(MethodMachine, auto_switch="no"):
             pass
+
+
+def test_a_release_without_a_label_does_not_start_and_fails_the_check(replica_group, tmp_path):
+    group = started(replica_group)
+    group.replicas["a"].backup(tmp_path / "backup")
+    unlabelled = automatic(in_memory("", 2))
+    with pytest.raises(ConfigError, match="auto_switch=True needs a label"):
+        check_release(unlabelled(), tmp_path / "backup")
+    with pytest.raises(ConfigError, match="auto_switch=True needs a label"):
+        redeploy(group, unlabelled, "c")
+    redeploy(group, release(1), "c")
+    assert_recovered(group, [1, 1])
 
 
 def test_a_test_of_a_rolling_restart_sees_no_problem(replica_group):
