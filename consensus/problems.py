@@ -282,7 +282,8 @@ class Code(enum.StrEnum):
        See the [rules](WRITING.md#rules-for-commands).
     2. Save the state of each member:
        `raftyard backup save a.backup --serializable --endpoints ADDRESS_OF_A`.
-    3. Deploy the correction. The deployment warns, and does not repair the states.
+    3. Deploy the correction with [`raftyard switch`](DEPLOYMENTS.md#raftyard-switch), because a
+       rollout refuses states that differ. The deployment warns, and does not repair the states.
     4. Make a member with the right state the leader, and [rebuild](MEMBERS.md#rebuild-a-member) the
        members that differ.
     """
