@@ -73,16 +73,16 @@ class Members(Hosts):
         self.notes[name].add(note)
         self.acknowledged.append(note)
 
-    def problem(self, name, code, text=""):
-        """Wait until the health check of a member has such a problem, and return it."""
+    def problem(self, names, code, text=""):
+        """Wait until the health check of one of these members has such a problem, and return it."""
         found = []
 
         def has_appeared():
-            problems = self[name].health().problems
+            problems = [it for name in names for it in self[name].health().problems]
             found.extend(it for it in problems if it.code == code and text in it)
             return found
 
-        wait_until_sync(has_appeared, TIMEOUT_S, f"{name} reports {code}: {text}")
+        wait_until_sync(has_appeared, TIMEOUT_S, f"{names} reports {code}: {text}")
         return found[0]
 
     def halt_reason(self, name):

@@ -112,7 +112,8 @@ def test_a_founder_that_has_lost_its_directory_is_no_other_group(group):
     group.lose("a")
     with contextlib.suppress(StorageError):  # a peer may connect during the start
         group.run("a")
-    group.problem("b", "member-refused", "a restarted with a different data directory")
+    # The member halts when it has refused the first peer, so the second peer may not reach it.
+    group.problem("bc", "member-refused", "a restarted with a different data directory")
     assert "other-group" not in group.command("status", "abc")[1]
     group.lose("a")
     group["b"].remove_member("a")
