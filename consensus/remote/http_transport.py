@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import ssl
-from typing import Final
+from typing import Any, Final
 
 import httpx
 
@@ -56,7 +56,7 @@ class _EndpointPool:
             with contextlib.suppress(httpx.ConnectError, httpx.ConnectTimeout):  # nothing was sent
                 return await self._send_to(self._answering, request)
             self._answering = None
-        return await self.transport.handle_async_request(request)
+        return await self._send_once(request)
 
     async def _first_response(self, request: httpx.Request, addresses: list[str]) -> httpx.Response:
         attempts: dict[asyncio.Task[httpx.Response], str] = {}
@@ -101,7 +101,23 @@ class _EndpointPool:
             stream=request.stream,
             extensions={**request.extensions, "sni_hostname": request.url.raw_host.decode()},
         )
-        return await self.transport.handle_async_request(addressed)
+        return await self._send_once(addressed)
+
+    async def _send_once(self, request: httpx.Request) -> httpx.Response:
+        """Close a new connection at a cancellation. httpx leaves it open during a TLS handshake."""
+        streams = []
+
+        async def note_stream(event: str, details: dict[str, Any]) -> None:
+            if event == "connection.connect_tcp.complete":
+                streams.append(details["return_value"])
+
+        request.extensions = {**request.extensions, "trace": note_stream}
+        try:
+            return await self.transport.handle_async_request(request)
+        except asyncio.CancelledError:
+            for stream in streams:
+                await stream.aclose()
+            raise
 
 
 async def _addresses_of(request: httpx.Request) -> list[str]:
