@@ -194,6 +194,7 @@ _RENAME_CLASS = {"Item": "Article"}
 _RENAME_ARGUMENT = {"text": "message"}
 _REMOVE_ARGUMENT = {", spare=1": "", ", spare: int": ""}
 _DELIVER = "@command\n    def deliver("
+_SEND = 'shop.deliver(item=make(number), text="t", spare=1)'
 _RENAME_COMMAND = {"deliver(": "hand_over(", "self.deliver,": "self.hand_over,"}
 _RENAME_MACHINE = {"Shop": "Store"}
 
@@ -208,11 +209,10 @@ REFACTORINGS = (
     ),
     _readable("remove a field", VALUE_PLACES, _REMOVE_FIELD, RECORD_PLACES, records=ALL_RECORDS),
     _safe("add a field", VALUE_PLACES, _ADD_FIELD, RECORD_PLACES, NO_MODELS, records=ALL_RECORDS),
-    _safe(
+    _readable(
         "add a field with a factory",
         RECORD_PLACES,
         {"# item": "tags: list = field(default_factory=lambda: ['new'])"},
-        rolling=NO_MODELS,
         records=ALL_RECORDS,
     ),
     _readable(
@@ -369,7 +369,11 @@ REFACTORINGS = (
         CALL_PLACES,
         {_DELIVER: '@command(renamed_from="deliver")\n    def deliver(', **_RENAME_COMMAND},
     ),
-    Refactoring("remove a command", CALL_PLACES, {_DELIVER: "def deliver("}),
+    Refactoring(
+        "remove a command",
+        CALL_PLACES,
+        {_DELIVER: "def deliver(", _SEND: "shop.record(number)"},
+    ),
     _safe("add a command", PLACES, {"# shop": "@command\n    def new(self): ..."}),
     Refactoring("rename a machine", PLACES, _RENAME_MACHINE),
     _safe(
