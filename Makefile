@@ -43,7 +43,7 @@ run: $(VENV)/.product ## Start a three-node kvstore cluster on loopback; Ctrl-C 
 	@$(BIN)/python -m kvstore.cli.cluster
 
 # The tests wait for a third of their time, so one process for each core would leave cores idle.
-test: $(VENV)/.dev ## Run the essential tests (3 minutes on 2 cores)
+test: $(VENV)/.dev ## Run the essential tests (4 minutes on 2 cores)
 	$(PYTEST) -n $$(($(JOBS) * 3 / 2)) -m "not slow" $(PYTEST_ARGS)
 
 test-all: setup ## Install etcd, Chromium and others, and run all tests (about an hour)
