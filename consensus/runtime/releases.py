@@ -16,7 +16,16 @@ RELEASE_0_5: Final[Release] = (0, 5)
 RELEASE_0_6: Final[Release] = (0, 6)
 RELEASE_0_7: Final[Release] = (0, 7)
 RELEASE_0_8: Final[Release] = (0, 8)
-RELEASES: Final = (RELEASE_0_3, RELEASE_0_4, RELEASE_0_5, RELEASE_0_6, RELEASE_0_7, RELEASE_0_8)
+RELEASE_0_9: Final[Release] = (0, 9)
+RELEASES: Final = (
+    RELEASE_0_3,
+    RELEASE_0_4,
+    RELEASE_0_5,
+    RELEASE_0_6,
+    RELEASE_0_7,
+    RELEASE_0_8,
+    RELEASE_0_9,
+)
 NEWEST_RELEASE: Final = RELEASES[-1]
 OLDEST_RELEASE: Final = "0.5"
 """Members of earlier releases are refused in every group."""

@@ -32,7 +32,8 @@ RELEASE_0_5: Final = "763847f"
 """The oldest release whose members can form a group with those of the present one."""
 RELEASE_0_6: Final = "0577536"
 RELEASE_0_7: Final = "ed689ca"
-PREVIOUS_COMMIT: Final = RELEASE_0_7
+RELEASE_0_8: Final = "2733dfc"
+PREVIOUS_COMMIT: Final = RELEASE_0_8
 ALL_COMMITS: Final = (
     *RELEASES_0_1,
     RELEASE_0_2,
@@ -41,6 +42,7 @@ ALL_COMMITS: Final = (
     RELEASE_0_5,
     RELEASE_0_6,
     RELEASE_0_7,
+    RELEASE_0_8,
 )
 """Every release, in order."""
 

@@ -51,6 +51,7 @@ NEW_MODULES = {
     "763847f": ["kvstore.embed"],
     "0577536": [],
     "ed689ca": [],
+    "2733dfc": [],
 }
 """The modules that have become public with each release."""
 
