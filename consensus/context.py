@@ -35,7 +35,7 @@ from consensus.machines.running import (
 from consensus.machines.timers import pending
 from consensus.machines.timers.keys import Key, enumerations_of, key_text
 from consensus.machines.timers.local_times import LocalTime
-from consensus.runtime.releases import RELEASE_0_4, RELEASE_0_8
+from consensus.runtime.behaviours import ENUM_CLASSES_IN_KEYS, EXTENDED_TIMER_API, UUID7
 from consensus.types import Entry
 
 __all__ = [
@@ -239,13 +239,13 @@ def _new_timer(
 
 
 def _enumerations(running: RunningCommand, key: Key) -> str | None:
-    if running.time.release < RELEASE_0_4:
+    if not ENUM_CLASSES_IN_KEYS.applies_in(running.time.release):
         return None
     return enumerations_of(key, type(running.machine)._raftyard_methods.codec.classes)
 
 
 def _require_activation(running: RunningCommand, user: str) -> None:
-    if running.time.release < RELEASE_0_4:
+    if not EXTENDED_TIMER_API.applies_in(running.time.release):
         raise RuntimeError(
             f"{user} needs Raftyard 0.4 on all members. Upgrade and start them, then call again"
         )
@@ -282,7 +282,9 @@ def uuid7() -> UUID:
     UUID consists of ``clock_ms``, the command's index and a counter, so it is easy to guess.
     """
     running = running_command("context.uuid7()")
-    if running.time.release < RELEASE_0_8:  # the class of the error is that of earlier members
+    if not UUID7.applies_in(
+        running.time.release
+    ):  # the class of the error is that of earlier members
         raise AttributeError(
             "context.uuid7() needs Raftyard 0.8 on all members. Upgrade and start them, then call "
             "again"

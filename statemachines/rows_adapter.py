@@ -24,8 +24,8 @@ from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.state.attribute_state import AttributeState
 from consensus.machines.state.attributes import attributes_of, take_attributes
 from consensus.machines.storage import ReplaceState
+from consensus.runtime.behaviours import COMPLETE_OBJECT_CONTENT
 from consensus.runtime.logs import get_logger
-from consensus.runtime.releases import RELEASE_0_4
 from consensus.statemachine import BytesSnapshot, Hashes, NodeContext, Steps, run_steps
 from statemachines.helpers import Helpers
 from statemachines.rows_format import (
@@ -81,7 +81,9 @@ class RowsState(AttributeState):
         rows, state = self._row_attributes, self._attributes()
         values = {}
         for name in state.keys() - (rows or set()):
-            with as_release(RELEASE_0_4):  # members of all releases must find the same helpers
+            with as_release(
+                COMPLETE_OBJECT_CONTENT.since
+            ):  # members of all releases must find the same helpers
                 reason = self._why_unstorable(name, state[name])
             if reason:
                 values[name] = state[name]

@@ -13,7 +13,8 @@ from contextvars import ContextVar
 from typing import Final, cast
 
 from consensus.codec.current import active_release
-from consensus.runtime.releases import RELEASE_0_5, Release
+from consensus.runtime.behaviours import COMPLETED_MODELS
+from consensus.runtime.releases import Release
 from consensus.statemachine import GroupTime, Steps, T
 
 _RELEASE: Final[ContextVar[Release | None]] = ContextVar("release of values", default=None)
@@ -38,7 +39,7 @@ def as_release(release: Release) -> Iterator[None]:
 def are_models_completed() -> bool:
     """Return whether a pydantic model that is read now gets the private defaults that it lacks."""
     time = _SNAPSHOT_TIME.get()
-    return (release_of_values() if time is None else time.release) >= RELEASE_0_5
+    return COMPLETED_MODELS.applies_in(release_of_values() if time is None else time.release)
 
 
 @contextlib.contextmanager

@@ -26,7 +26,8 @@ from consensus.codec.kinds.conversions import (
 from consensus.codec.kinds.levels import Level
 from consensus.codec.table.mapping import Table
 from consensus.codec.table.view import NOT_STORABLE, TableView
-from consensus.runtime.releases import RELEASE_0_4, RELEASE_0_6, Release
+from consensus.runtime.behaviours import DEFAULTDICT_OF_TABLES, STORED_CORE_URLS
+from consensus.runtime.releases import Release
 
 
 def split(codec: Codec, value: Any) -> tuple[str, Any]:
@@ -42,7 +43,7 @@ def split(codec: Codec, value: Any) -> tuple[str, Any]:
 
 def _split(codec: Codec, value: Any, kind: type) -> tuple[str, Any]:
     if kind is defaultdict and (factory := factory_name(codec, value)) not in FIRST_FACTORIES:
-        if factory == "Table" and codec.release() < RELEASE_0_4:
+        if factory == "Table" and not DEFAULTDICT_OF_TABLES.applies_in(codec.release()):
             if codec.exact:
                 raise NeedsUpgrade("a defaultdict of tables")
         elif factory:
@@ -51,7 +52,7 @@ def _split(codec: Codec, value: Any, kind: type) -> tuple[str, Any]:
     form = codec.form_of(kind)
     if form and form.family == "pydantic" and models.is_core_url(kind):
         # Earlier releases read these tags, but their commands fail when they store such a URL.
-        is_storable = release_of_values() >= RELEASE_0_6 or is_in_query()
+        is_storable = STORED_CORE_URLS.applies_in(release_of_values()) or is_in_query()
         form = form._replace(name=models.core_url_name(value)) if is_storable else None
     if kind is TableView:
         raise TypeError(NOT_STORABLE)

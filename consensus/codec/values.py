@@ -48,7 +48,8 @@ from consensus.codec.table.rows import Rows
 from consensus.codec.writing.deep import DeepWalk, write_deep
 from consensus.codec.writing.selection import Writers
 from consensus.codec.writing.walk import CyclicRow, quote
-from consensus.runtime.releases import RELEASE_0_4, Release
+from consensus.runtime.behaviours import COMPLETE_OBJECT_CONTENT
+from consensus.runtime.releases import Release
 
 if TYPE_CHECKING:
     from consensus.codec.table.index import TextReader
@@ -288,7 +289,7 @@ class ValueCodec:
         content = form.content_of(value)
         if form.family not in ("copy", "error"):
             return content
-        is_corrected = release_of_values() >= RELEASE_0_4
+        is_corrected = COMPLETE_OBJECT_CONTENT.applies_in(release_of_values())
         if self.canonical or not (is_corrected or is_in_query()):
             with_corrections = is_corrected and self is self.classes.row_codec
             return protocol.sorted_content(value, content, with_corrections)

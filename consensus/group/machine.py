@@ -27,7 +27,7 @@ from consensus.machines.outcomes.large import LARGE_BYTES, has_many_objects, thr
 from consensus.machines.outcomes.results import load_result
 from consensus.machines.storage import ReplaceState
 from consensus.machines.timers.pending import CHANGE
-from consensus.runtime.releases import RELEASE_0_5
+from consensus.runtime.behaviours import COMPLETED_MODELS
 from consensus.statemachine import (
     SLICE_S,
     StateMachine,
@@ -168,7 +168,7 @@ class GroupMachine(StateMachine):
         """Run ``Activation.begin``, and change the states as a newly active release requires."""
         former = self.time.release
         part = self._activation.begin(entries)
-        if former < RELEASE_0_5 <= self.time.release:
+        if former < COMPLETED_MODELS.since <= self.time.release:
             for adapter in self._router.with_methods.values():
                 yield from adapter.state.complete_models()
         return part

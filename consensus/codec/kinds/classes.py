@@ -31,8 +31,9 @@ from consensus.runtime.annotations import (
     is_type_form,
     uncovered_hints_of,
 )
+from consensus.runtime.behaviours import CLASSES_OF_MODULES, HIDDEN_CLASSES
 from consensus.runtime.imports import variables_of
-from consensus.runtime.releases import RELEASE_0_5, RELEASE_0_7, Release
+from consensus.runtime.releases import Release
 
 _MISSING_MAX: Final = 100
 _FRAMEWORK_PACKAGES: Final = ("consensus", "builtins", "typing")
@@ -98,8 +99,8 @@ class ClassTable:
         }
         of_modules = self._collect_from_modules(classes)
         hidden = self._collect_hidden(classes | of_modules)
-        indirect = dict.fromkeys(of_modules.values(), RELEASE_0_5)
-        self.indirect = indirect | dict.fromkeys(hidden.values(), RELEASE_0_7)
+        indirect = dict.fromkeys(of_modules.values(), CLASSES_OF_MODULES.since)
+        self.indirect = indirect | dict.fromkeys(hidden.values(), HIDDEN_CLASSES.since)
         self._ordinary = ordinary | of_modules | hidden
         return {**self._ordinary, **self._classes}
 
@@ -225,7 +226,7 @@ class ClassTable:
 
     def is_hidden_object(self, kind: type) -> bool:
         """Return whether a class has no form at all before release 0.7."""
-        return self.indirect.get(kind) == RELEASE_0_7 and standard_form(kind) is None
+        return self.indirect.get(kind) == HIDDEN_CLASSES.since and standard_form(kind) is None
 
     def is_ordinary(self, kind: type) -> bool:
         """Return whether a member needs level 3 for a name that ``name_of`` has returned."""

@@ -14,7 +14,8 @@ from typing import Any, Final, NamedTuple
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
-from consensus.runtime.releases import RELEASE_0_8, Release
+from consensus.runtime.behaviours import STORED_FRACTIONS
+from consensus.runtime.releases import Release
 from consensus.runtime.zones import decode_zone
 
 ZONE_NAME: Final = "$zone"
@@ -184,7 +185,9 @@ CONVERSIONS: Final[dict[type, Conversion]] = {
         lambda value: f"{_ipv6_text(value)}/{value.network.prefixlen}", ipaddress.IPv6Interface
     ),
     Fraction: Conversion(
-        lambda value: [value.numerator, value.denominator], _fraction_of, since=RELEASE_0_8
+        lambda value: [value.numerator, value.denominator],
+        _fraction_of,
+        since=STORED_FRACTIONS.since,
     ),
 }
 FIXED_TYPES: Final = frozenset(kind for kind, each in CONVERSIONS.items() if not each.since)

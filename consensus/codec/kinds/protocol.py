@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from consensus.codec.corrections import release_of_values
 from consensus.codec.kinds.records import caches_of, read_slots, slots_of
-from consensus.runtime.releases import RELEASE_0_4
+from consensus.runtime.behaviours import COMPLETE_OBJECT_CONTENT
 
 _HOOKS: Final = (
     *("__reduce__", "__reduce_ex__", "__getstate__", "__setstate__"),
@@ -120,7 +120,7 @@ def _filling_class(kind: type) -> Any:
     base = next((each for each in kind.__mro__ if each in _COLLECTIONS), kind)
     names = ("__reduce__", "__reduce_ex__", "__getstate__", "__setstate__", "__iter__", "items")
     is_complete = all(getattr(kind, name, None) is getattr(base, name, None) for name in names)
-    return base if is_complete and release_of_values() >= RELEASE_0_4 else kind
+    return base if is_complete and COMPLETE_OBJECT_CONTENT.applies_in(release_of_values()) else kind
 
 
 def exception_content(error: BaseException) -> list[Any]:
@@ -135,7 +135,7 @@ def exception_of(kind: Any, content: list[Any]) -> Any:
     base = _built_in_base(kind)
     error = base.__new__(kind, *arguments)
     base.__init__(error, *arguments)
-    slots = _own_slots(kind) if release_of_values() >= RELEASE_0_4 else {}
+    slots = _own_slots(kind) if COMPLETE_OBJECT_CONTENT.applies_in(release_of_values()) else {}
     for name, item in attributes.items():
         if name in slots:
             slots[name].__set__(error, item)

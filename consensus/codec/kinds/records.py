@@ -17,7 +17,11 @@ from consensus.codec.kinds import models
 from consensus.codec.kinds.defaults import Default, private_attributes_of
 from consensus.codec.kinds.defaults import declared_defaults as declared_defaults
 from consensus.codec.kinds.defaults import fields_of as fields_of
-from consensus.runtime.releases import RELEASE_0_7, RELEASE_0_8
+from consensus.runtime.behaviours import (
+    DEPRECATED_FIELD_DEFAULTS,
+    MANAGED_FIELDS_IN_ORDER,
+    ROOT_MODEL_PRIVATE_ATTRIBUTES,
+)
 
 UNSET: Final = "__unset__"
 """Key of the fields that have no value, which distinguishes them from fields of a later release."""
@@ -218,7 +222,9 @@ def _read_without_warning(model: Any, name: str) -> Any:
 
 def _is_bookkeeping(name: str) -> bool:
     """Return whether a name is that of the private attributes in a ``RootModel``'s ``__dict__``."""
-    return name == "__pydantic_private__" and release_of_values() >= RELEASE_0_7
+    return name == "__pydantic_private__" and ROOT_MODEL_PRIVATE_ATTRIBUTES.applies_in(
+        release_of_values()
+    )
 
 
 def _is_reserved(kind: type, name: str) -> bool:
@@ -343,7 +349,9 @@ def fill(record: Any, content: dict[str, Any]) -> Any:
         if name not in content and name not in unset:
             if default is None:
                 raise _no_default(kind, name)
-            if name in layout.deprecated and release_of_values() >= RELEASE_0_8:
+            if name in layout.deprecated and DEPRECATED_FIELD_DEFAULTS.applies_in(
+                release_of_values()
+            ):
                 vars(record)[name] = default()  # the descriptor refuses an assignment
             else:
                 object.__setattr__(record, name, default())
@@ -353,7 +361,7 @@ def fill(record: Any, content: dict[str, Any]) -> Any:
                 vars(record)[name] = content[name]
             elif name in layout.managed:
                 _fill_managed(record, name, content[name], name in layout.fields)
-        if kind.__dictoffset__ and release_of_values() >= RELEASE_0_7:
+        if kind.__dictoffset__ and MANAGED_FIELDS_IN_ORDER.applies_in(release_of_values()):
             _put_in_order(vars(record), content)
     return record
 

@@ -24,8 +24,8 @@ from consensus.codec.reading.readers import reader_of
 from consensus.codec.references import ReadObjects
 from consensus.codec.table.mapping import Table, table_of
 from consensus.codec.table.rows import RowGroup
+from consensus.runtime.behaviours import FIELDS_IN_DECLARED_ORDER
 from consensus.runtime.logs import get_logger
-from consensus.runtime.releases import RELEASE_0_4
 
 if TYPE_CHECKING:
     from consensus.codec.values import ValueCodec
@@ -78,7 +78,11 @@ def value_of(codec: ValueCodec, tag: str, content: Any, shared: ReadObjects | No
         return protocol.instance_of(kind, content)
     if family in ("class", "record") and tag not in codec.readers:
         codec.readers[tag] = reader_of(kind, form, is_sorted=codec.canonical)
-    if form.is_record and codec.canonical and release_of_values() >= RELEASE_0_4:
+    if (
+        form.is_record
+        and codec.canonical
+        and FIELDS_IN_DECLARED_ORDER.applies_in(release_of_values())
+    ):
         content = _in_declared_order(kind, content)
     if form.is_record or form.family == "copy":
         return records.instance_of(kind, _without_removed(codec, kind, content))

@@ -12,7 +12,7 @@ from typing import Any, Final
 from consensus.codec.corrections import release_of_values
 from consensus.codec.kinds import models, records
 from consensus.codec.kinds.forms import Form
-from consensus.runtime.releases import RELEASE_0_4
+from consensus.runtime.behaviours import FIELDS_IN_DECLARED_ORDER
 
 Reader = Callable[[Any], Any]
 
@@ -52,7 +52,7 @@ def _record_reader(kind: type, is_sorted: bool) -> Reader:
         record: Any = _new(kind)
         if layout.is_model:
             models.take_bookkeeping(record, content)
-        if is_sorted and release_of_values() >= RELEASE_0_4:
+        if is_sorted and FIELDS_IN_DECLARED_ORDER.applies_in(release_of_values()):
             content = declared | content
             # Only for rows, which are short-lived: a dictionary of its own needs more memory.
             if has_only_dict:

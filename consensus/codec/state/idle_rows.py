@@ -24,7 +24,7 @@ from consensus.codec.table.mapping import Table
 from consensus.codec.table.rows import SEPARATOR, Rows
 from consensus.codec.table.rowtree import Order
 from consensus.codec.values import ValueCodec
-from consensus.runtime.releases import RELEASE_0_4
+from consensus.runtime.behaviours import SHARED_OBJECTS_IN_ROWS
 
 OPENED_MAX: Final = 250
 """The idle rows are closed whenever the migration has opened so many further rows."""
@@ -113,4 +113,6 @@ def _with_rows(table: Table[Any, Any], orders: list[Order]) -> Rows:
     """Return the content of a table with the present texts of some open rows."""
     codec: Any = table._codec
     pairs = {order: table._open[order] for order in orders}
-    return table._rows.with_rows(pairs, codec, release_of_values() >= RELEASE_0_4)
+    return table._rows.with_rows(
+        pairs, codec, SHARED_OBJECTS_IN_ROWS.applies_in(release_of_values())
+    )

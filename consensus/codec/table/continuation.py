@@ -19,7 +19,7 @@ from consensus.codec.table.ranks import Rank
 from consensus.codec.table.rowtree import Order
 from consensus.codec.table.selection import Found
 from consensus.codec.table.source import Source, position_of, reader_of
-from consensus.runtime.releases import RELEASE_0_8
+from consensus.runtime.behaviours import ISSUED_CURSORS
 
 OUTDATED: Final = (
     "the row of this cursor has changed, and the cursor no longer fits the other rows. "
@@ -29,7 +29,7 @@ OUTDATED: Final = (
 
 def cursor_of(table: Source, position: Entry, ordered: Fields) -> str:
     """Return the cursor of a position, in a form that all members read."""
-    issuer = _issuer_of(table) if active_release() >= RELEASE_0_8 else None
+    issuer = _issuer_of(table) if ISSUED_CURSORS.applies_in(active_release()) else None
     return cursors.issue(position, ordered, issuer)
 
 

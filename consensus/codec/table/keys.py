@@ -20,7 +20,7 @@ from consensus.codec.current import active_release
 from consensus.codec.table import rowtree
 from consensus.codec.table.ranks import DESCRIPTIONS, Rank
 from consensus.codec.table.rowtree import Order, Tree
-from consensus.runtime.releases import RELEASE_0_4, RELEASE_0_5
+from consensus.runtime.behaviours import ENUM_CLASSES_IN_KEYS, NONE_IN_KEY_LIMITS
 
 LOWEST: Final[Order] = ()
 HIGHEST: Final[Order] = (Rank.AFTER_ALL,)
@@ -93,7 +93,11 @@ def without_classes(order: Order) -> Order:
 def order_in(tree: Tree, key: Any) -> Order:
     """Return the order under which the running call finds or adds a key."""
     order = order_of(key)
-    if len(order) > 2 and classes_in(order) and release_of_values() < RELEASE_0_4:
+    if (
+        len(order) > 2
+        and classes_in(order)
+        and not ENUM_CLASSES_IN_KEYS.applies_in(release_of_values())
+    ):
         for stored, _ in rowtree.items(tree, order[:-1], (*order[:-1], (Rank.NONE,))):
             return stored
     return order
@@ -118,7 +122,7 @@ def check_limit(tree: Tree, limit: Order) -> None:
 
     Once release 0.5 is active, None fits every kind, in a limit and in a key.
     """
-    reason = _mismatch(tree, limit, none_fits=active_release() >= RELEASE_0_5)
+    reason = _mismatch(tree, limit, none_fits=NONE_IN_KEY_LIMITS.applies_in(active_release()))
     # A key with None must not outweigh a shorter key that fits.
     if reason and _mismatch(tree, limit, none_fits=False):
         raise TypeError(reason)

@@ -31,8 +31,12 @@ from consensus.codec.table.reads import EVERYTHING, note_read
 from consensus.codec.table.rows import SEPARATOR, UNWRITTEN, RowCodec, RowGroup, Rows
 from consensus.codec.table.rowtree import Order
 from consensus.codec.table.view import TableView
+from consensus.runtime.behaviours import (
+    CHECKED_KEY_LIMITS,
+    ENUM_CLASSES_IN_KEYS,
+    SHARED_OBJECTS_IN_ROWS,
+)
 from consensus.runtime.logs import get_logger
-from consensus.runtime.releases import RELEASE_0_4
 
 if TYPE_CHECKING:
     from consensus.codec.table.overlay import Overlay
@@ -134,7 +138,7 @@ class Table(MutableMapping[K, V]):
         first_orders: dict[Order, Order] = {}
         for key, row in rows.items() if isinstance(rows, Mapping) else rows:
             order = order_of(key)
-            if keys.classes_in(order) and release_of_values() < RELEASE_0_4:
+            if keys.classes_in(order) and not ENUM_CLASSES_IN_KEYS.applies_in(release_of_values()):
                 order = first_orders.setdefault(keys.without_classes(order), order)
             self._open[order] = self._open.get(order, (key,))[0], row
         self._rows = Rows.of_texts(sorted(self._open), [UNWRITTEN] * len(self._open), 0)
@@ -307,7 +311,7 @@ class Table(MutableMapping[K, V]):
     def _limit(self, key: Any) -> Order:
         """Return the order of a limit or prefix."""
         order = order_of(key)
-        if release_of_values() < RELEASE_0_4:
+        if not CHECKED_KEY_LIMITS.applies_in(release_of_values()):
             return keys.without_classes(order)
         try:
             keys.check_limit(self._rows.tree, order)
@@ -369,7 +373,11 @@ class Table(MutableMapping[K, V]):
         Context().run(encoded_rows, self, codec)  # as a snapshot or hash would have encoded them
 
     def _with_open_rows(self, codec: RowCodec) -> Rows:
-        shares = self._shares if self._writer is None else release_of_values() >= RELEASE_0_4
+        shares = (
+            self._shares
+            if self._writer is None
+            else SHARED_OBJECTS_IN_ROWS.applies_in(release_of_values())
+        )
         return self._rows.with_rows(self._open, codec, shares)
 
 

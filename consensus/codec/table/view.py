@@ -16,7 +16,7 @@ from consensus.codec.table.reads import ViewRead, note_read
 from consensus.codec.table.rows import Rows
 from consensus.codec.table.rowtree import Order
 from consensus.codec.table.selection import Found, LookupPurpose, Selection
-from consensus.runtime.releases import RELEASE_0_8
+from consensus.runtime.behaviours import EXTENDED_VIEWS
 
 if TYPE_CHECKING:
     from consensus.codec.table import evaluation
@@ -109,7 +109,9 @@ class TableView(Mapping[K, V]):
             from consensus.codec.table import evaluation
         self._table = table
         if (running := CURRENT.get()) is not None:
-            self._is_former = running.may_change and running.time.release < RELEASE_0_8
+            self._is_former = running.may_change and not EXTENDED_VIEWS.applies_in(
+                running.time.release
+            )
             running.has_views = not self._is_former
 
     def where(self, /, **values: Any) -> TableView[K, V]:
@@ -276,7 +278,11 @@ class TableView(Mapping[K, V]):
     def _copy_of(self, view: Any, copies: dict[int, Any]) -> Any:
         """Return the copy of this view, or of its values or items."""
         running = CURRENT.get()
-        if running and id(running.machine) in copies and running.time.release >= RELEASE_0_8:
+        if (
+            running
+            and id(running.machine) in copies
+            and EXTENDED_VIEWS.applies_in(running.time.release)
+        ):
             # The state is copied for an undo, which must not turn a stored view into a dict.
             other = self._with(self._selection)
             other._table = copy.deepcopy(self._table, copies)

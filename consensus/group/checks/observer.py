@@ -18,8 +18,8 @@ from consensus.machines.method_adapter import AdapterObserver, MethodAdapter
 from consensus.machines.outcomes.results import ErrorResult, failure_result
 from consensus.machines.state.attributes import lost_slots, renamed_attributes
 from consensus.problems import Code, Problem, advised
+from consensus.runtime.behaviours import ALL_SLOTS_STORED
 from consensus.runtime.logs import get_logger
-from consensus.runtime.releases import RELEASE_0_3
 from consensus.statemachine import Hashes, StateSnapshot, Step, Steps, digest_steps, snapshot_error
 
 log = get_logger("consensus.methods")
@@ -184,7 +184,7 @@ class MachineObserver(AdapterObserver):
             "store attributes in slots",
         )
         # A snapshot with an activated release has all slots that its program had.
-        may_be_lost = self._context.group_time.release <= RELEASE_0_3
+        may_be_lost = not ALL_SLOTS_STORED.applies_in(self._context.group_time.release)
         self._report("lost slots", problem if lost and may_be_lost else "")
         self.unused, missing = renamed_attributes(self._adapter.machine, state)
         unused = ", ".join(name for name in self.unused if name not in self._adapter.table.dropped)

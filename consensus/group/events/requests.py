@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from consensus.errors import EventsCompacted, FeatureUnavailable
 from consensus.group.events.consumers import (
-    COMMANDS_OF_0_4,
+    ADMINISTRATION_COMMANDS,
     CONSUMERS,
     PREFIX,
     decode_command,
@@ -17,7 +17,7 @@ from consensus.group.events.consumers import (
 from consensus.group.events.history import describe_missed
 from consensus.group.events.kinds import EventJudge
 from consensus.group.names import current_name
-from consensus.runtime.releases import RELEASE_0_4
+from consensus.runtime.behaviours import CONSUMER_ADMINISTRATION
 
 if TYPE_CHECKING:
     from consensus.group.node import Node
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 EVENTS_PER_POLL: Final = 256
 POLL_CHARACTERS: Final = 1024 * 1024
 """An answer takes no further event once its events have this size."""
-NEEDS_0_4: Final = (
+NEEDS_ACTIVATION: Final = (
     "a consumer can be moved, or begin at the present, once all members run Raftyard 0.4"
 )
 
@@ -37,9 +37,11 @@ def prepare_command(node: Node, command: bytes) -> bytes:
         return node.prepare_command(command)
     call = decode_command(rest.removeprefix(PREFIX))
     machine = _own_name(node, call.arguments["machine"])  # refuses an unknown machine
-    is_active = node.group.machine.time.release >= RELEASE_0_4
-    if call.method in COMMANDS_OF_0_4 and not (is_active or node.group.activation.may_activate()):
-        raise FeatureUnavailable(NEEDS_0_4)
+    is_active = CONSUMER_ADMINISTRATION.applies_in(node.group.machine.time.release)
+    if call.method in ADMINISTRATION_COMMANDS and not (
+        is_active or node.group.activation.may_activate()
+    ):
+        raise FeatureUnavailable(NEEDS_ACTIVATION)
     call.arguments["machine"] = node.group.logged_name(machine)
     return header + encode_command(call.method, **call.arguments)
 

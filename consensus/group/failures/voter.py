@@ -28,9 +28,9 @@ from consensus.group.failures.pauses import PausedAt, Pauses, is_learner
 from consensus.group.failures.votes import NO_EFFECT, QUESTION, Outcome, Vote
 from consensus.group.service import LeaderRequest
 from consensus.node.parts import NodeParts
+from consensus.runtime.behaviours import VOTES_WITHOUT_ABSENT_MEMBERS
 from consensus.runtime.concurrency.steps import wait_steps
 from consensus.runtime.concurrency.supervisor import TaskSupervisor
-from consensus.runtime.releases import RELEASE_0_5
 from consensus.statemachine import GroupTime
 from consensus.types import NodeId
 
@@ -182,13 +182,15 @@ class Voter:
                     reported = never_connected
 
     @property
-    def _has_release_0_5(self) -> bool:
-        return self._time is not None and self._time.release >= RELEASE_0_5
+    def _marks_absent_members(self) -> bool:
+        return self._time is not None and VOTES_WITHOUT_ABSENT_MEMBERS.applies_in(
+            self._time.release
+        )
 
     def _never_connected(self, index: int) -> set[NodeId]:
         """Return the ballot's members that were removed before they connected to this member."""
         ballot = self._decisions.ballots.get(index)
-        if ballot is None or ballot.verdict or not self._has_release_0_5:
+        if ballot is None or ballot.verdict or not self._marks_absent_members:
             return set()
         return set(filter(self._engine.was_removed_unconnected, ballot.members))
 
@@ -256,7 +258,7 @@ class Voter:
             effect,
             members,
             skips,
-            is_learner=self._has_release_0_5 and is_learner(self._engine),
+            is_learner=self._marks_absent_members and is_learner(self._engine),
             never_connected=sorted(self._never_connected(index)),
         )
         await self._parts.proposals.propose_vote(vote.encode())

@@ -26,8 +26,12 @@ from consensus.machines.calls.encoding import decode_call, encode_call, prefix_o
 from consensus.machines.outcomes.results import error_name
 from consensus.machines.router import Router
 from consensus.machines.timers.pending import Timer, Timers
+from consensus.runtime.behaviours import (
+    KEYED_TIMER_RUNS,
+    STORED_TIMER_FAILURES,
+    TIMERS_SURVIVE_SKIP,
+)
 from consensus.runtime.logs import get_logger
-from consensus.runtime.releases import RELEASE_0_4, RELEASE_0_6
 from consensus.statemachine import GroupTime, StateSnapshot, Steps
 from consensus.types import Entry
 
@@ -105,7 +109,7 @@ class Schedule:
         run = self._run
         if run is None or run.index != index or not run.next_number:
             return
-        if is_skipped and self.time.release >= RELEASE_0_4:
+        if is_skipped and TIMERS_SURVIVE_SKIP.applies_in(self.time.release):
             log.warning("a run of a periodic timer was skipped; the timer continues", index=index)
         else:
             self.timers[run.machine].remove(run.next_number)
@@ -125,7 +129,7 @@ class Schedule:
     def effect(self, machine: str) -> int | None:
         """Return what the timers of a machine add to the effect of a failed command."""
         timers = self.timers.get(machine)
-        if self.time.release < RELEASE_0_4:
+        if not KEYED_TIMER_RUNS.applies_in(self.time.release):
             return timers.changes if timers else None
         pending = timers.pending.values() if timers else ()
         return sum(zlib.crc32(f"{each.key} {each.due_ms}".encode()) for each in pending)
@@ -164,7 +168,10 @@ class Schedule:
             for due_ms, number in timers.earliest(self.time.offset_ms, limit)
             if due_ms <= clock_ms
         )
-        date_ms, by_key = clock_ms + self.time.offset_ms, self.time.release >= RELEASE_0_4
+        date_ms, by_key = (
+            clock_ms + self.time.offset_ms,
+            KEYED_TIMER_RUNS.applies_in(self.time.release),
+        )
         commands = []
         for _, name, number in due[:limit]:
             request = self.timers[name].request(number, date_ms, by_key=by_key)
@@ -188,7 +195,9 @@ class Schedule:
     def snapshot(self) -> StateSnapshot:
         """Return a frozen copy for ``load_steps``."""
         head = {"offset_ms": self.time.offset_ms, "group_id": self.time.group_id}
-        if self.time.release >= RELEASE_0_6 and (failures := self.failing_timers()):
+        if STORED_TIMER_FAILURES.applies_in(self.time.release) and (
+            failures := self.failing_timers()
+        ):
             head[FAILURES] = failures
         copies = [(name, each.changes, each.pending.copy()) for name, each in self.timers.items()]
 

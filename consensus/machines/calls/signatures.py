@@ -28,7 +28,7 @@ from consensus.runtime.annotations import (
     signature_of,
     uncovered_hints_of,
 )
-from consensus.runtime.releases import RELEASE_0_8
+from consensus.runtime.behaviours import HIDDEN_ARGUMENT_TYPES
 
 BODY: Final = "_raftyard_body"
 """Attribute of a decorated method that holds itself and the undecorated function."""
@@ -186,7 +186,11 @@ class Method:
             except TypeError as error:
                 raise InvalidCommand(str(error)) from None
         types = self.types
-        if self.hidden_types and not is_logged and release_of_values() >= RELEASE_0_8:
+        if (
+            self.hidden_types
+            and not is_logged
+            and HIDDEN_ARGUMENT_TYPES.applies_in(release_of_values())
+        ):
             types = {**types, **self.hidden_types}
         for name, value in arguments.items():
             expected = types.get(name)

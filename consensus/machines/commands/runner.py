@@ -37,8 +37,8 @@ from consensus.machines.outcomes.results import (
 )
 from consensus.machines.outcomes.tracebacks import announce_failure, last_own_line
 from consensus.machines.running import RUNNING, RunningCommand
+from consensus.runtime.behaviours import TIME_ZONE_VOTES
 from consensus.runtime.logs import get_logger
-from consensus.runtime.releases import RELEASE_0_5
 from consensus.runtime.zones import lacks_zone
 from consensus.statemachine import (
     NodeContext,
@@ -142,7 +142,9 @@ class CommandRunner:
             with as_release(self._adapter.time.release):
                 method, arguments = self._table.resolve(call, "command")
         except InvalidCommand as error:
-            can_vote = self._adapter.context and self._adapter.time.release >= RELEASE_0_5
+            can_vote = self._adapter.context and TIME_ZONE_VOTES.applies_in(
+                self._adapter.time.release
+            )
             if can_vote and call.checked and lacks_zone(error):
                 raise self._uncertain_failure(error, call) from None
             return refuse_logged_call(

@@ -25,8 +25,8 @@ from consensus.codec.kinds.classes import own_bases
 from consensus.errors import CommandFailed, ConsensusError, Refused, StorageError, UncertainError
 from consensus.machines.calls.signatures import MethodTable
 from consensus.machines.source.code import is_own_code, own_functions, referenced_values
+from consensus.runtime.behaviours import HIDDEN_HOST_ERRORS, TIME_ZONE_VOTES
 from consensus.runtime.imports import variables_of
-from consensus.runtime.releases import RELEASE_0_4, RELEASE_0_5
 from consensus.runtime.zones import is_unknown_name, lacks_zone
 
 _OF_THE_SYSTEM: Final = (OSError, RecursionError, ImportError, SystemError)
@@ -75,7 +75,7 @@ def origin_of(error: BaseException, machine: type, ordinary: tuple[type, ...] = 
     while cause is not None and id(cause) not in seen:
         seen.add(id(cause))
         # The cause of an unknown zone is a failed import, which says nothing about the host.
-        if active_release() >= RELEASE_0_5 and is_unknown_name(cause):
+        if TIME_ZONE_VOTES.applies_in(active_release()) and is_unknown_name(cause):
             return origin
         if isinstance(cause, ZoneInfoNotFoundError):
             return origin if _has_time_zones() else Origin.HOST
@@ -92,7 +92,7 @@ def is_zone_error(error: BaseException) -> bool:
 
     That includes an error which the command has replaced: it takes the name for a mistyped one.
     """
-    return active_release() >= RELEASE_0_5 and lacks_zone(error)
+    return TIME_ZONE_VOTES.applies_in(active_release()) and lacks_zone(error)
 
 
 def hidden_failure(error: BaseException, machine: Any, place: str) -> Exception | None:
@@ -108,7 +108,7 @@ def hidden_failure(error: BaseException, machine: Any, place: str) -> Exception 
         vote, as if the command itself had raised ``error``.
     """
     origin = origin_of(error, machine, machine.ordinary_errors)
-    if origin is Origin.COMMAND or active_release() < RELEASE_0_4:
+    if origin is Origin.COMMAND or not HIDDEN_HOST_ERRORS.applies_in(active_release()):
         return None
     kind = StorageError if origin is Origin.HOST else UncertainError
     detail = f": {error}" if isinstance(error, ImportError) else ""  # others may quote values
@@ -125,7 +125,9 @@ def _handles_context(error: BaseException) -> bool:
     """
     if not error.__suppress_context__ or error.__cause__ is not None:
         return False
-    if active_release() < RELEASE_0_4 or isinstance(error.__context__, RecursionError):
+    if not HIDDEN_HOST_ERRORS.applies_in(active_release()) or isinstance(
+        error.__context__, RecursionError
+    ):
         return True
     frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__)]
     return not (frames and frames[-1].f_globals.get("__name__", "").startswith("consensus."))

@@ -17,15 +17,12 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from consensus.codec.references import tag_start
 from consensus.codec.state.reader import KeptGroup
 from consensus.codec.table.rows import GROUP_CHARACTERS, RowGroup
-from consensus.runtime.releases import RELEASE_0_7, RELEASE_0_8, parse_release
+from consensus.runtime.behaviours import CURRENT_ROW_FORMAT, NON_ASCII_CLASS_CHANGES
+from consensus.runtime.releases import parse_release
 
 if TYPE_CHECKING:
     from consensus.codec import ValueCodec
     from consensus.machines.state.known_rows import KnownRows
-
-ROW_FORMAT_SINCE: Final = RELEASE_0_7
-"""All releases from this one on give a row the same text. A release that changes a text, or what
-a text means, must raise it."""
 
 GROUP_START: Final = f"{tag_start('rows')}[".encode()
 _END: Final = b"]}"
@@ -78,7 +75,9 @@ def classes_to_decode(
         for name, shape in stored["classes"].items()
         if shape.get("runs_own_code") or not is_kept(own["classes"].get(name), shape)
     }
-    if parse_release(stored["release"]) < RELEASE_0_8:  # it has missed changes of these classes
+    if not NON_ASCII_CLASS_CHANGES.applies_in(
+        parse_release(stored["release"])
+    ):  # it has missed changes of these classes
         classes |= {name for name in stored["classes"] if not name.isascii()}
     return classes
 
@@ -87,7 +86,7 @@ def _has_own_format(stored: str | None, own: str | None) -> bool:
     """Return whether a release has written rows as this one does. A later release may not have."""
     if not stored or not own:
         return False
-    return ROW_FORMAT_SINCE <= parse_release(stored) <= parse_release(own)
+    return CURRENT_ROW_FORMAT.since <= parse_release(stored) <= parse_release(own)
 
 
 def _includes(new: Mapping[str, Any] | None, old: Mapping[str, Any]) -> bool:

@@ -20,9 +20,9 @@ from consensus.group.program.switch.rules import Action, SwitchState
 from consensus.group.program.versions.activation import Activation
 from consensus.group.reports.exchange import Exchange
 from consensus.group.service import Service
+from consensus.runtime.behaviours import ROLLOUTS
 from consensus.runtime.concurrency.supervisor import TaskSupervisor
 from consensus.runtime.logs import get_logger
-from consensus.runtime.releases import RELEASE_0_8
 
 log = get_logger("consensus.group.rollout")
 
@@ -78,7 +78,7 @@ class RolloutProposer(Service):
 
     async def _begin(self, label: str, state: SwitchState) -> None:
         gate = self._gate
-        can_activate = self._activation.next_release() >= RELEASE_0_8
+        can_activate = ROLLOUTS.applies_in(self._activation.next_release())
         if gate.is_settled and can_activate and not gate.has_release_0_8:
             # No command has run since the last member's upgrade. Keep only activates the release.
             await self._coordinator.propose_step(Action.KEEP, state.label)

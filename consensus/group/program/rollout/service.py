@@ -23,9 +23,9 @@ from consensus.machines.labels import has_auto_switch
 from consensus.machines.router import Router
 from consensus.node.parts import NodeParts
 from consensus.problems import Problem
+from consensus.runtime.behaviours import ROLLOUTS
 from consensus.runtime.concurrency.supervisor import TaskSupervisor
 from consensus.runtime.logs import get_logger
-from consensus.runtime.releases import RELEASE_0_8
 from consensus.storage.program_record import PreparationNote, ProgramRecord
 
 log = get_logger("consensus.group.rollout")
@@ -225,7 +225,7 @@ class RolloutService(Service):
                 # After a Begin for this label, the trial of that switch takes over.
                 is_early = self._knows_group and state.next_label != gate.label
                 allows_trial = is_early and not gate.trials.has_failed
-        can_activate = gate.is_settled and self._activation.next_release() >= RELEASE_0_8
+        can_activate = gate.is_settled and ROLLOUTS.applies_in(self._activation.next_release())
         codes = {problem.code for problem in self._monitor.reported.texts()}
         has_changed = self.reports.publish(
             preparation=preparation,

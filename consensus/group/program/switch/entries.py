@@ -34,7 +34,8 @@ from consensus.machines.calls.encoding import decode_call
 from consensus.machines.calls.prefixes import prefix_of
 from consensus.machines.state.frames import read_sections
 from consensus.node.layer import VOTE_PREFIX
-from consensus.runtime.releases import RELEASE_0_5, RELEASE_0_8, RELEASES, Release
+from consensus.runtime.behaviours import ROLLOUTS, SWITCHES
+from consensus.runtime.releases import RELEASES, Release
 from consensus.statemachine import StateSnapshot, Steps
 from consensus.types import Committed
 
@@ -43,7 +44,7 @@ STEP_PREFIX: Final = MAGIC + b"s raftyard switch 1 "
 _STEP_BY_RELEASE: Final = {
     release: activation.HEADER.pack(activation.HEADER_KIND, *release) + STEP_PREFIX
     for release in RELEASES
-    if release >= RELEASE_0_5
+    if SWITCHES.applies_in(release)
 }
 LOGGED_STEPS: Final = tuple(_STEP_BY_RELEASE.values())
 COMMAND_KIND: Final = MAGIC + b"l"
@@ -82,14 +83,14 @@ def encode_migration(label: str, command: bytes) -> bytes:
     return MIGRATION_KIND + digest_of(label) + command
 
 
-def encode_step(step: SwitchStep, release: Release = RELEASE_0_5) -> bytes:
+def encode_step(step: SwitchStep, release: Release = SWITCHES.since) -> bytes:
     """Return a step as it is logged. It activates ``release``, and the release that it needs."""
     fields = step._asdict()
     for optional in SwitchStep._field_defaults:
         if not fields[optional]:
             del fields[optional]
     is_new = step.is_automatic or step.drops_after or step.is_recorded or step.action is Action.KEEP
-    needed = RELEASE_0_8 if is_new else RELEASE_0_5
+    needed = ROLLOUTS.since if is_new else SWITCHES.since
     return _STEP_BY_RELEASE[max(release, needed)] + json.dumps(fields).encode()
 
 

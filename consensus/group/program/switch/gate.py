@@ -36,8 +36,8 @@ from consensus.group.service import Service
 from consensus.machines.outcomes.results import refusal_result
 from consensus.node.parts import NodeParts
 from consensus.problems import Code, Problem
+from consensus.runtime.behaviours import ROLLOUTS, SWITCHES
 from consensus.runtime.logs import get_logger
-from consensus.runtime.releases import RELEASE_0_5, RELEASE_0_8
 from consensus.statemachine import GroupTime
 from consensus.types import Committed, Entry
 
@@ -201,7 +201,7 @@ class ProgramGate(Service):
     @property
     def has_release_0_8(self) -> bool:
         """Whether the member has applied the activation that the new steps of 0.8 need."""
-        return self._time.release >= RELEASE_0_8
+        return ROLLOUTS.applies_in(self._time.release)
 
     @property
     def is_switching(self) -> bool:
@@ -389,7 +389,7 @@ class ProgramGate(Service):
 
         Before the activation, a member with a label is not current and proposes no commands.
         """
-        return self._header if self._header and self._time.release >= RELEASE_0_5 else b""
+        return self._header if self._header and SWITCHES.applies_in(self._time.release) else b""
 
     @property
     def can_read(self) -> bool:

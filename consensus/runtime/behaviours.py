@@ -1,0 +1,102 @@
+"""Every behaviour that depends on a release of Raftyard, with that release and the reason.
+
+All members must compute the same state from a log, whichever release they run and whenever they
+replay it. So a correction that changes a result, or a new format, applies only from the log entry
+that activates its release. The code asks ``NAME.applies_in(release)``, and keeps the old branch
+for old logs. Changing the release of a published entry would make members diverge.
+"""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from consensus.runtime.releases import Release
+
+
+class Behaviour(NamedTuple):
+    """Something that a release does differently from the releases before it."""
+
+    since: Release
+
+    def applies_in(self, release: Release) -> bool:
+        """Return whether a release, usually the group's active release, has this behaviour."""
+        return release >= self.since
+
+
+SHARED_OBJECTS_IN_ROWS: Final = Behaviour((0, 4))
+"""An object that a row has in several places is still one object after the row was stored."""
+ENUM_CLASSES_IN_KEYS: Final = Behaviour((0, 4))
+"""Members of different enums are different keys of tables and timers, even with equal values."""
+CHECKED_KEY_LIMITS: Final = Behaviour((0, 4))
+"""A limit or prefix of another type than the keys raises an error instead of matching nothing."""
+FIELDS_IN_DECLARED_ORDER: Final = Behaviour((0, 4))
+"""A loaded row has its fields in the order of its class, not in alphabetical order."""
+COMPLETE_OBJECT_CONTENT: Final = Behaviour((0, 4))
+"""Exceptions keep their slots, and subclasses of collections keep their content and order."""
+DEFAULTDICT_OF_TABLES: Final = Behaviour((0, 4))
+"""A ``defaultdict(Table)`` can be stored, and keeps its factory."""
+ALL_SLOTS_STORED: Final = Behaviour((0, 4))
+"""A slot that a snapshot is missing is new. An earlier snapshot may have lost it."""
+HIDDEN_HOST_ERRORS: Final = Behaviour((0, 4))
+"""An error of the host halts the member or starts a vote, even if a library replaces the error."""
+KEYED_TIMER_RUNS: Final = Behaviour((0, 4))
+"""The log names a due timer by its key, and a failure vote compares keys instead of counters."""
+TIMERS_SURVIVE_SKIP: Final = Behaviour((0, 4))
+"""A periodic timer continues after one of its runs was skipped."""
+EXTENDED_TIMER_API: Final = Behaviour((0, 4))
+"""``context.schedule_unless_pending()`` and timers at a local time exist."""
+CONSUMER_ADMINISTRATION: Final = Behaviour((0, 4))
+"""The log has commands that move a consumer, or create it after the latest event."""
+
+SWITCHES: Final = Behaviour((0, 5))
+"""The log has the steps of a switch, and commands have the label of their program."""
+CLASSES_OF_MODULES: Final = Behaviour((0, 5))
+"""Classes that are found only through the program's modules can be stored."""
+COMPLETED_MODELS: Final = Behaviour((0, 5))
+"""A stored pydantic model gets the defaults of private attributes that it is missing."""
+NONE_IN_KEY_LIMITS: Final = Behaviour((0, 5))
+"""``None`` in a limit or key fits every type, so that optional parts of keys cause no error."""
+TIME_ZONE_VOTES: Final = Behaviour((0, 5))
+"""An unknown time zone starts a failure vote, because another host may have that zone."""
+VOTES_WITHOUT_ABSENT_MEMBERS: Final = Behaviour((0, 5))
+"""A failure vote marks learners and removed members that never connected, so that it does not
+depend on them."""
+
+STORED_CORE_URLS: Final = Behaviour((0, 6))
+"""A command can store the URL classes of pydantic-core."""
+STORED_TIMER_FAILURES: Final = Behaviour((0, 6))
+"""A snapshot lists the timers whose last run failed, so that the warning survives a restart."""
+
+HIDDEN_CLASSES: Final = Behaviour((0, 7))
+"""Classes that annotations name only indirectly, such as through an alias, can be stored."""
+ROOT_MODEL_PRIVATE_ATTRIBUTES: Final = Behaviour((0, 7))
+"""The private attributes of a ``RootModel`` are not mistaken for one of its fields."""
+MANAGED_FIELDS_IN_ORDER: Final = Behaviour((0, 7))
+"""Fields with a descriptor keep their stored position among a loaded record's attributes."""
+CURRENT_ROW_FORMAT: Final = Behaviour((0, 7))
+"""Rows are serialized as they are now, so a member keeps them without converting them. A release
+that serializes a row differently, or changes its meaning, must move this entry."""
+
+ROLLOUTS: Final = Behaviour((0, 8))
+"""The log has automatic switches, dropped commands, recorded aborts and the step Keep."""
+STORED_FRACTIONS: Final = Behaviour((0, 8))
+"""A ``Fraction`` can be stored without registering it."""
+DEPRECATED_FIELD_DEFAULTS: Final = Behaviour((0, 8))
+"""A record that is missing a deprecated field gets the field's default instead of an error."""
+HIDDEN_ARGUMENT_TYPES: Final = Behaviour((0, 8))
+"""An argument is checked even if a method, such as one named ``list``, shadows its annotation."""
+NON_ASCII_CLASS_CHANGES: Final = Behaviour((0, 8))
+"""Startup converts the rows of a changed class even if its name is not ASCII."""
+CHECKED_LOOKUPS: Final = Behaviour((0, 8))
+"""Lookups match the elements of lists and sets, read defaults in class bodies, and check names and
+values against the row class."""
+EXTENDED_VIEWS: Final = Behaviour((0, 8))
+"""Views have ``cursor()`` and ``order_by('-field')``, their keys, values and items can be reversed
+and returned, and the undo of a command does not turn them into a ``dict``."""
+ISSUED_CURSORS: Final = Behaviour((0, 8))
+"""A cursor names its table and version, so that an outdated cursor is rejected."""
+UUID7: Final = Behaviour((0, 8))
+"""``context.uuid7()`` exists."""
+
+UNDO_LIKE_SNAPSHOT: Final = Behaviour((0, 9))
+"""The undo of an atomic command restores objects as a snapshot would, without ``deepcopy``."""
