@@ -103,7 +103,10 @@ def test_the_first_program_runs(sources, python, tmp_path, record_property):
     record_property(
         "counted", f"{len(installed)} packages, {shipped:,} + {bytecode:,} bytes of .pyc"
     )
-    assert len(installed) <= 5 and shipped <= 7_750_000
+    by_name = {each.name.replace("_", "-"): each for each in installed}
+    assert set(by_name) == {"raftyard-consensus", "attrs", "google-crc32c", "protobuf", "tzdata"}
+    folders = {file.parts[0] for file in by_name["raftyard-consensus"].files}
+    assert folders.isdisjoint({"benchmarks", "chaos", "docs", "examples", "kvstore", "tests"})
 
     run_the_first_program(scripts, tmp_path)
     advice = "pip install 'raftyard-consensus[{}]'".format

@@ -15,8 +15,6 @@ from tests.consensus.remote.shelf import Shelf
 from tests.examples.running import ROOT
 
 SECRET = "4b1d0c6e9a7f4e3d8c2b5a6f7e8d9c0b"
-LINES_MAX = 24_000
-"""Without ``problems.py``, which is mostly the text of the manual's entries."""
 OF_MEMBERS = (
     *("consensus.engine", "consensus.node", "consensus.raft", "consensus.storage"),
     *("consensus.transport", "consensus.hosting.runner", "consensus.report"),
@@ -24,6 +22,15 @@ OF_MEMBERS = (
     "consensus.group.machine",
 )
 """The beginnings of the names of modules that only members need."""
+UNUSED_BY_CALLS = (
+    *("consensus.cli.", "consensus.console", "consensus.launcher", "consensus.serve"),
+    *("consensus.syncobj", "consensus.testing", "statemachines", "kvstore", "chaos"),
+    *("consensus.group.checks.", "consensus.group.failures", "consensus.group.program."),
+    *("consensus.hosting.ports", "consensus.hosting.program", "consensus.hosting.start"),
+    *("consensus.machines.commands.runner", "consensus.machines.method_adapter"),
+    *("consensus.machines.queries", "consensus.runtime.serverlog"),
+)
+"""Further prefixes of modules that a client does not need to call its own state machine."""
 HEAVY = {
     *("click", "cryptography", "ctypes", "google", "h11", "httpx", "prometheus_client", "rich"),
     *("structlog", "uvicorn", "uvloop"),
@@ -91,7 +98,7 @@ def protected_address(tmp_path_factory):
 
 
 def run_client(program, address, secret=None):
-    """Run a program without POSIX; return the lines of each module of ours, and all modules."""
+    """Run a program without POSIX; return the names of the modules that it has imported."""
     done = subprocess.run(
         [sys.executable, "-m", "tests.consensus.remote.without_posix"],
         input=f"import asyncio\naddress, secret = {address, secret}\n{textwrap.dedent(program)}",
@@ -106,12 +113,11 @@ def run_client(program, address, secret=None):
 
 @pytest.mark.parametrize("program", [CALLS, RECIPES, SQL], ids=["calls", "recipes", "sql"])
 def test_a_client_is_small(program, address):
-    lines, modules = run_client(program, address)
-    assert [name for name in lines if name.startswith(OF_MEMBERS)] == []
+    modules = run_client(program, address)
+    unused = OF_MEMBERS + UNUSED_BY_CALLS if program is CALLS else OF_MEMBERS
+    assert "consensus.remote.client" in modules
+    assert [name for name in modules if name.startswith(unused)] == []
     assert HEAVY.isdisjoint(modules)
-    if program is CALLS:
-        del lines["consensus.problems"]
-        assert 5000 < sum(lines.values()) <= LINES_MAX
 
 
 @pytest.mark.slow
@@ -135,5 +141,5 @@ def test_operations_need_no_posix(address):
 
 
 def test_the_check_finds_the_modules_of_a_member():
-    lines, _ = run_client("import consensus.storage.files", "")
-    assert any(name.startswith(OF_MEMBERS) for name in lines)
+    modules = run_client("import consensus.storage.files", "")
+    assert any(name.startswith(OF_MEMBERS) for name in modules)

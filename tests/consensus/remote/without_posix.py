@@ -1,6 +1,6 @@
 """Runs the program on standard input without the modules and names that Windows lacks.
 
-It prints the lines of each of the project's loaded modules, and the names of all loaded modules.
+It prints the names of all loaded modules.
 """
 
 # The standard library chooses its implementations by the platform, so it is imported first.
@@ -15,7 +15,6 @@ import socket
 import stat
 import sys
 import time
-from pathlib import Path
 
 MODULES = "fcntl grp pty pwd readline resource syslog termios tty uvloop"
 NAMES = {
@@ -52,10 +51,4 @@ def hide_posix():
 if __name__ == "__main__":
     hide_posix()
     exec(sys.stdin.read(), {})
-    loaded = {name: module for name, module in sys.modules.items() if module is not None}
-    lines = {
-        name: len(Path(module.__file__).read_text().splitlines())
-        for name, module in loaded.items()
-        if name.partition(".")[0] in ("consensus", "statemachines")
-    }
-    print(json.dumps([lines, [*loaded]]))
+    print(json.dumps([name for name, module in sys.modules.items() if module is not None]))
