@@ -37,7 +37,7 @@ from consensus.codec.kinds.conversions import (
     CONVERSIONS,
 )
 from consensus.codec.kinds.forms import BY_TAG, Form, standard_form
-from consensus.codec.kinds.levels import TAG, TRAILERS, Level
+from consensus.codec.kinds.levels import TAG, TRAILERS, Level, unescaped
 from consensus.codec.pieces import no_garbage_collection
 from consensus.codec.plain import LARGE_CHARACTERS, SCALARS, dumps_scalar, plain_text
 from consensus.codec.reading import decoding
@@ -213,7 +213,7 @@ class ValueCodec:
         tag = TAG.match(text)
         with contextlib.suppress(TypeError, InvalidValue):
             if tag and tag[1].partition(" ")[0] in decoding.CLASS_FAMILIES:
-                return decoding.class_of_tag(self, tag[1])
+                return decoding.class_of_tag(self, unescaped(tag[1]))
             return type(self.loads(text))
         return None
 

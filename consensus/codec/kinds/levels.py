@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import enum
+import json
 import re
 from typing import Final
 
@@ -35,6 +36,17 @@ _THIRD_TAGS: Final = frozenset(
     {"object", "copy", "error", "Pattern", "Random", "empty", "joined", "columns", "table"}
 ).union(SINCE_BY_TAG)
 TAG: Final = re.compile(r'\{"\$":"([^"]*)","\$":')
+"""Its group has the escapes of JSON; see ``unescaped``."""
+
+
+def unescaped(tag: str) -> str:
+    """Return a tag that a pattern has found in JSON, which escapes each letter outside ASCII."""
+    return str(json.loads(f'"{tag}"')) if "\\" in tag else tag
+
+
+def class_names_in(text: str) -> set[str]:
+    """Return the names of the classes in a text of ``ValueCodec.dumps``."""
+    return {unescaped(tag).partition(" ")[2] for tag in TAG.findall(text)} - {""}
 
 
 def level_of_tag(tag: str) -> Level:

@@ -13,6 +13,7 @@ from itertools import repeat
 from operator import add, contains, itemgetter
 from typing import Any, Final
 
+from consensus.codec.kinds.levels import unescaped
 from consensus.codec.kinds.records import UNSET
 from consensus.codec.table.rows import SEPARATOR
 
@@ -58,7 +59,7 @@ class RecordBatch:
         self._whole = "".join(texts)
         start = _RECORD_START.search(texts[0])
         is_uniform = start and self._whole.count(start[0]) == len(texts)
-        self.tag = start[1] if start and is_uniform and UNSET not in self._whole else ""
+        self.tag = unescaped(start[1]) if start and is_uniform and UNSET not in self._whole else ""
         """The tag of all rows; "" if their fields cannot be found by labels."""
 
     def label_of(self, name: str) -> str:
