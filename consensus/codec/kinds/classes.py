@@ -236,10 +236,11 @@ class ClassTable:
     def form_of(self, kind: type) -> Form | None:
         """Return the form of an ordinary class or exception, if the machine declares it."""
         if kind not in self._forms:
-            self._forms[kind] = None
+            form = None
             if _BUILT_IN.get(kind.__name__) is kind or self._is_declarable(kind):
                 with contextlib.suppress(TypeError):
-                    self._forms[kind] = object_form(kind, self.name_of(kind))
+                    form = object_form(kind, self.name_of(kind))
+            self._forms[kind] = form  # only now, because other threads read it
         return self._forms[kind]
 
     def _is_declarable(self, kind: Any) -> bool:

@@ -134,7 +134,7 @@ class Copier:
         if kind in _CONSTANTS or (kind is tuple and _are_constants(map(type, value))):
             return value
         if (key := id(value)) in self.copies:
-            return self.copies[key]
+            return self._existing_copy(value)
         self._originals.append(value)
         if kind in MAPPINGS:
             new = self.copies[key] = value.copy()
@@ -154,6 +154,9 @@ class Copier:
         else:
             new = self.copies[key] = self._new_copy(value, kind)
         return new
+
+    def _existing_copy(self, value: Any) -> Any:
+        return self.copies[id(value)]
 
     def _new_copy(self, value: Any, kind: Any) -> Any:
         if kind in CONTAINERS:

@@ -74,8 +74,8 @@ def _prepare(machine: Any, entry: Entry, command: Callable[[Any], None]) -> Prep
 
     def run() -> StateCopy | None:
         try:
-            put_back(copy, copy_state(machine, copy))
-        except Exception:  # the command then runs on the event loop, which reports the error
+            put_back(copy, copy_state(machine, copy, strict=True))
+        except Exception:  # the command then runs on the event loop, on the machine itself
             return None
         try:
             command(copy)

@@ -171,6 +171,7 @@ class Versions:
         self.is_automatic: bool = options.auto_activate
         self.active: int = self.declared
         self._migrations = migrations_of(kind) if self.declared > 1 else {}
+        self.is_migrating = False
         self.has_migrated = False
         """Whether a migration has changed the state with which the member has started."""
         self._first_index = 0
@@ -295,7 +296,7 @@ class Versions:
         return self.active
 
     def _migrate(self, machine: Any, version: int, prepared: PreparedCommand | None) -> None:
-        self.active = version
+        self.active, self.is_migrating = version, True
         try:
             if prepared:
                 prepared.complete(machine)
@@ -317,6 +318,7 @@ class Versions:
                 raise Refused(self.problem()) from None  # also with halt_on_error
             raise
         finally:
+            self.is_migrating = False
             self.attempted()
 
     def problem(self) -> Problem | None:

@@ -21,12 +21,14 @@ from consensus.codec.state.snapshot import JsonSnapshot
 from consensus.machines.running import RUNNING, RunningCall
 from consensus.machines.state.attributes import (
     copy_state,
+    deepcopy_state,
     get_state,
     put_back,
     set_state,
 )
 from consensus.machines.state.frames import read_sections
 from consensus.machines.storage import ReplaceState
+from consensus.runtime.behaviours import UNDO_LIKE_SNAPSHOT
 from consensus.statemachine import (
     BytesSnapshot,
     Hashes,
@@ -192,7 +194,13 @@ class AttributeState:
         self, machine: Any, function: Callable[..., Any], arguments: dict[str, Any]
     ) -> Any:
         """Call the function of a command; an exception undoes its changes."""
-        saved = copy_state(machine)
+        # A large migration runs on a copy and needs no undo. Members can disagree on whether a
+        # state is large, so the undo of a migration must not alter objects in any release.
+        adapter = self._adapter
+        if adapter.versions.is_migrating or UNDO_LIKE_SNAPSHOT.applies_in(adapter.time.release):
+            saved = copy_state(machine)
+        else:
+            saved = deepcopy_state(machine)
         try:
             result = function(machine, **arguments)
             if (running := RUNNING.get()) and running.tables and running.machine is machine:

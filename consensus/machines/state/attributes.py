@@ -35,6 +35,7 @@ from consensus.codec.kinds.records import (
 )
 from consensus.codec.state.copying import CLASSLESS_CODEC, Copier, deep_copy, is_same
 from consensus.codec.state.sharing import is_mutable, may_be_shared
+from consensus.codec.state.snapshot_copies import SnapshotCopier
 from consensus.machines.source.code import usage_of
 
 _CLASS_PREFIX: Final = "class."
@@ -223,13 +224,42 @@ def lost_slots(machine: Any, state: Any) -> list[str]:
     return sorted(slots) if slots.isdisjoint([*state, *state.get(UNSET, ())]) else []
 
 
-def copy_state(machine: Any, receiver: Any = None) -> StateCopy:
-    """Return a deep copy of a machine's attributes. Objects such as locks are not copied.
+def copy_state(machine: Any, receiver: Any = None, *, strict: bool = False) -> StateCopy:
+    """Return a machine's attributes as a snapshot would restore them.
 
-    References to the machine become references to ``receiver``, if there is one.
+    Args:
+        machine: the machine.
+        receiver: replaces the references to the machine.
+        strict: raise the error of an attribute that cannot be stored. Otherwise that attribute is
+            copied as in ``deepcopy_state``: ``dump_state`` may omit it, or a command may repair it.
+    """
+    kind, own = type(machine), _own_attributes(machine)
+    in_class = {name: getattr(kind, name) for name in changed_class_attributes(machine)}
+    copier = SnapshotCopier(kind._raftyard_methods.codec)
+    keeper, deep_copier = Copier(lambda other, _: other), Copier(_copy_if_possible)
+    keeper.copies = deep_copier.copies = copier.copies
+    copier.copies[id(machine)] = machine if receiver is None else receiver
+    # The objects in unchanged class attributes are kept, or the attributes would count as changed.
+    inherited = _places_of(kind).copied
+    unchanged = keeper.copy({name: getattr(machine, name) for name in inherited if name not in own})
+    for value in *own.values(), *in_class.values():
+        try:
+            copier.copy_completely(value)
+        except Exception as error:
+            if strict or isinstance(error, MemoryError):
+                raise
+    # The other copiers return the existing copies, and copy only what has failed above.
+    keeper.copy([own[name] for name in inherited if name in own])
+    return StateCopy(deep_copier.copy(own) | unchanged, keeper.copy(in_class))
+
+
+def deepcopy_state(machine: Any) -> StateCopy:
+    """Return the copy that undoes a command before ``UNDO_LIKE_SNAPSHOT``.
+
+    Ordinary objects go through ``copy.deepcopy``. Objects such as locks are not copied.
     """
     kind, copier = type(machine), Copier(_copy_if_possible)
-    copier.copies[id(machine)] = machine if receiver is None else receiver
+    copier.copies[id(machine)] = machine
     in_class = {name: getattr(kind, name) for name in changed_class_attributes(machine)}
     # Unsupported objects in class attributes are kept, or the attributes would count as changed.
     inherited = {name: getattr(machine, name) for name in _places_of(kind).copied}

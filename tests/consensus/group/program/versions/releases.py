@@ -92,22 +92,19 @@ def with_new_class():
 
 
 class Receipt:
-    """``copy.deepcopy`` cannot copy it, because it asks an empty object for ``__setstate__``."""
+    """A long chain of receipts can be stored, but copying it exceeds the recursion limit."""
 
-    def __init__(self):
-        self.fields = {"total": 1}
-
-    def __getattr__(self, name):
-        if name in self.fields:
-            return self.fields[name]
-        raise AttributeError(name)
+    def __init__(self, previous):
+        self.total, self.previous = 1, previous
 
 
 def with_receipt(base, **options):
     class Shop(base, **options):
         @command
         def keep(self) -> None:
-            self.receipt = Receipt()
+            self.receipt = None
+            for _ in range(600):
+                self.receipt = Receipt(self.receipt)
 
         @command
         def discard(self) -> int:
