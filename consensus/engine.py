@@ -9,6 +9,7 @@ from __future__ import annotations
 import abc
 import enum
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
+from functools import cached_property
 from pathlib import Path
 from typing import Final, Protocol
 
@@ -288,36 +289,10 @@ class Engine(abc.ABC):
         known = {**(self.peer_releases() or {}), self.node_id: __version__}
         return all(is_at_least(known.get(each.id, ""), release) for each in self.status().members)
 
-    def _control_transfers(
-        self, may_send: Callable[[NodeId], bool], commands_wait: Callable[[], bool]
-    ) -> None:
-        """Let the host decide about the snapshots that this member sends.
-
-        Args:
-            may_send: returns whether a member may get this member's state now.
-            commands_wait: returns whether a transfer need not leave time for commands.
-        """
-        return
-
-    def _received_bytes(self) -> int:
-        """Return how much this member has of the snapshot that it receives now."""
-        return 0
-
-    def _has_lost_entries(self) -> bool:
-        """Return whether the log at this start may have lacked entries that it once had."""
-        return False
-
-    def _has_long_log(self) -> bool:
-        """Return whether the log is due for a compaction."""
-        return False
-
-    async def _compact_with_leaders_state(self) -> None:
-        """Like ``request_state``, and then remove the log up to that snapshot."""
-        raise Unsupported(f"{type(self).__name__} cannot take the state of another member")
-
-    def _answering_members(self) -> set[NodeId]:
-        """Return a leader and the members that answer it, also those that wait for a state."""
-        return set(self.match_indexes() or ())
+    @cached_property
+    def transfer_control(self) -> TransferControl:
+        """The optional hooks for state transfers. Assign or return a subclass to implement them."""
+        return TransferControl(self)
 
     def match_indexes(self) -> Mapping[NodeId, int] | None:
         """Return how far the log of each available member matches that of this leader.
@@ -465,3 +440,71 @@ class Engine(abc.ABC):
     async def transfer_automatically(self, target: NodeId, timeout_s: float) -> None:
         """Like ``transfer_leadership``, but no operator has asked, so priorities still apply."""
         await self.transfer_leadership(target, timeout_s)
+
+
+class TransferControl:
+    """Optional hooks with which a member observes and controls its engine's state transfers.
+
+    Rollouts and the failure vote use them. Each method has a default, so a subclass overrides only
+    the methods that its engine supports. The member calls them in the event loop, at the earliest
+    when ``Engine.start`` has first called its host. They must not block.
+
+    Args:
+        engine: the engine that has this object as its ``transfer_control``.
+    """
+
+    def __init__(self, engine: Engine) -> None:
+        self._engine = engine
+
+    def control_sending(
+        self, may_send: Callable[[NodeId], bool], commands_wait: Callable[[], bool]
+    ) -> None:
+        """Register two callbacks for outgoing snapshots. The default ignores them.
+
+        Args:
+            may_send: call it with the receiver before taking a snapshot for it, and postpone the
+                transfer while it returns False. Otherwise a member with a new program could
+                replace its log with a snapshot that is missing data.
+            commands_wait: returns True while a switch pauses all commands. Throttling the transfer
+                would then only lengthen the pause.
+        """
+
+    def received_bytes(self) -> int:
+        """Return how many bytes of the incoming snapshot have arrived. The default is 0.
+
+        The group gives up on a receiver that shows no progress for two minutes.
+        """
+        return 0
+
+    def answering_members(self) -> set[NodeId]:
+        """Return this leader and the members that answer it, or an empty set on other members.
+
+        Include members that are waiting for a snapshot, or a switch treats its receivers as down.
+        The default returns the members in ``Engine.match_indexes``.
+        """
+        return set(self._engine.match_indexes() or ())
+
+    def has_long_log(self) -> bool:
+        """Return whether the log is due for compaction. The default is False.
+
+        A member that waits with a new program applies no commands, so it cannot take a snapshot of
+        its own. It calls ``compact_with_leaders_state`` instead when this method returns True.
+        """
+        return False
+
+    async def compact_with_leaders_state(self) -> None:
+        """Obtain a snapshot as ``Engine.request_state`` does, and remove the log up to it.
+
+        Raises:
+            Unsupported: the engine cannot do this, which is the default.
+        """
+        raise Unsupported(f"{type(self._engine).__name__} cannot take the state of another member")
+
+    def has_lost_entries(self) -> bool:
+        """Return whether the log may have been missing entries at startup. The default is False.
+
+        An engine that repairs a damaged log from other members must return True, even after the
+        repair. Otherwise the failure vote concludes from the shortened log that this member has
+        never applied the lost commands.
+        """
+        return False

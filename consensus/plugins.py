@@ -12,6 +12,7 @@ if TYPE_CHECKING:
     from consensus.backup.file import BackupInfo, BackupWriter, encode_backup, open_backup
     from consensus.calls.changes import ResultChange
     from consensus.calls.proxies import channel_of, client_proxy
+    from consensus.engine import TransferControl
     from consensus.group.snapshots import machine_states
     from consensus.machines.calls.encoding import encode_call
     from consensus.machines.calls.sizes import command_bytes_max, in_utf8
@@ -46,6 +47,7 @@ __all__ = [
     "Step",
     "Steps",
     "StoredTable",
+    "TransferControl",
     "attempt_deadline_s",
     "call_after_exit_handlers",
     "call_in_children",

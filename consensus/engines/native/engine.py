@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Unpack
 
@@ -20,8 +21,9 @@ from consensus.engines.native.options import EngineOptions, engine_config
 from consensus.engines.native.policy import MemberPolicy
 from consensus.engines.native.startup.bootstrap import state_from_backup, write_data_directory
 from consensus.engines.native.startup.repair import repair_instructions
+from consensus.engines.native.transfer_control import NativeTransferControl
 from consensus.errors import ProposalDropped, SnapshotFailed, Stopped, Unsupported
-from consensus.raft.changes import answering_peers, available_members, expect_rebuild
+from consensus.raft.changes import available_members, expect_rebuild
 from consensus.runtime.releases import OLDEST_RELEASE, is_at_least
 from consensus.runtime.stats import EngineStats
 from consensus.runtime.system import forksafety
@@ -62,6 +64,8 @@ class NativeEngine(Engine):
         self._member: RunningMember | None = None
         self._state_requests = 0
         self._oldest_release = OLDEST_RELEASE
+        compact = partial(self._request_state, 0, compacts=True)
+        self.transfer_control = NativeTransferControl(self, lambda: self.member, compact)
 
     @property
     def capabilities(self) -> Capabilities:
@@ -165,9 +169,6 @@ class NativeEngine(Engine):
         """Ask the leader for a snapshot until one is restored."""
         await self._request_state(index, compacts=False)
 
-    async def _compact_with_leaders_state(self) -> None:
-        await self._request_state(0, compacts=True)
-
     async def _request_state(self, index: int, *, compacts: bool) -> None:
         member = self._running()
         driver = member.driver
@@ -183,22 +184,6 @@ class NativeEngine(Engine):
             self._state_requests -= 1
             if not self._state_requests:
                 driver.cancel_state_request()
-
-    def _control_transfers(
-        self, may_send: Callable[[NodeId], bool], commands_wait: Callable[[], bool]
-    ) -> None:
-        outgoing = self.member.driver.outgoing
-        outgoing.may_send = may_send
-        outgoing.commands_wait = commands_wait
-
-    def _received_bytes(self) -> int:
-        return self.member.driver.incoming.received_bytes
-
-    def _has_lost_entries(self) -> bool:
-        return self.member.driver.has_lost_entries
-
-    def _has_long_log(self) -> bool:
-        return self.member.driver.needs_compaction
 
     def require_release(self, release: str) -> None:
         self._oldest_release = release
@@ -285,13 +270,6 @@ class NativeEngine(Engine):
         connected.sort(key=lambda peer: core.progress[peer].priority, reverse=True)
         indexes = {peer: core.progress[peer].match_index for peer in connected}
         return indexes | ({self.node_id: core.commit_index} if self.node_id in available else {})
-
-    def _answering_members(self) -> set[NodeId]:
-        member = self.member
-        core = member.driver.core
-        if member.driver.closed or not core.is_leader:
-            return set()
-        return {self.node_id, *filter(member.transport.connected, answering_peers(core))}
 
     def expect_rebuild(self, member: NodeId) -> None:
         expect_rebuild(self._running().driver.core, member)

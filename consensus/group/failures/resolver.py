@@ -88,7 +88,7 @@ class Resolver:
         """Prepare for the first command, which follows ``applied_index``."""
         self._restored_index = applied_index
         self._states.remove_up_to(applied_index)
-        self._decisions.has_lost_entries = self._parts.engine._has_lost_entries()
+        self._decisions.has_lost_entries = self._parts.engine.transfer_control.has_lost_entries()
         return self._decisions.open_steps(at_start, applied_index)
 
     def note_failure(self, index: int) -> None:

@@ -11,7 +11,7 @@ from functools import partial
 from unittest import mock
 
 from consensus import Node
-from consensus.engines.native import NativeEngine
+from consensus.engines.native.transfer_control import NativeTransferControl
 from consensus.testing.lifecycle import calls, faults
 from consensus.testing.lifecycle.history import Violation
 from consensus.testing.lifecycle.registry import Choices, operation
@@ -316,7 +316,7 @@ def outlast(run: RolloutRun) -> None:
         run.counts["event blocked member compacted"] += 1
         return
     # A member that falls behind the leader's log also gets a snapshot, but does not request it.
-    with _spy(NativeEngine, "_compact_with_leaders_state") as request:
+    with _spy(NativeTransferControl, "compact_with_leaders_state") as request:
         sell()
         _wait(run, COMPACTION_ELECTIONS, lambda: len(long_logs()) < len(blocked))
     if request.called and len(long_logs()) < len(blocked):

@@ -64,7 +64,7 @@ class OutgoingSnapshots:
         freeze: freezes the state machine; may raise ``ReadFailed``.
         command_index_at: returns the index of the last command up to a log index.
         commands_within: returns the number of applied commands in a share of the log's byte limit.
-        may_send, commands_wait: see ``Engine._control_transfers``.
+        may_send, commands_wait: see ``TransferControl.control_sending``.
     """
 
     _core: Core

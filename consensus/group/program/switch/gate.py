@@ -287,7 +287,7 @@ class ProgramGate(Service):
     def _leaders_answering(self, members: Members) -> Collection[str]:
         leader = self._parts.engine.status().leader or ""
         if leader == self._reports.node_id:
-            return self._parts.engine._answering_members()
+            return self._parts.engine.transfer_control.answering_members()
         return members[leader].answering if leader in members else ()
 
     @property

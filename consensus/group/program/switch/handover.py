@@ -74,6 +74,7 @@ class Handover(Service):
     ) -> None:
         self._parts = parts
         self._engine = parts.engine
+        self._transfers = parts.engine.transfer_control
         self._check = check
         self._gate = gate
         self._exchange = exchange
@@ -92,7 +93,7 @@ class Handover(Service):
         if self._gate.is_enforced:
             self._has_started = True
             self._exchange.listeners.append(self._report)
-            self._engine._control_transfers(self._may_send, lambda: self._gate.state.value.is_open)
+            self._transfers.control_sending(self._may_send, lambda: self._gate.state.value.is_open)
 
     # -- as the source -------------------------------------------------------------------------
 
@@ -100,7 +101,7 @@ class Handover(Service):
         """Update this member's report. A leader does so before it answers another report."""
         self._gate.note(
             needs_log=self._gate.is_current and self._needs_log(),
-            answering=sorted(self._engine._answering_members()),
+            answering=sorted(self._transfers.answering_members()),
         )
 
     def _may_send(self, receiver: str) -> bool:
@@ -155,7 +156,7 @@ class Handover(Service):
         is_receiver = rules.takes_handover(name, leader, members, self._gate.voters())
         if is_receiver:
             self._note_bytes(state)
-        is_long = self._is_compacting or self._engine._has_long_log()
+        is_long = self._is_compacting or self._transfers.has_long_log()
         if is_receiver or lacks_migration or rules.takes_state(members[name], members):
             self._tasks.run_once(_TAKE_STATE, partial(self._take_state, state.step_index))
         elif is_long and rules.may_store_unopened(name, leader, members):
@@ -174,7 +175,7 @@ class Handover(Service):
         if begun != self._requested:
             self._requested = begun
             self._received_bytes = self._read_bytes = 0
-        self._received_bytes = max(self._received_bytes, self._engine._received_bytes())
+        self._received_bytes = max(self._received_bytes, self._transfers.received_bytes())
         self._gate.note(handover_bytes=self._received_bytes + self._read_bytes)
 
     async def _take_state(self, index: int) -> None:
@@ -185,7 +186,7 @@ class Handover(Service):
         self._is_compacting = True
         try:
             with contextlib.suppress(ConsensusError):
-                await self._engine._compact_with_leaders_state()
+                await self._transfers.compact_with_leaders_state()
         finally:
             self._is_compacting = False
 

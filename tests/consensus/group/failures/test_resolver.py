@@ -8,6 +8,7 @@ from unittest.mock import Mock
 import pytest
 
 from consensus import ReadFailed
+from consensus.engine import TransferControl
 from consensus.group.failures.decisions import Decisions
 from consensus.group.failures.pauses import Pauses
 from consensus.group.failures.resolver import Resolver
@@ -40,7 +41,7 @@ class Member:
         members = [SimpleNamespace(id=name, learner=False) for name in "ab"]
         status = SimpleNamespace(term=1, log_index=log_index, members=members)
         engine = SimpleNamespace(data_directory=directory, node_id="a", status=lambda: status)
-        engine._has_lost_entries = lambda: False
+        engine.transfer_control = TransferControl(engine)
         self.decisions = Decisions(directory, pause_at)
         self.pauses, self.voter = Pauses(engine, self.decisions, lambda _: None), Mock(Voter)
         self.voter.tasks, parts = Mock(), SimpleNamespace(engine=engine)

@@ -250,7 +250,8 @@ def test_a_blocked_member_compacts_its_log(replica_group, program, outcome):
     group = restarted(replica_group, program("v1", 1), program("v2", 2), "c", snapshot_entries=5)
 
     def is_short(node):
-        return not node.engine._has_long_log() and len(node.group.parts.applier.unapplied()) < 12
+        is_long = node.engine.transfer_control.has_long_log()
+        return not is_long and len(node.group.parts.applier.unapplied()) < 12
 
     for _ in range(5):
         for _ in range(12):

@@ -1,0 +1,55 @@
+"""The native engine's ``TransferControl``."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+
+from consensus.engine import Engine, TransferControl
+from consensus.engines.native.member import RunningMember
+from consensus.raft.changes import answering_peers
+from consensus.types import NodeId
+
+
+class NativeTransferControl(TransferControl):
+    """Answers from the driver of the running member.
+
+    Args:
+        member: returns the parts of the started engine.
+        compact: requests the leader's state, and compacts the log with it.
+    """
+
+    def __init__(
+        self,
+        engine: Engine,
+        member: Callable[[], RunningMember],
+        compact: Callable[[], Awaitable[None]],
+    ) -> None:
+        super().__init__(engine)
+        self._member = member
+        self._compact = compact
+
+    def control_sending(
+        self, may_send: Callable[[NodeId], bool], commands_wait: Callable[[], bool]
+    ) -> None:
+        outgoing = self._member().driver.outgoing
+        outgoing.may_send = may_send
+        outgoing.commands_wait = commands_wait
+
+    def received_bytes(self) -> int:
+        return self._member().driver.incoming.received_bytes
+
+    def answering_members(self) -> set[NodeId]:
+        member = self._member()
+        core = member.driver.core
+        if member.driver.closed or not core.is_leader:
+            return set()
+        return {self._engine.node_id, *filter(member.transport.connected, answering_peers(core))}
+
+    def has_long_log(self) -> bool:
+        return self._member().driver.needs_compaction
+
+    async def compact_with_leaders_state(self) -> None:
+        await self._compact()
+
+    def has_lost_entries(self) -> bool:
+        return self._member().driver.has_lost_entries
