@@ -240,9 +240,9 @@ class DataDirectory:
 
     def _remedy(self) -> str:
         return (
-            f"If the other members run, restore it from a copy, or move {self.path} away, remove "
-            "this member from the group and add it again under a new name; a member that is alone "
-            "must restore it from a copy"
+            "If the other members run, restore it from a copy, or move the whole data directory "
+            "away, remove this member from the group and add it again under a new name; a member "
+            "that is alone must restore it from a copy"
         )
 
     def _mismatch(self, name: str, found: object, expected: object) -> str:

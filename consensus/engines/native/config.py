@@ -75,6 +75,7 @@ class EngineConfig:
     """The settings of one member, derived from the arguments of ``NativeEngine``.
 
     Args:
+        member_directory: the directory that messages tell the operator to delete or restore.
         addresses: where to reach the known members before the log names any.
         founders: the names of the founding members; empty if data of other founders are accepted.
         origin: identifies the group that new data belong to; empty if the group is not new.
@@ -85,6 +86,7 @@ class EngineConfig:
     driver: DriverConfig
     transport: TransportConfig
     directory: Path
+    member_directory: Path
     addresses: Mapping[NodeId, str]
     dial: Mapping[str, str]
     founders: str

@@ -147,7 +147,7 @@ class NativeEngine(Engine):
         """Let the next start rebuild the state machine from the other members."""
         is_alone = {*self._running().driver.core.configuration.all_voters} == {self.node_id}
         if is_alone and reason != REBUILD_REQUESTED:  # the next start cancels such a request
-            raise Unsupported(repair_instructions(self._config.directory, alone=True))
+            raise Unsupported(repair_instructions(self._config.member_directory, alone=True))
         if self._data is not None:
             self._data.set_rebuild_reason(reason)
 

@@ -149,7 +149,7 @@ class RunningMember:
         members = self.driver.core.configuration.members
         if not members or peer in members or len(self._data.directory_ids) == 1:
             self.store(partial(self._data.set_replaces_lost, peer))
-            self._halt(lost_data_reason(self._config.node_id, peer, self._config.directory))
+            self._halt(lost_data_reason(self._config.node_id, peer, self._config.member_directory))
 
     def _open_driver(self, data: DataDirectory) -> Driver:
         config = self._config
@@ -188,7 +188,8 @@ class RunningMember:
             # The arguments name only the founders. A member that has met a peer may have others.
             is_only_founder = config.driver.bootstrap.voters == (config.node_id,)
             has_met_peer = len(data.directory_ids) > 1
-            remedy = repair_instructions(directory, alone=is_only_founder and not has_met_peer)
+            alone = is_only_founder and not has_met_peer
+            remedy = repair_instructions(config.member_directory, alone=alone)
             raise DataDamaged(f"{error}. {remedy}") from error
         except OSError as error:
             raise StorageError(f"data directory {directory} cannot be used: {error}") from error
@@ -456,7 +457,7 @@ class RunningMember:
             return
         reason = (
             f"member {self._config.node_id} was removed from its group for good; "
-            f"{self._config.directory} is obsolete. To return this machine to the group, "
+            f"{self._config.member_directory} is obsolete. To return this machine to the group, "
             "add it as a new member with a new name, and start it with an empty directory"
         )
         if not self.driver.core.log.last_index:

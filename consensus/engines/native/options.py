@@ -205,6 +205,7 @@ def engine_config(
             election_timeout_s=options["election_timeout_ms"] / 1000,
         ),
         directory=directory,
+        member_directory=policy.member_directory(directory),
         addresses=dict(members),
         dial=dict(options["dial"] or {}),
         founders=founders,

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 from consensus.engines.native.config import CATCH_UP_ENTRIES, EngineConfig
 from consensus.engines.native.startup.bootstrap import LOG_FILES, directory_identity
 from consensus.raft.messages import AnyMessage
@@ -32,6 +34,10 @@ class MemberPolicy:
         Members that may return without their data at any time are sent the log, as in PySyncObj.
         """
         return not self.reusable_ids
+
+    def member_directory(self, directory: Path) -> Path:
+        """Return the directory with all of the member's data, given the engine's directory."""
+        return directory
 
     def open_directory(self, config: EngineConfig) -> DataDirectory:
         """Return the locked data directory. The engine closes it when it stops."""

@@ -38,7 +38,7 @@ def check_directory(config: EngineConfig, data: DataDirectory) -> str:
     if config.driver.force_new_cluster:
         data.set_replaces_lost("")
     if peer := data.replaces_lost:
-        raise StorageError(lost_data_reason(config.node_id, peer, config.directory))
+        raise StorageError(lost_data_reason(config.node_id, peer, config.member_directory))
     if not config.may_found and not data.has_log and config.driver.bootstrap.members:
         raise StorageError(may_not_found_reason(config.directory))
     if data.origin is None:
