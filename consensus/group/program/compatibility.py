@@ -25,7 +25,7 @@ from typing import Any
 import attrs
 
 from consensus.codec.corrections import reading_snapshot
-from consensus.codec.kinds.levels import TAG
+from consensus.codec.kinds.levels import TAG, class_names_in
 from consensus.codec.pieces import no_garbage_collection
 from consensus.errors import IncompatibleProgram, InvalidCommand, StorageError
 from consensus.group.calls import headers
@@ -236,7 +236,7 @@ class CompatibilityCheck:
             former = self._last.get(name) or self._described.get(name)
             if former and adapter.takes_only_calls:
                 events = self._events.read(name, 0, UNCONSUMED_MAX)
-                emitted = {tag.partition(" ")[2] for _, text in events for tag in TAG.findall(text)}
+                emitted = {each for _, text in events for each in class_names_in(text)}
                 for change in ClientChanges(adapter.table, former, self._program[name], emitted):
                     self.findings.add(change, "")
 
@@ -462,7 +462,7 @@ class CompatibilityCheck:
         place = "results of calls with an idempotency key"
         places = {name: self._inspector(name, place, Impact.WARNING) for name in self._adapters}
         for text in self._records.keyed_results():
-            classes = {tag.partition(" ")[2] for tag in TAG.findall(text)} - {""}
+            classes = class_names_in(text)
             for name in places if classes and not text.startswith("!") else ():
                 if (former := self._former(name)) and classes <= former["classes"].keys():
                     places[name].values.loads(text)
