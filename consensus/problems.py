@@ -368,6 +368,17 @@ class Code(enum.StrEnum):
     If the group should run the member's program next,
     [deploy that program](PRODUCTION.md#deploy-a-release).
     """
+    LABEL_INCOMPLETE = (
+        "label-incomplete",
+        _WARNING,
+        "Add the named modules to source_label. Without sources, write the label at build time.",
+    )
+    """Commands use code that `source_label` does not hash: a module that the call does not name, or
+    a module that is installed without its source. A release that changes only that code keeps the
+    label, so old and new code would run side by side, and the members could diverge.
+
+    See [Code outside the label](CHECKS.md#code-outside-the-label).
+    """
     ROLLOUT_OPEN = "rollout-open", _WARNING, "Restart the next member when this member is ready."
     """The member has a program with `auto_switch` and a new label. It prepares that program, or
     waits for a majority of the voters. Meanwhile it votes, but applies no commands.

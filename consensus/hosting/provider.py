@@ -76,6 +76,7 @@ class _NativeProvider(EngineProvider):
         super().__init__(engine)
         self._settings = settings
         self.backup = settings.restore
+        self.bootstraps = not settings.join and bool(settings.options.get("bootstrap", True))
         self._record = HostRecord()
         self._stored: StoredGroup | None = None
         self._forces = False
