@@ -100,3 +100,8 @@ UUID7: Final = Behaviour((0, 8))
 
 UNDO_LIKE_SNAPSHOT: Final = Behaviour((0, 9))
 """The undo of an atomic command restores objects as a snapshot would, without ``deepcopy``."""
+TUPLE_AND_FRACTION_LOOKUPS: Final = Behaviour((0, 9))
+"""Lookups match the items of plain tuples and treat a ``Fraction`` as a number, instead of missing
+those rows."""
+REJECTED_LOOKUP_OPERATORS: Final = Behaviour((0, 9))
+"""``where(price__gt=5)`` raises an error for ``dict`` rows too, instead of matching nothing."""

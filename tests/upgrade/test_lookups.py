@@ -1,4 +1,4 @@
-"""Before the activation of release 0.8, commands with lookups have the results of release 0.7."""
+"""Before an activation, commands with lookups have the results of the old release."""
 
 import contextlib
 import itertools
@@ -12,29 +12,32 @@ from consensus.launcher.cluster import Cluster, Program
 from tests.upgrade.hashes import index_and_hash
 from tests.upgrade.lookups_program import Store
 from tests.upgrade.outputs import output_of
-from tests.upgrade.releases import PRESENT, RELEASE_0_7, ROOT, released
+from tests.upgrade.releases import PRESENT, RELEASE_0_7, RELEASE_0_8, ROOT, released
 from tests.waiting import wait_until_sync
 
 
 @pytest.mark.slow
 @pytest.mark.timeout(300)
-def test_seeded_commands_have_equal_results_errors_and_hashes():
-    arguments = "-m", "tests.upgrade.lookups_program", "1000"
-    expected = output_of(released(RELEASE_0_7), *arguments)
+@pytest.mark.parametrize(("commit", "active"), [(RELEASE_0_7, "7"), (RELEASE_0_8, "8")])
+def test_seeded_commands_have_equal_results_errors_and_hashes(commit, active):
+    arguments = "-m", "tests.upgrade.lookups_program", "2000", active
+    expected = output_of(released(commit), *arguments)
     found = output_of(PRESENT, *arguments)
     for line, expected_line in zip(found.splitlines(), expected.splitlines(), strict=True):
         assert line == expected_line
-    for case in "has no field", "Convert the value", "not reversible", "not a cursor", "method ran":
+    for case in "has no field", "Convert the value", "not a cursor", "has no order":
         assert case in found
+    assert commit != RELEASE_0_7 or ("not reversible" in found and "method ran" in found)
 
 
 @pytest.mark.slow
 @pytest.mark.timeout(300)
-def test_members_have_the_same_rows_and_results_before_and_after_the_activation(tmp_path):
+@pytest.mark.parametrize("commit", [RELEASE_0_7, RELEASE_0_8])
+def test_members_have_the_same_rows_and_results_before_and_after_the_activation(tmp_path, commit):
     program = Program.serve("tests.upgrade.lookups_program:Store", ROOT)
     program = attrs.evolve(program, environment={"PYTHONPATH": str(ROOT)})
     cluster = Cluster(program, tmp_path, size=2)
-    cluster.members[0].prefix = "sh", "-c", 'cd "$0" && exec "$@"', str(released(RELEASE_0_7).tree)
+    cluster.members[0].prefix = "sh", "-c", 'cd "$0" && exec "$@"', str(released(commit).tree)
     with cluster, SyncClient(cluster.endpoints) as client:
         store = proxy(client, Store, timeout_s=60)
         for seed in range(100):

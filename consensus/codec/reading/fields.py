@@ -12,6 +12,7 @@ from collections import Counter
 from collections.abc import Collection, Sequence
 from contextvars import Context
 from datetime import UTC, date, datetime
+from fractions import Fraction
 from itertools import repeat
 from operator import sub
 from types import NoneType
@@ -35,18 +36,21 @@ from consensus.codec.table.parts import (
     Entry,
     FieldPath,
     Fields,
+    field_part,
     part_of,
     value_part,
 )
-from consensus.codec.table.probes import Access, access_of, is_former, value_in
+from consensus.codec.table.paths import OldPath, follows
+from consensus.codec.table.probes import Access, access_of, value_in
 from consensus.codec.table.ranks import Rank
 from consensus.codec.table.rows import GRAPH_START, SEPARATOR
 from consensus.codec.table.rowtree import Order
+from consensus.runtime.behaviours import CHECKED_LOOKUPS
 
 SHARED_PARTS_MAX: Final = 4096
 OPENED_MAX: Final = 16
 _ORDERED_TAGS: Final = frozenset(
-    {"UUID", "date", "datetime", "timedelta", "Decimal", "bytes", "int", "tuple"}
+    {"UUID", "date", "datetime", "timedelta", "Decimal", "Fraction", "bytes", "int", "tuple"}
     | {kind.__name__ for kind in FURTHER_TYPES}
 )
 _SET_TAGS: Final = ("set", "frozenset")
@@ -110,9 +114,12 @@ class FieldReader:
             entry: Entry = ()
             for path in fields:
                 node = self._node(row, path)
-                entry += (
-                    value_part(self._decode(text, path)) if node is _UNKNOWN else self._part(node)
-                )
+                if node is _UNKNOWN:
+                    entry += field_part(self._decode(text, path), path)
+                elif type(path) is OldPath:
+                    entry += field_part(self._value(node), path)
+                else:
+                    entry += self._part(node)
             found.append(entry + key)
         return found
 
@@ -198,6 +205,8 @@ class FieldReader:
 
     def _column(self, batch: RecordBatch, path: FieldPath) -> _Column | None:
         """Return the parts of a field in all rows; None if the rows must be parsed for that."""
+        if type(path) is OldPath:
+            return None
         name, inner = path[0], path[1:]
         field = self._stored_field(batch.tag, name)
         if not (field and field.is_in_each and (label := batch.label_of(field.name))):
@@ -218,7 +227,7 @@ class FieldReader:
 
     def _node(self, node: Any, path: FieldPath) -> Any:
         """Return the node of a field; ``_UNKNOWN`` if only the decoded row can tell its value."""
-        if is_former(path):
+        if not follows(path, CHECKED_LOOKUPS):
             return _UNKNOWN
         for step, name in enumerate(path):
             if type(node) is not tuple:
@@ -245,13 +254,13 @@ class FieldReader:
             if tag == "datetime" and content[_ZONE] == _UTC_NODE:
                 return Rank.AWARE_DATETIME, datetime.fromisoformat(content[_CLOCK]) - datetime.min
             if type(content) not in (str, int) or not tag.startswith("class "):
-                return value_part(self._value(node))
+                return field_part(self._value(node))
         elif type(node) is not str:
-            return value_part(self._value(node))
+            return field_part(self._value(node))
         if (part := self._shared.get(node)) is None:
             if len(self._shared) >= SHARED_PARTS_MAX:
                 self._shared.clear()
-            part = self._shared[node] = value_part(self._value(node))
+            part = self._shared[node] = field_part(self._value(node))
         return part
 
     def _value(self, node: Any) -> Any:
@@ -301,4 +310,6 @@ class FieldReader:
     def _has_ordered_class(self, tag: str) -> bool:
         if tag.partition(" ")[0] not in decoding.CLASS_FAMILIES:
             return tag in _ORDERED_TAGS
-        return issubclass(decoding.class_of_tag(self._codec, tag), tuple | enum.Enum | NoneType)
+        return issubclass(
+            decoding.class_of_tag(self._codec, tag), tuple | enum.Enum | Fraction | NoneType
+        )

@@ -9,6 +9,9 @@ field ``customer`` is "ann":
 - A *part* stands for the value of a field, as in ``(Rank.TEXT, "ann")``. It always has two items,
   so a longer or shorter order is nested in its second item.
   For a list or set, the part has the sorted parts of its elements.
+- An *extended part* stands for a field with a plain tuple or a ``Fraction``. It contains the
+  ordinary part, which sorts and counts the row; the part of the items inside all tuples, which
+  ``where`` matches; and whether an ``OldPath`` would give another ordinary part.
 - An *entry* is the item of an index: the parts of some fields, and then the part of the key, as in
   ``(Rank.TEXT, "ann", Rank.NUMBER, 5)``. It is flat, because nested tuples take longer to compare.
 - A *position* is the end of an entry: the parts of the fields of ``order_by``, and of the key. A

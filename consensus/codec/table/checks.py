@@ -24,14 +24,22 @@ from consensus.codec.table import parts, rowtree
 from consensus.codec.table.field_types import ANY_DATETIME, FieldType, RowType, type_of_class
 from consensus.codec.table.index import Index
 from consensus.codec.table.parts import NONE, FieldPath, Fields, Kind, describe_kind
-from consensus.codec.table.present import note_use, present_index
+from consensus.codec.table.paths import follows
+from consensus.codec.table.present import indexed_fields, note_use, present_index
 from consensus.codec.table.ranks import Rank
 from consensus.codec.table.row_classes import all_classes, class_of_row, sample
 from consensus.codec.table.selection import Selection
 from consensus.codec.table.source import Source, reader_of, usage_of, value_of
+from consensus.runtime.behaviours import REJECTED_LOOKUP_OPERATORS
 
 _DATETIMES: Final = frozenset({Rank.NAIVE_DATETIME, Rank.AWARE_DATETIME})
 _WITHOUT_ORDER: Final = frozenset({Rank.NONE, Rank.UNORDERED})
+_WITH_FIELDS: Final = frozenset({Rank.TUPLE, Rank.UNORDERED})
+_OPERATORS: Final = frozenset(
+    {"exact", "iexact", "gt", "gte", "lt", "lte", "ne", "in", "range", "isnull", "regex", "iregex"}
+    | {"contains", "icontains", "startswith", "istartswith", "endswith", "iendswith"}
+)
+"""Suffixes that users know from ORMs. The results of logged commands depend on this set."""
 _NO_ROWS: Final = RowType([])
 
 Kinds = Set[Kind]
@@ -91,7 +99,8 @@ class LookupCheck:
     def check_kinds(self, fields: Fields, index: Index) -> None:
         """Raise ``TypeError`` for the other mistakes. ``index`` is the one that the lookup uses."""
         for path, part in self._selection.equal.items():
-            self._check_kind(path, parts.kind_of(part), fields, index)
+            in_tuples = parts.looks_into_tuples(path, part)
+            self._check_kind(path, parts.kind_of(part), fields, index, in_tuples)
         for path in self._sorted:
             if not self._likely.field(path).has_order:
                 self._check_order(path, fields, index)
@@ -130,17 +139,25 @@ class LookupCheck:
         if not any(each.has_order for each in self._field_types(path)):
             raise _without_order(path)
 
-    def _check_kind(self, path: FieldPath, wanted: Kind, fields: Fields, index: Index) -> None:
-        if wanted == Rank.NONE or wanted in self._likely.field(path).kinds:
+    def _check_kind(
+        self, path: FieldPath, wanted: Kind, fields: Fields, index: Index, in_tuples: bool = False
+    ) -> None:
+        if wanted == Rank.NONE or wanted in self._likely.field(path).compared_kinds(in_tuples):
             return
-        found = _kinds_until(self._table, path, partial(_has_kind, wanted), fields, index)
+        found = _kinds_until(
+            self._table, path, partial(_has_kind, wanted), fields, index, in_tuples
+        )
         present = parts.flattened(found) - {Rank.NONE}
+        if not present and follows(path, REJECTED_LOOKUP_OPERATORS):
+            _check_operator(self._table, path)
         if wanted in present or not present:
             return
         accepted = {wanted}
         if wanted in _DATETIMES and present.isdisjoint(_DATETIMES):
             accepted.add(ANY_DATETIME)
-        if all(accepted.isdisjoint(each.kinds) for each in self._field_types(path)):
+        if all(
+            accepted.isdisjoint(each.compared_kinds(in_tuples)) for each in self._field_types(path)
+        ):
             raise wrong_kind(path, wanted, present)
 
     def _field_types(self, path: FieldPath) -> Iterator[FieldType]:
@@ -157,6 +174,20 @@ class LookupCheck:
             newest = class_of_row(table, next(reversed(table._open)), "")
             yield type_of(newest).field(path)
         yield from (type_of(kind).field(path) for kind in all_classes(table))
+
+
+def _check_operator(table: Source, path: FieldPath) -> None:
+    """Reject ``price__gt`` if no row has that field, and the first rows have plain prices."""
+    outer, name = path[:-1], path[-1]
+    if not outer or name not in _OPERATORS:
+        return
+    kinds = (kind for order, _ in sample(table) for kind in _kind_in_row(table, order, outer, True))
+    present = parts.flattened(kinds) - {Rank.NONE}
+    if present and present.isdisjoint(_WITH_FIELDS):
+        raise TypeError(
+            f"{'.'.join(outer)} has no field {name!r}. A lookup has no operators: where() tests "
+            "for equality, and order_by() with start or stop selects a range"
+        )
 
 
 def _warn_of_name(table: Source, path: FieldPath, error: str) -> None:
@@ -212,8 +243,11 @@ def _has_order(kinds: Kinds) -> bool:
     return any(type(kind) is not frozenset for kind in kinds - _WITHOUT_ORDER)
 
 
-def _kind_in_row(table: Source, order: rowtree.Order, path: FieldPath) -> Kinds:
-    return {parts.kind_of(parts.value_part(value_of(table, order, path)))}
+def _kind_in_row(
+    table: Source, order: rowtree.Order, path: FieldPath, in_tuples: bool = False
+) -> Kinds:
+    part = parts.field_part(value_of(table, order, path), path)
+    return {parts.compared_kind(parts.kind_of(part), in_tuples)}
 
 
 def _is_in_sample(table: Source, path: FieldPath, suffices: Callable[[Kinds], bool]) -> bool:
@@ -231,14 +265,19 @@ def _has_stored_value(table: Source, path: FieldPath) -> bool:
 
 
 def _kinds_until(
-    table: Source, path: FieldPath, suffices: Callable[[Kinds], bool], fields: Fields, index: Index
+    table: Source,
+    path: FieldPath,
+    suffices: Callable[[Kinds], bool],
+    fields: Fields,
+    index: Index,
+    in_tuples: bool = False,
 ) -> Kinds:
     """Return the kinds of a field in all rows, or only some kinds if these suffice."""
     if path not in fields:
-        fields = next((each for each in table._rows.indexes if path in each), ())
+        fields = next((each for each in indexed_fields(table, path) if path in each), ())
         for order, _ in () if fields else sample(table):
-            if suffices(kinds := _kind_in_row(table, order, path)):
+            if suffices(kinds := _kind_in_row(table, order, path, in_tuples)):
                 return kinds
         fields = fields or (path,)
         note_use(table, fields, index := present_index(table, fields))
-    return index.kinds_at(fields.index(path))
+    return index.kinds_at(fields.index(path), in_tuples)

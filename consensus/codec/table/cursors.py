@@ -6,6 +6,8 @@ rank gets its own type, so that the result can be compared with any entry. There
 1. A checksum of the names of the fields in four hexadecimal digits, and then the position.
 2. From release 0.8 on, "v" and then that checksum, an ``Issuer``, the position and a digest. The
    digest is empty unless the position was too long, and ends with the beginning of a long value.
+
+A number is a decimal string. A ``Fraction`` is two hexadecimal numbers, as in "-1/a".
 """
 
 from __future__ import annotations
@@ -19,6 +21,7 @@ import json
 from collections.abc import Callable
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
+from fractions import Fraction
 from itertools import chain
 from typing import Any, Final, NamedTuple
 
@@ -35,10 +38,14 @@ from consensus.codec.table.parts import (
 )
 from consensus.codec.table.ranks import Rank
 from consensus.codec.table.rowtree import Order
+from consensus.runtime.behaviours import ISSUED_CURSORS, TUPLE_AND_FRACTION_LOOKUPS
+from consensus.runtime.releases import Release
 
 NOT_A_CURSOR: Final = "this is not a cursor of these pages. Pass None for the first page"
 CHARACTERS_MAX: Final = 2000
 """A longer cursor is shortened. Servers and proxies limit a URL to between 4 and 8 kB."""
+FRACTION_CHARACTERS_MAX: Final = 20_000
+"""The time to reduce or compare a fraction grows with the square of its length."""
 _KEPT_CHARACTERS: Final = 128
 _SECOND_FORM: Final = "v"
 _CHECKSUM_DIGITS: Final = 4
@@ -53,7 +60,16 @@ class _Conversion(NamedTuple):
     read: Callable[[Any], Any]
 
 
+def _write_number(number: Any) -> str:
+    if type(number) is Fraction:  # Python limits the number of decimal digits
+        return f"{number.numerator:x}/{number.denominator:x}"
+    return str(Decimal(number))
+
+
 def _read_number(text: str) -> Any:
+    if type(text) is str and "/" in text and len(text) <= FRACTION_CHARACTERS_MAX:
+        numerator, denominator = text.split("/")
+        return Fraction(int(numerator, 16), int(denominator, 16))
     _, number = order_of(Decimal(text))  # it refuses NaN
     return number
 
@@ -67,7 +83,7 @@ _DURATION: Final = _Conversion(
     lambda value: value // _MICROSECOND, lambda count: int(count) * _MICROSECOND
 )
 _BY_RANK: Final = {
-    Rank.NUMBER: _Conversion(lambda value: str(Decimal(value)), _read_number),
+    Rank.NUMBER: _Conversion(_write_number, _read_number),
     Rank.TEXT: _Conversion(str, str),
     Rank.BYTES: _BYTES,
     Rank.UUID: _Conversion(int, int),
@@ -117,21 +133,27 @@ def issue(position: Entry, ordered: Fields, issuer: Issuer | None) -> str:
     return text_of(Cursor(start, issuer, digest_of(position)), ordered)
 
 
-def parse(text: str, ordered: Fields, *, knows_second_form: bool) -> Cursor:
+def parse(text: str, ordered: Fields, release: Release) -> Cursor:
     """Return the content of a cursor for an order by some fields, or raise ``ValueError``."""
     with contextlib.suppress(ValueError, TypeError, ArithmeticError, LookupError, RecursionError):
         issuer, digest = None, ""
-        if knows_second_form and text[:1] == _SECOND_FORM:
+        if ISSUED_CURSORS.applies_in(release) and text[:1] == _SECOND_FORM:
             _, table, version, orders, digest = _decoded(text[1:])
             issuer = Issuer(int(table), int(version))
         else:
             orders = _decoded(text[_CHECKSUM_DIGITS:])
         found = [part_of(_converted(order, reads=True)) for order in orders]
+        if not TUPLE_AND_FRACTION_LOOKUPS.applies_in(release) and any(map(_has_fraction, found)):
+            raise ValueError(NOT_A_CURSOR)
         cursor = Cursor(tuple(chain.from_iterable(found)), issuer, str(digest))
         has_size = len(found) == len(ordered) + 1 or (digest and len(found) <= len(ordered))
         if has_size and min(map(rank_of, found)) >= Rank.NONE and text_of(cursor, ordered) == text:
             return cursor
     raise ValueError(NOT_A_CURSOR)
+
+
+def _has_fraction(item: Any) -> bool:
+    return any(map(_has_fraction, item)) if type(item) is tuple else type(item) is Fraction
 
 
 def digest_of(position: Entry) -> str:

@@ -11,11 +11,11 @@ from consensus.codec.table import (
     checks,
     continuation,
     cursors,
-    former,
     keys,
     lookups,
     parts,
     rowtree,
+    unchecked,
 )
 from consensus.codec.table.groups import count_groups as count_groups
 from consensus.codec.table.keys import LOWEST
@@ -28,6 +28,8 @@ from consensus.codec.table.selection import Found, LookupPurpose, Selection
 from consensus.codec.table.source import Source, position_of, value_of
 from consensus.codec.table.source import key_of as key_of
 from consensus.codec.table.source import text_of as text_of
+from consensus.runtime.behaviours import CHECKED_LOOKUPS, ISSUED_CURSORS
+from consensus.runtime.releases import Release
 
 _NO_KEYS: Final = (LOWEST, LOWEST)
 
@@ -43,7 +45,7 @@ class PageItems(NamedTuple):
     """The position of its last row; empty for the last page."""
 
 
-def find(table: Source, selection: Selection, purpose: str, is_former: bool) -> Found:
+def find(table: Source, selection: Selection, purpose: str, release: Release) -> Found:
     """Return the rows of a selection, or raise ``TypeError`` if it is a mistake."""
     table._use(_NO_KEYS, is_range=True)
     try:
@@ -53,34 +55,32 @@ def find(table: Source, selection: Selection, purpose: str, is_former: bool) -> 
                 purpose = LookupPurpose.ROWS  # an index with further fields has other positions
             if not selection.equal:
                 return Found(selection, table._rows.tree, None)
-        if is_former:
-            return former.find(table, selection, only_counts=purpose == LookupPurpose.NUMBER)
+        if not CHECKED_LOOKUPS.applies_in(release):
+            return unchecked.find(table, selection, only_counts=purpose == LookupPurpose.NUMBER)
         return lookups.find(table, selection, purpose)
     except TypeError:
         note_read(table, EVERYTHING)
         raise
 
 
-def has_row(table: Source, selection: Selection, order: Order, is_former: bool) -> bool:
+def has_row(table: Source, selection: Selection, order: Order, release: Release) -> bool:
     """Return whether a key has a row that matches a selection."""
     if rowtree.find(table._rows.tree, order) is None:
         return False
-    if is_former:
-        selection = former.with_former_paths(selection)
-    else:
+    if CHECKED_LOOKUPS.applies_in(release):
         checks.begin(table, selection, is_grouped=False)
     for path, wanted in selection.equal.items():
-        if not parts.matches(parts.value_part(value_of(table, order, path)), wanted):
+        if not parts.matches(parts.field_part(value_of(table, order, path), path), wanted):
             return False
     return selection.first <= position_of(table, order, selection.ordered) < selection.end
 
 
 def page_items(
-    table: Source, found: Found, limit: int, cursor: cursors.Cursor | None, is_former: bool
+    table: Source, found: Found, limit: int, cursor: cursors.Cursor | None, release: Release
 ) -> PageItems:
     """Return at most ``limit`` rows after a cursor."""
     selection, since = found.selection, cursor.position if cursor else ()
-    if cursor and not is_former:
+    if cursor and ISSUED_CURSORS.applies_in(release):
         try:
             since = continuation.position_for(table, found, cursor)
         except ValueError:
@@ -100,9 +100,9 @@ def page_items(
     return PageItems(texts, since, last)
 
 
-def parse_cursor(text: Any, selection: Selection, is_former: bool) -> cursors.Cursor:
+def parse_cursor(text: Any, selection: Selection, release: Release) -> cursors.Cursor:
     """Return the content of a cursor, or raise ``ValueError``."""
-    return cursors.parse(text, selection.ordered, knows_second_form=not is_former)
+    return cursors.parse(text, selection.ordered, release)
 
 
 def cursor_of(table: Source, selection: Selection, position: Entry) -> str:

@@ -14,15 +14,16 @@ import typing
 from collections.abc import Collection, Iterable, Iterator
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
+from fractions import Fraction
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
 from types import CodeType, NoneType
 from typing import Any, Final, NamedTuple
 from uuid import UUID
 
 from consensus.codec.table.keys import enumeration_name
-from consensus.codec.table.parts import FieldPath, Fields, Kind
+from consensus.codec.table.parts import COLLECTIONS, FieldPath, Fields, Kind
+from consensus.codec.table.paths import follows
 from consensus.codec.table.probes import (
-    COLLECTIONS,
     Access,
     access_of,
     declares,
@@ -31,6 +32,7 @@ from consensus.codec.table.probes import (
 )
 from consensus.codec.table.ranks import Rank
 from consensus.runtime.annotations import alternatives_of, hints_of, unaliased
+from consensus.runtime.behaviours import TUPLE_AND_FRACTION_LOOKUPS
 
 ANY_DATETIME: Final = "a datetime"
 """The kind of the annotation ``datetime``, which does not say whether a value has a time zone."""
@@ -65,6 +67,12 @@ class FieldType(NamedTuple):
     has_order: bool = False
     """Whether the annotations name a value with an order that is not inside a list."""
     is_open: bool = False
+    item_kinds: frozenset[Kind] = frozenset()
+    """Those that the annotations name for the items of plain tuples."""
+
+    def compared_kinds(self, in_tuples: bool) -> frozenset[Kind]:
+        """Return the kinds that a lookup compares. ``in_tuples`` is from ``looks_into_tuples``."""
+        return self.kinds | self.item_kinds if in_tuples else self.kinds
 
 
 class _Member(NamedTuple):
@@ -72,6 +80,8 @@ class _Member(NamedTuple):
 
     kind: type
     is_element: bool
+    items: frozenset[_Member] = frozenset()
+    """For a plain tuple: the classes of its items, at any depth."""
 
 
 class RowType:
@@ -106,32 +116,37 @@ class RowType:
         self, equal: Fields, kinds: tuple[Kind, ...], ordered: Fields, limit: Kind | None
     ) -> bool:
         """Return whether the annotations alone show that a lookup is no mistake."""
-        wanted = [*zip(equal, kinds, strict=True)]
-        if ordered and limit is not None:
-            wanted.append((ordered[0], limit))
-        for path, kind in wanted:
+        for path, kind in zip(equal, kinds, strict=True):
             field = self.field(path)
-            if not (field.exists if kind == Rank.NONE else kind in field.kinds):
+            named = field.compared_kinds(in_tuples=kind != Rank.TUPLE)
+            if not (field.exists if kind == Rank.NONE else kind in named):
                 return False
+        if ordered and limit is not None and limit not in self.field(ordered[0]).kinds:
+            return False
         return all(self.field(path).has_order for path in ordered)
 
     def _field(self, path: FieldPath) -> FieldType:
         members = {each for hint in self.hints for each in self._members(hint, False)}
+        is_extended = follows(path, TUPLE_AND_FRACTION_LOOKUPS)
+        if self.hints == (tuple,):  # a row such as ("ann", 5) must not accept every name
+            members = {_Member(tuple, False)}
         for name in path:
-            holders, members, exists = members, set(), False
-            for kind, is_element in holders:
+            holders, members, exists = _unpacked(members) if is_extended else members, set(), False
+            for kind, is_element, _ in holders:
                 if (hint := _hint_of_field(kind, name)) is not None:
                     members.update(self._members(hint, is_element))
                     exists = True
             if not exists:
                 return FieldType(error=_missing(holders, name))
-        kinds = {member: _kind_of(member.kind) for member in members}
+        kinds = {member: _kind_of(member.kind, is_extended) for member in members}
+        items = {_kind_of(each.kind, True) for each in _unpacked(members)} if is_extended else ()
         ordered = {each: kind for each, kind in kinds.items() if kind not in (None, Rank.UNORDERED)}
         return FieldType(
             exists=True,
             kinds=frozenset(kind for kind in ordered.values() if kind is not None),
             has_order=any(not member.is_element for member in ordered),
             is_open=not kinds or any(k is None and not m.is_element for m, k in kinds.items()),
+            item_kinds=frozenset(kind for kind in items if kind is not None),
         )
 
     def _members(self, hint: Any, is_element: bool, depth: int = 0) -> Iterator[_Member]:
@@ -147,11 +162,20 @@ class RowType:
             yield _Member(object, is_element)
         elif origin in COLLECTIONS:
             yield from self._members(arguments[0] if arguments else Any, True, depth + 1)
+        elif origin is tuple:
+            hints = [each for each in arguments or [Any] if each is not ...]
+            items = (item for each in hints for item in self._members(each, True, depth + 1))
+            yield _Member(tuple, is_element, frozenset(_unpacked(items)))
         elif origin is not NoneType:
             origin = without_parameters(origin)
             known = () if is_standard(origin) else self._known
             for kind in origin, *(each for each in known if origin in each.__mro__):
                 yield _Member(kind, is_element)
+
+
+def _unpacked(members: Iterable[_Member]) -> set[_Member]:
+    """Replace each plain tuple by its items."""
+    return {each for member in members for each in member.items or [member]}
 
 
 @functools.lru_cache(maxsize=1024)
@@ -215,7 +239,7 @@ def _assigned_in(code: CodeType) -> Iterator[str]:
         yield from (each for each in code.co_consts if type(each) is str)
 
 
-def _kind_of(kind: type) -> Kind | None:
+def _kind_of(kind: type, with_fractions: bool) -> Kind | None:
     """Return the kind of the instances of a class; None if the class does not show it."""
     if issubclass(kind, enum.Enum):
         if issubclass(kind, int | str):
@@ -223,6 +247,8 @@ def _kind_of(kind: type) -> Kind | None:
         return None if is_standard(kind) else enumeration_name(kind)
     if issubclass(kind, tuple):
         return Rank.TUPLE
+    if kind is Fraction and with_fractions:
+        return Rank.NUMBER
     is_known = kind is not object and (is_standard(kind) or has_declarations(kind))
     return _KINDS.get(kind, Rank.UNORDERED if is_known else None)
 

@@ -20,6 +20,7 @@ from consensus.codec.table.parts import (
     Fields,
     Kind,
     collapsed,
+    compared_kind,
     count_kinds,
     element_entries,
     has_elements,
@@ -65,7 +66,8 @@ class Index(NamedTuple):
     is_declared: bool = False
     elements: Mapping[int, Tree] = {}
     """By the number of each field that has lists or sets: the entries for their elements. A tree
-    for each field avoids an entry for each combination of elements."""
+    for each field avoids an entry for each combination of elements. The items of tuples have their
+    own trees under ``items_key``, because ``count_by`` must not count them."""
     record_start: str | None = None
     """A text that each row contains, and that names their one class. It is "" once the rows have
     differed, and None before the first row. It saves ``all_classes`` a pass over the rows."""
@@ -77,9 +79,9 @@ class Index(NamedTuple):
         elements = {number: tree_of(run) for number, run in by_field.items()}
         return cls(tree_of(whole), elements=elements)
 
-    def kinds_at(self, number: int) -> set[Kind]:
+    def kinds_at(self, number: int, in_tuples: bool = False) -> set[Kind]:
         """Return the kinds that one field has in all rows."""
-        return {each[number] for each in self.kinds}
+        return {compared_kind(each[number], in_tuples) for each in self.kinds}
 
     def emptied(self) -> Index:
         """Return the same index without rows."""
@@ -95,7 +97,7 @@ class Index(NamedTuple):
             return self
         tree, kinds = self.tree, self.kinds
         lost = gained = None
-        has_lists = self.elements or (new and has_elements(new))
+        has_lists = (old and has_elements(old)) or (new and has_elements(new))
         if old:
             tree = rowtree.with_text(tree, collapsed(old) if has_lists else old, None)
             lost = kinds_in(without_key(old))
@@ -169,7 +171,7 @@ def build_steps(rows: Tree, empty: Indexes, reader: TextReader) -> Steps[Indexes
         starts = starts.with_start(reader.record_start(texts))
         for fields, entries in zip(empty, found, strict=True):
             kinds[fields].update(counts := count_kinds(entries))
-            has_lists = frozenset in map(type, chain.from_iterable(counts))
+            has_lists = not {frozenset, tuple}.isdisjoint(map(type, chain.from_iterable(counts)))
             whole, by_field = _runs_of(entries, has_lists)
             runs[fields].append(whole)
             for number, run in by_field.items():

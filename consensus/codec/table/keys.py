@@ -11,6 +11,7 @@ import enum
 from collections.abc import Iterator
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
+from fractions import Fraction
 from itertools import chain, islice
 from typing import Any, Final
 from uuid import UUID
@@ -37,16 +38,19 @@ _RANKS: Final[dict[type, int]] = {
 _FIRST_TIME: Final = datetime.min.replace(tzinfo=UTC)
 
 
-def order_of(key: Any) -> Order:
-    """Return a value by which keys of all types are compared. Equal keys have equal values."""
+def order_of(key: Any, with_fractions: bool = False) -> Order:
+    """Return a value by which keys of all types are compared. Equal keys have equal values.
+
+    A ``Fraction`` has an order as the value of a field, but cannot be a key.
+    """
     if (kind := type(key)) in _RANKS:
         return _RANKS[kind], key
     classes: list[str] = []
-    order = _value_order(key, classes)
+    order = _value_order(key, classes, with_fractions)
     return (*order, (Rank.ENUM_NAMES, *classes)) if classes else order
 
 
-def _value_order(key: Any, classes: list[str]) -> Order:
+def _value_order(key: Any, classes: list[str], with_fractions: bool = False) -> Order:
     """Return the order of a key without its enumerations, and append their names to ``classes``."""
     kind = type(key)
     if kind in _RANKS:
@@ -54,7 +58,7 @@ def _value_order(key: Any, classes: list[str]) -> Order:
     if kind is UUID:
         return Rank.UUID, key.int
     if isinstance(key, tuple):
-        return Rank.TUPLE, *[_value_order(part, classes) for part in key]
+        return Rank.TUPLE, *[_value_order(part, classes, with_fractions) for part in key]
     if isinstance(key, enum.Enum):
         if isinstance(key, int | str):  # it is equal to its value
             return _value_order(key.value, [])
@@ -68,6 +72,8 @@ def _value_order(key: Any, classes: list[str]) -> Order:
         return (Rank.NONE,)
     if (kind is float and key == key) or (kind is Decimal and not key.is_nan()):
         return Rank.NUMBER, Decimal.from_float(key) if kind is float else key
+    if kind is Fraction and with_fractions:
+        return Rank.NUMBER, key
     raise TypeError(
         "a key of a Table must be text, a number, bytes, a UUID, a date, a datetime, a timedelta, "
         f"a member of an enumeration, None, or a tuple of these; this {kind.__name__} is not"

@@ -15,7 +15,7 @@ from consensus.codec.table.field_types import RowType
 from consensus.codec.table.index import Index
 from consensus.codec.table.keys import HIGHEST, LOWEST
 from consensus.codec.table.parts import NONE, PART_SIZE, Entry, Fields
-from consensus.codec.table.present import find_index, note_use, present_index
+from consensus.codec.table.present import find_index, indexed_fields, note_use, present_index
 from consensus.codec.table.rowtree import Order, Tree
 from consensus.codec.table.selection import Found, LookupPurpose, Selection
 from consensus.codec.table.source import Source, entry_of, reader_of, usage_of
@@ -51,15 +51,18 @@ def find(table: Source, selection: Selection, purpose: str) -> Found:
     check = checks.begin(table, selection, purpose == LookupPurpose.GROUPS)
     equal, ordered = selection.equal, selection.ordered
     only_counts = purpose == LookupPurpose.NUMBER
-    fields = find_index(table._rows.indexes, equal, ordered, only_counts=only_counts)
+    indexed = indexed_fields(table, selection.fields[0])
+    fields = find_index(indexed, equal, ordered, only_counts=only_counts)
     if fields is None:
-        narrowed = _narrowest(table, selection)
+        narrowed = _narrowest(table, selection, indexed)
         if narrowed and not _deserves_index(table, selection.fields, narrowed.size()):
             return _filtered(table, selection, narrowed, check)
         fields = selection.fields
     exact = present_index(table, fields)
     prefix = selection.prefix(fields[: len(equal)])
-    lists = exact.elements and [number for number in exact.elements if number < len(equal)]
+    lists = exact.elements and [
+        number for number in range(len(equal)) if _element_trees(fields, exact, selection, number)
+    ]
     if lists and (
         len(lists) > 1 or (purpose == LookupPurpose.GROUPS and len(equal) in exact.elements)
     ):
@@ -93,12 +96,12 @@ def _filtered(
     return find_among(table, selection, map(parts.last_order, narrowed.entries()))
 
 
-def _narrowest(table: Source, selection: Selection) -> _Range | None:
+def _narrowest(table: Source, selection: Selection, indexed: Iterable[Fields]) -> _Range | None:
     """Return the smallest range that one of the table's indexes has for a selection."""
     limited = selection.ordered[:1] if selection.limit is not NONE else ()
     ranges = [
         _range_in(fields, present_index(table, fields), selection)
-        for fields in table._rows.indexes
+        for fields in indexed
         if fields[0] in selection.equal or fields[0] in limited
     ]
     return min(ranges, key=_Range.size, default=None)
@@ -108,10 +111,10 @@ def _range_in(fields: Fields, found: Index, selection: Selection) -> _Range:
     """Return the range for the first fields of an index. Only one of these can have lists."""
     trees, count = [found.tree], 0
     while count < len(fields) and fields[count] in selection.equal:
-        if count in found.elements:
+        if further := _element_trees(fields, found, selection, count):
             if len(trees) > 1:
                 break
-            trees.append(found.elements[count])
+            trees += further
         count += 1
     prefix = selection.prefix(fields[:count])
     is_ordered = selection.ordered and fields[count : count + 1] == selection.ordered[:1]
@@ -119,12 +122,18 @@ def _range_in(fields: Fields, found: Index, selection: Selection) -> _Range:
     return _Range(fields, found, trees, prefix + first, prefix + end)
 
 
+def _element_trees(fields: Fields, found: Index, selection: Selection, number: int) -> list[Tree]:
+    """Return the trees of the elements that the value for one field can match."""
+    keys, path = [number], fields[number]
+    if found.elements and parts.looks_into_tuples(path, selection.equal[path]):
+        keys.append(parts.items_key(number))
+    return [found.elements[key] for key in keys if key in found.elements]
+
+
 def _joined(exact: _Range) -> Tree:
     """Return one tree for the rows that have a value, and those that have it as an element."""
-    single, elements = exact.trees
-    if any(rowtree.items(single, exact.first, exact.end)):
-        return Index.of_entries(exact.entries()).tree
-    return elements
+    trees = [tree for tree in exact.trees if any(rowtree.items(tree, exact.first, exact.end))]
+    return trees[0] if len(trees) == 1 else Index.of_entries(exact.entries()).tree
 
 
 def _deserves_index(table: Source, fields: Fields, count: int) -> bool:

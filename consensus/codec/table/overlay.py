@@ -22,18 +22,19 @@ from consensus.codec.plain import SCALARS
 from consensus.codec.table import rowtree
 from consensus.codec.table.index import Indexes, TextReader
 from consensus.codec.table.ownership import are_private
-from consensus.codec.table.parts import Entry, FieldPath, part_of, value_part
+from consensus.codec.table.parts import Entry, FieldPath, field_part, part_of
+from consensus.codec.table.paths import follows
 from consensus.codec.table.probes import (
-    COLLECTIONS,
     Access,
     Probe,
     access_of,
+    collections_of,
     elements_probe,
-    is_former,
     probe_of,
     value_in,
 )
 from consensus.codec.table.rowtree import Order, Tree
+from consensus.runtime.behaviours import CHECKED_LOOKUPS
 from consensus.runtime.logs import get_logger
 
 log = get_logger("consensus.methods")
@@ -48,8 +49,8 @@ class _Watches:
     """The probed fields of holders. The lists have one item for each field."""
 
     def __init__(self) -> None:
-        self._places: dict[tuple[int, str], int] = {}
-        """By the ``id`` of the holder, to which its probe refers, and the name of the field."""
+        self._places: dict[tuple[int, str, bool], int] = {}
+        """By the ``id`` of the holder, to which its probe refers, and how the field is read."""
         self._probes: list[Probe] = []
         self._seen: list[Any] = []
         self._orders: list[set[Order]] = []
@@ -58,11 +59,11 @@ class _Watches:
     def __len__(self) -> int:
         return len(self._probes)
 
-    def add(self, holder: Any, name: str, order: Order) -> None:
+    def add(self, holder: Any, name: str, order: Order, with_defaults: bool = True) -> None:
         """Probe a field of a holder. The name "" stands for the elements of a list or set."""
-        place = self._places.setdefault((id(holder), name), len(self._probes))
+        place = self._places.setdefault((id(holder), name, with_defaults), len(self._probes))
         if place == len(self._probes):
-            probe = probe_of(holder, name) if name else elements_probe(holder)
+            probe = probe_of(holder, name, with_defaults) if name else elements_probe(holder)
             self._probes.append(probe)
             self._seen.append(probe())
             self._orders.append(set())
@@ -157,8 +158,8 @@ class Overlay:
         for fields in self.indexes:
             entry: Entry = ()
             for path in fields:
-                self._watch(order, [self._open[order][1]], path, False, ())
-                entry += value_part(value_in(self._open[order][1], path))
+                self._watch(order, [self._open[order][1]], path, 0, False, ())
+                entry += field_part(value_in(self._open[order][1], path), path)
             entries.append(entry + part_of(order))
         return entries
 
@@ -167,36 +168,39 @@ class Overlay:
         order: Order,
         holder: list[Any],
         path: FieldPath,
+        start: int,
         is_reachable: bool,
         outer: tuple[int, ...],
     ) -> None:
         """Watch the first holder on a path that the command can reach, and all later holders.
 
         Args:
-            holder: has the object at which the path begins. A variable would count as a place.
+            holder: has the object at the step ``start``. A variable would count as a place.
             outer: the ``id`` of each list that directly contains it. A list can contain itself.
         """
-        for step, name in enumerate((*path, "")):
+        collections, with_defaults = collections_of(path), follows(path, CHECKED_LOOKUPS)
+        for step, name in enumerate((*path[start:], ""), start):
             kind: type = type(holder[0])
-            if kind in COLLECTIONS and not (path and is_former(path)):
-                self._watch_elements(order, holder, path[step:], is_reachable, outer)
+            if kind in collections:
+                self._watch_elements(order, holder, path, step, is_reachable, outer)
                 return
             if not name:
                 return
-            if kind in SCALARS or (access := access_of(kind, name)) is Access.NEVER:
+            if kind in SCALARS or (access := access_of(kind, name, with_defaults)) is Access.NEVER:
                 return
             if kind.__dictoffset__:
                 holder.append(vars(holder[0]))
             is_reachable = is_reachable or access is Access.COMPUTED or not are_private(holder)
             if is_reachable and (kind.__dictoffset__ or not issubclass(kind, tuple)):
-                self._watches.add(holder[0], name, order)
-            holder, outer = [probe_of(holder[0], name)()], ()
+                self._watches.add(holder[0], name, order, with_defaults)
+            holder, outer = [probe_of(holder[0], name, with_defaults)()], ()
 
     def _watch_elements(
         self,
         order: Order,
         holder: list[Any],
         path: FieldPath,
+        start: int,
         is_reachable: bool,
         outer: tuple[int, ...],
     ) -> None:
@@ -204,7 +208,7 @@ class Overlay:
             return
         outer += (id(holder[0]),)
         is_reachable = is_reachable or not are_private(holder)
-        if is_reachable:
+        if is_reachable and type(holder[0]) is not tuple:
             self._watches.add(holder[0], "", order)
         for element in [[each] for each in holder[0] if type(each) not in SCALARS]:
-            self._watch(order, element, path, is_reachable, outer)
+            self._watch(order, element, path, start, is_reachable, outer)

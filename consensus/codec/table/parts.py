@@ -6,20 +6,26 @@ import functools
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import time
+from fractions import Fraction
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
 from itertools import chain
 from operator import itemgetter
 from typing import Any, Final
 
 from consensus.codec.table.keys import classes_in, order_of
+from consensus.codec.table.paths import FieldPath as FieldPath
+from consensus.codec.table.paths import Fields as Fields
+from consensus.codec.table.paths import follows
 from consensus.codec.table.ranks import DESCRIPTIONS, Rank
 from consensus.codec.table.rowtree import Order
+from consensus.runtime.behaviours import TUPLE_AND_FRACTION_LOOKUPS
 
-FieldPath = tuple[str, ...]
-Fields = tuple[FieldPath, ...]
 Entry = tuple[Any, ...]
-Kind = int | str | frozenset[Any]
-"""A rank, the name of an enumeration, or the kinds of some elements."""
+Kind = int | str | frozenset[Any] | tuple[Any, Any, bool]
+"""A rank, the name of an enum, the kinds of some elements, or the kinds in an extended part."""
+
+COLLECTIONS: Final[frozenset[type]] = frozenset({list, set, frozenset})
+WITH_TUPLES: Final = COLLECTIONS | {tuple}
 
 NONE: Final[Entry] = (Rank.NONE, order_of(None))
 UNORDERED: Final[Entry] = (Rank.UNORDERED, (Rank.UNORDERED,))
@@ -27,12 +33,26 @@ UNORDERED: Final[Entry] = (Rank.UNORDERED, (Rank.UNORDERED,))
 HAS_ELEMENTS: Final[Entry] = (Rank.ELEMENTS, ())
 """Among the entries for the elements of lists, each row has one further entry with this part."""
 PART_SIZE: Final = 2
-_RANKS_WITH_KINDS: Final = frozenset({Rank.ENUM, Rank.ELEMENTS})
+_COMPOSITE_RANKS: Final = frozenset({Rank.ELEMENTS, Rank.EXTENDED})
+_RANKS_WITH_KINDS: Final = _COMPOSITE_RANKS | {Rank.ENUM}
 _ranks_of_fields: Final = itemgetter(slice(0, -PART_SIZE, PART_SIZE))
 
 
 class Elements(list[Any]):
     """The values of a field that is a list or set, or that is inside one."""
+
+    is_inside_tuple = False
+    """Whether the path has passed a plain tuple."""
+
+
+def unpacked(values: list[Any], collections: frozenset[type]) -> list[Any]:
+    """Replace each collection by its elements, at any depth. A list can contain itself."""
+    seen, values = set(), [*values]
+    for value in values:  # grows with the elements
+        if type(value) in collections and id(value) not in seen:
+            seen.add(id(value))
+            values += value
+    return [value for value in values if type(value) not in collections]
 
 
 def _address_part(address: Any) -> Entry:
@@ -103,16 +123,33 @@ def rank_of(part: Entry) -> int:
     return rank
 
 
-def value_part(value: Any) -> Entry:
-    """Return the part for any value, because an index never refuses a row."""
+def field_part(value: Any, path: FieldPath = ()) -> Entry:
+    """Return the part for the value of a field, which may be an extended part."""
+    kind = type(value)
+    if kind is not Elements and kind is not Fraction and not isinstance(value, tuple):
+        return value_part(value)
+    old = value_part(value, with_fractions=False)
+    if not follows(path, TUPLE_AND_FRACTION_LOOKUPS):
+        return old
+    values = value if kind is Elements else [value]
+    ordinary = value_part(value) if matches(old, UNORDERED) else old
+    has_changed = ordinary != old or (kind is Elements and value.is_inside_tuple)
+    if not has_changed and tuple not in map(type, values):
+        return ordinary
+    items = elements_part(map(value_part, unpacked(values, WITH_TUPLES)))
+    return Rank.EXTENDED, (ordinary, items, has_changed)
+
+
+def value_part(value: Any, with_fractions: bool = True) -> Entry:
+    """Return the ordinary part for any value, because an index never rejects a row."""
     if type(value) is str:
         return Rank.TEXT, value
     if further := FURTHER_TYPES.get(type(value)):
         return further(value)
     if type(value) is Elements:
-        return elements_part(map(value_part, value))
+        return elements_part([value_part(each, with_fractions) for each in value])
     try:
-        return part_of(order_of(value))
+        return part_of(order_of(value, with_fractions))
     except TypeError:
         return UNORDERED
 
@@ -123,37 +160,61 @@ def elements_part(elements: Iterable[Entry]) -> Entry:
 
 
 def has_elements(entry: Entry) -> bool:
-    """Return whether a field of an entry has a list or set."""
-    return Rank.ELEMENTS in entry[::PART_SIZE]
+    """Return whether a field of an entry has a list, a set or an extended part."""
+    return not _COMPOSITE_RANKS.isdisjoint(entry[::PART_SIZE])
+
+
+def _ordinary(part: Entry) -> Entry:
+    rank, value = part
+    return value[0] if rank == Rank.EXTENDED else part
 
 
 def collapsed(entry: Entry) -> Entry:
     """Return an entry as it is sorted: each list or set is a value without an order."""
     if not has_elements(entry):
         return entry
-    parts = (UNORDERED if has_elements(part) else part for part in split(entry))
+    parts = (UNORDERED if has_elements(part) else part for part in map(_ordinary, split(entry)))
     return tuple(chain.from_iterable(parts))
 
 
+def items_key(number: int) -> int:
+    """Return the key in ``Index.elements`` for the items of the tuples in a field."""
+    return -1 - number
+
+
 def element_entries(entry: Entry) -> Iterator[tuple[int, Entry]]:
-    """Yield an entry for each element of each list, and the number of the list's field."""
+    """Yield the key in ``Index.elements`` and the entry for each element and each tuple's item."""
     whole = collapsed(entry)
-    for number, (rank, elements) in enumerate(split(entry)):
+    for number, part in enumerate(split(entry)):
+        before, after = whole[: number * PART_SIZE], whole[(number + 1) * PART_SIZE :]
+        rank, elements = ordinary = _ordinary(part)
         if rank == Rank.ELEMENTS:
-            before, after = whole[: number * PART_SIZE], whole[(number + 1) * PART_SIZE :]
-            for part in *elements, HAS_ELEMENTS:
-                yield number, before + part + after
+            for element in *elements, HAS_ELEMENTS:
+                yield number, before + element + after
+        if part is not ordinary:
+            _, (_, (_, items), _) = part
+            # A row with two entries for one value would be counted twice.
+            for item in set(items).difference(elements if rank == Rank.ELEMENTS else [ordinary]):
+                yield items_key(number), before + item + after
+
+
+def looks_into_tuples(path: FieldPath, wanted: Entry) -> bool:
+    """Return whether an argument of ``where`` is compared with the items of plain tuples."""
+    return rank_of(wanted) != Rank.TUPLE and follows(path, TUPLE_AND_FRACTION_LOOKUPS)
 
 
 def matches(part: Entry, wanted: Entry) -> bool:
     """Return whether a field has a value, or has it as an element."""
     rank, value = part
+    if rank == Rank.EXTENDED:
+        ordinary, items, _ = value
+        return matches(ordinary if rank_of(wanted) == Rank.TUPLE else items, wanted)
     return wanted in value if rank == Rank.ELEMENTS else part == wanted
 
 
-def wanted_part(value: Any) -> Entry:
+def wanted_part(value: Any, with_fractions: bool) -> Entry:
     """Return the part for an argument of a lookup."""
-    if (part := value_part(value)) is UNORDERED:
+    if (part := value_part(value, with_fractions)) is UNORDERED:
         raise TypeError(
             f"this {type(value).__name__} has no order, so a Table cannot look it up. "
             "Use a field with text, a number, a date or another type that a key can have"
@@ -181,7 +242,23 @@ def kind_of(part: Entry) -> Kind:
     rank, value = part
     if rank == Rank.ELEMENTS:
         return frozenset(map(kind_of, value))
+    if rank == Rank.EXTENDED:
+        ordinary, items, has_changed = value
+        return kind_of(ordinary), kind_of(items), has_changed
     return classes_in(value)[0] if rank == Rank.ENUM else rank
+
+
+def compared_kind(kind: Kind, in_tuples: bool) -> Kind:
+    """Return the kind that a lookup compares. ``in_tuples`` is from ``looks_into_tuples``."""
+    if type(kind) is tuple:
+        ordinary, items, _ = kind
+        kind = items if in_tuples else ordinary
+    return kind
+
+
+def differs_for_old_paths(kind: Kind) -> bool:
+    """Return whether an ``OldPath`` gives a field of this kind another ordinary part."""
+    return type(kind) is tuple and kind[-1]
 
 
 def flattened(kinds: Iterable[Kind]) -> set[Kind]:

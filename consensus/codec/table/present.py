@@ -5,20 +5,30 @@ from __future__ import annotations
 import sys
 import time
 from collections.abc import Collection, Mapping
+from itertools import chain
 from typing import Final
 
 from consensus.codec.current import CURRENT
 from consensus.codec.table import index, rowtree
 from consensus.codec.table.index import Index
 from consensus.codec.table.overlay import Overlay
-from consensus.codec.table.parts import Entry, FieldPath, Fields
-from consensus.codec.table.probes import is_former
+from consensus.codec.table.parts import Entry, FieldPath, Fields, differs_for_old_paths
+from consensus.codec.table.paths import OldPath, follows, in_release
+from consensus.codec.table.probes import NAMES_WITH_DEFAULTS
 from consensus.codec.table.rows import Rows
 from consensus.codec.table.source import Source, reader_of, usage_of
+from consensus.runtime.behaviours import CHECKED_LOOKUPS
 from consensus.statemachine import run_steps
 
 UNDECLARED_MAX: Final = 8
 """For one table. A further undeclared index replaces the one whose last use is the oldest."""
+
+
+def indexed_fields(table: Source, like: FieldPath) -> Collection[Fields]:
+    """Return the fields of a table's indexes, with the rules of a path of the lookup."""
+    if type(like) is OldPath:
+        return [in_release(like.release, fields) for fields in table._rows.indexes]
+    return table._rows.indexes
 
 
 def find_index(
@@ -40,6 +50,12 @@ def find_index(
 
 def present_index(table: Source, fields: Fields) -> Index:
     """Return an index with the present values of all rows."""
+    if type(fields[0]) is OldPath:
+        # Usually both rules give the same entries, so an upgrade need not build a second index.
+        current = tuple(map(tuple, fields))
+        note_use(table, current, shared := present_index(table, current))
+        if _serves_old_paths(shared, fields):
+            return shared
     overlay = table._overlay
     if overlay is None and not table._open:
         return _stored_index(table, fields)
@@ -50,6 +66,14 @@ def present_index(table: Source, fields: Fields) -> Index:
         overlay = table._overlay = Overlay(table._rows.tree, indexes, table._open, reader_of(table))
     overlay.update(table._rows.tree)
     return overlay.indexes[fields]
+
+
+def _serves_old_paths(current: Index, fields: Fields) -> bool:
+    if any(map(differs_for_old_paths, chain.from_iterable(current.kinds))):
+        return False
+    return follows(fields[0], CHECKED_LOOKUPS) or (
+        not current.elements and all(map(NAMES_WITH_DEFAULTS.isdisjoint, fields))
+    )
 
 
 def note_use(table: Source, fields: Fields, used: Index) -> None:
@@ -71,7 +95,7 @@ def _stored_index(table: Source, fields: Fields) -> Index:
         began_s = time.thread_time()
         built = run_steps(index.build_steps(before.tree, {fields: Index()}, reader))
         _keep(table, before, fields, built[fields])
-        if (running := CURRENT.get()) is not None and not is_former(fields[0]):
+        if (running := CURRENT.get()) is not None and type(fields[0]) is not OldPath:
             running.note_index_build(table, fields, time.thread_time() - began_s)
     indexes = {fields: before.indexes[fields]}
     for order in rowtree.differing_keys(before.tree, rows.tree, sys.maxsize) or ():

@@ -2,10 +2,7 @@
 
 A field is what is stored under a name: an item of a dictionary, or an attribute that an instance
 has itself. For an ordinary class, a default in its body counts too. Whatever lacks the field has
-None. A path continues in each element of a list or set.
-
-A *former path* reads as commands do before release 0.8 is active: without such defaults, and with a
-list as one value. Its names have a mark, so that its index is a separate index.
+None. A path continues in each element of a list, set or plain tuple.
 """
 
 from __future__ import annotations
@@ -20,20 +17,20 @@ from operator import is_
 from types import MemberDescriptorType
 from typing import Any, Final
 
-from consensus.codec.table.parts import Elements, FieldPath
+from consensus.codec.table.parts import COLLECTIONS, WITH_TUPLES, Elements, FieldPath, unpacked
+from consensus.codec.table.paths import follows
+from consensus.runtime.behaviours import CHECKED_LOOKUPS, TUPLE_AND_FRACTION_LOOKUPS
 
 Probe = Callable[[], Any]
 
 _DECLARATIONS: Final = ("__dataclass_fields__", "_fields", "__struct_fields__")
 _MISSING: Final = object()
-_FORMER_MARK: Final = "."
 _STANDARD_PACKAGES: Final = frozenset(
     {"builtins", "collections", "datetime", "decimal", "enum", "fractions", "ipaddress"}
     | {"pathlib", "random", "re", "uuid", "zoneinfo"}
 )
 """Those with storable classes. ``sys.stdlib_module_names`` differs between versions of Python."""
 
-COLLECTIONS: Final = frozenset({list, set, frozenset})
 NAMES_WITH_DEFAULTS: Final[set[str]] = set()
 """The names for which this process may have read a default in a class."""
 
@@ -53,14 +50,11 @@ class Access(enum.Enum):
     NEVER = enum.auto()
 
 
-def former_path(path: FieldPath) -> FieldPath:
-    """Return the path that reads the same field as releases before 0.8 do."""
-    return tuple(_FORMER_MARK + name for name in path)
-
-
-def is_former(path: FieldPath) -> bool:
-    """Return whether a path is a result of ``former_path``."""
-    return path[0].startswith(_FORMER_MARK)
+def collections_of(path: FieldPath) -> frozenset[type]:
+    """Return the types in whose elements a path continues."""
+    if follows(path, TUPLE_AND_FRACTION_LOOKUPS):
+        return WITH_TUPLES
+    return COLLECTIONS if follows(path, CHECKED_LOOKUPS) else frozenset()
 
 
 def is_standard(kind: type) -> bool:
@@ -85,12 +79,10 @@ def has_declarations(kind: Any) -> bool:
 
 
 @functools.lru_cache(maxsize=4096)
-def access_of(kind: type, name: str) -> Access:
+def access_of(kind: type, name: str, with_defaults: bool = True) -> Access:
     """Return how the instances of a class have a field."""
     if issubclass(kind, dict):
         return Access.ITEM
-    has_mark = name.startswith(_FORMER_MARK)
-    name = name.removeprefix(_FORMER_MARK)
     member = inspect.getattr_static(kind, name, _MISSING)
     is_slot = type(member) is MemberDescriptorType
     if declares(kind, name):
@@ -98,7 +90,7 @@ def access_of(kind: type, name: str) -> Access:
         return Access.COMPUTED if has_descriptor and not is_slot else Access.ATTRIBUTE
     if is_slot:
         return Access.NEVER if hasattr(kind, "__getattr__") else Access.ATTRIBUTE  # a cache
-    if not has_mark and _has_default(kind, name):
+    if with_defaults and _has_default(kind, name):
         NAMES_WITH_DEFAULTS.add(name)
         return Access.DEFAULT
     if not kind.__dictoffset__ or isinstance(member, functools.cached_property):
@@ -127,11 +119,10 @@ def elements_probe(collection: Any) -> Probe:
     return probe
 
 
-def probe_of(holder: Any, name: str) -> Probe:
+def probe_of(holder: Any, name: str, with_defaults: bool = True) -> Probe:
     """Return a function that returns the present value of a field, usually in compiled code."""
     kind: type = type(holder)
-    access = access_of(kind, name)
-    name = name.removeprefix(_FORMER_MARK)
+    access = access_of(kind, name, with_defaults)
     if access is Access.ATTRIBUTE or access is Access.DEFAULT:
         return partial(getattr, holder, name, None)
     if access is Access.ITEM:
@@ -144,26 +135,20 @@ def probe_of(holder: Any, name: str) -> Probe:
 
 
 def value_in(row: Any, path: FieldPath) -> Any:
-    """Return the value of a field; ``Elements`` if the path meets a list or set."""
+    """Return the value of a field; ``Elements`` if it is a list or set, or is in a collection."""
+    collections, is_checked = collections_of(path), follows(path, CHECKED_LOOKUPS)
     for step, name in enumerate(path):
-        if type(row) in COLLECTIONS and not is_former(path):
-            return _elements_in(row, path[step:])
-        row = probe_of(row, name)()
-    return _elements_in(row, ()) if type(row) in COLLECTIONS and not is_former(path) else row
+        if type(row) in collections:
+            return _elements_in(row, path[step:], collections)
+        row = probe_of(row, name, is_checked)()
+    return _elements_in(row, (), collections) if is_checked and type(row) in COLLECTIONS else row
 
 
-def _elements_in(collection: Any, path: FieldPath) -> Elements:
-    values = _without_collections([collection])
-    for name in path:
-        values = _without_collections([probe_of(each, name)() for each in values])
-    return Elements(values)
-
-
-def _without_collections(values: list[Any]) -> list[Any]:
-    """Replace each list or set by its elements, at any depth. A list can contain itself."""
-    seen = set()
-    for value in values:  # grows with the elements
-        if type(value) in COLLECTIONS and id(value) not in seen:
-            seen.add(id(value))
-            values += value
-    return [value for value in values if type(value) not in COLLECTIONS]
+def _elements_in(collection: Any, names: FieldPath, collections: frozenset[type]) -> Elements:
+    found, values = Elements(), unpacked([collection], COLLECTIONS)
+    for name in names:
+        if tuple in collections and tuple in map(type, values):
+            found.is_inside_tuple, values = True, unpacked(values, collections)
+        values = unpacked([probe_of(each, name)() for each in values], COLLECTIONS)
+    found.extend(values)
+    return found

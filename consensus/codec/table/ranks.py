@@ -28,6 +28,8 @@ class Rank:
     ADDRESS: Final = 11
     NETWORK: Final = 12
     TIME: Final = 13
+    EXTENDED: Final = 97
+    """Of an extended part. No index or cursor is sorted by it."""
     ELEMENTS: Final = 98
     """Of the values that a path finds in lists and sets."""
     UNORDERED: Final = 99

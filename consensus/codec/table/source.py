@@ -12,7 +12,15 @@ from consensus.codec.current import CURRENT
 from consensus.codec.table import rowtree
 from consensus.codec.table.index import TextReader
 from consensus.codec.table.overlay import Overlay
-from consensus.codec.table.parts import Entry, FieldPath, Fields, collapsed, part_of, value_part
+from consensus.codec.table.parts import (
+    Entry,
+    FieldPath,
+    Fields,
+    collapsed,
+    field_part,
+    part_of,
+    value_part,
+)
 from consensus.codec.table.probes import value_in
 from consensus.codec.table.rows import SEPARATOR, RowCodec, Rows
 from consensus.codec.table.rowtree import Order, Tree
@@ -88,7 +96,7 @@ def value_of(table: Source, order: Order, path: FieldPath) -> Any:
 def entry_of(table: Source, order: Order, fields: Fields) -> Entry:
     """Return the entry that a row would have in an index."""
     if order in table._open:
-        found = [value_part(value_of(table, order, path)) for path in fields]
+        found = [field_part(value_of(table, order, path), path) for path in fields]
         return (*chain.from_iterable(found), *part_of(order))
     reader: TextReader = reader_of(table)
     (entry,) = reader.entries([fields], order, text_of(table, order))
@@ -100,6 +108,6 @@ def position_of(table: Source, order: Order, ordered: Fields) -> Entry:
 
     It is read from the row, because an index can have 1 on one member and 1.0 on another.
     """
-    values = [value_of(table, order, path) for path in ordered]
-    values.append(key_of(table, order, text_of(table, order)))
-    return collapsed(tuple(chain.from_iterable(map(value_part, values))))
+    found = [field_part(value_of(table, order, path), path) for path in ordered]
+    found.append(value_part(key_of(table, order, text_of(table, order))))
+    return collapsed(tuple(chain.from_iterable(found)))

@@ -12,11 +12,13 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 from consensus.codec.current import CURRENT, is_in_query, is_watched
 from consensus.codec.table import keys, parts, rowtree
 from consensus.codec.table.parts import NONE
+from consensus.codec.table.paths import in_release
 from consensus.codec.table.reads import ViewRead, note_read
 from consensus.codec.table.rows import Rows
 from consensus.codec.table.rowtree import Order
 from consensus.codec.table.selection import Found, LookupPurpose, Selection
-from consensus.runtime.behaviours import EXTENDED_VIEWS
+from consensus.runtime.behaviours import EXTENDED_VIEWS, TUPLE_AND_FRACTION_LOOKUPS
+from consensus.runtime.releases import NEWEST_RELEASE
 
 if TYPE_CHECKING:
     from consensus.codec.table import evaluation
@@ -64,7 +66,7 @@ class _Items(ItemsView[K, V]):
         return iter(self._mapping._reversed_for(self).items())
 
     def __deepcopy__(self, copies: dict[int, Any]) -> Any:
-        if self._mapping._is_former:
+        if not self._mapping._is_extended:
             return self._mapping.__deepcopy__(copies).items()
         return self._mapping._copy_of(self, copies)
 
@@ -79,7 +81,7 @@ class _Values(ValuesView[V]):
         return iter(self._mapping._reversed_for(self).values())
 
     def __deepcopy__(self, copies: dict[int, Any]) -> Any:
-        if self._mapping._is_former:
+        if not self._mapping._is_extended:
             return self._mapping.__deepcopy__(copies).values()
         return self._mapping._copy_of(self, copies)
 
@@ -100,8 +102,8 @@ class TableView(Mapping[K, V]):
     _page: _Page | None = None
     _found: tuple[Rows, Found] | None = None
     """The last result in a query, and the content of the table at that time."""
-    _is_former = False
-    """Whether a command has created the view before the activation of release 0.8."""
+    _release = NEWEST_RELEASE
+    """The active release if a command has created the view. Queries follow the newest rules."""
 
     def __init__(self, table: Any) -> None:
         global evaluation
@@ -109,20 +111,28 @@ class TableView(Mapping[K, V]):
             from consensus.codec.table import evaluation
         self._table = table
         if (running := CURRENT.get()) is not None:
-            self._is_former = running.may_change and not EXTENDED_VIEWS.applies_in(
-                running.time.release
-            )
-            running.has_views = not self._is_former
+            if running.may_change:
+                self._release = running.time.release
+            running.has_views = self._is_extended
+
+    @property
+    def _is_extended(self) -> bool:
+        return EXTENDED_VIEWS.applies_in(self._release)
+
+    def _wanted_part(self, value: Any) -> parts.Entry:
+        return parts.wanted_part(value, TUPLE_AND_FRACTION_LOOKUPS.applies_in(self._release))
 
     def where(self, /, **values: Any) -> TableView[K, V]:
         """Return the rows whose fields have these values. ``owner__team`` is a nested field.
 
         A field that is a list or set, or that is inside one, matches if one element matches.
+        So does a plain tuple, unless the value to look up is a tuple too.
 
         Raises:
             TypeError: a value has no order, as a list or a record.
         """
-        wanted = zip(parts.paths_of(values), map(parts.wanted_part, values.values()), strict=True)
+        paths = in_release(self._release, parts.paths_of(values))
+        wanted = zip(paths, map(self._wanted_part, values.values()), strict=True)
         earlier, *further = self._selection
         equal = dict(earlier)
         equal.update(wanted)
@@ -144,18 +154,18 @@ class TableView(Mapping[K, V]):
         selection = self._selection
         if selection.ordered or selection.limit is not NONE or self._page:
             raise TypeError("order_by and count_by cannot follow order_by or page")
-        if isinstance(reverse, tuple | list) and not self._is_former:
+        if isinstance(reverse, tuple | list) and self._is_extended:
             raise TypeError('reverse is True or False. For one field, write order_by("a", "-b")')
-        names = fields if self._is_former else tuple(map(parts.without_sign, fields))
-        ordered, reverse = parts.paths_of(names), bool(reverse)
+        names = tuple(map(parts.without_sign, fields)) if self._is_extended else fields
+        ordered, reverse = in_release(self._release, parts.paths_of(names)), bool(reverse)
         has_signs = (name != field for name, field in zip(names, fields, strict=True))
         descending = (*(has_sign != reverse for has_sign in has_signs), reverse)
         if start is None and stop is None:
             return self._with(Selection(selection.equal, ordered, descending))
-        limit = parts.wanted_part(stop if start is None else start)
+        limit = self._wanted_part(stop if start is None else start)
         rank = parts.rank_of(limit)
         first = (rank,) if start is None else limit
-        end = (rank + 1,) if stop is None else parts.wanted_part(stop)
+        end = (rank + 1,) if stop is None else self._wanted_part(stop)
         if stop is not None and parts.kind_of(end) != parts.kind_of(limit):
             raise TypeError("start and stop must be of the same kind")
         return self._with(Selection(selection.equal, ordered, descending, first, end, limit))
@@ -189,9 +199,9 @@ class TableView(Mapping[K, V]):
         """
         if not isinstance(limit, int) or limit < 1:
             raise ValueError("the limit of a page must be a whole number, and at least 1")
-        table, selection, is_former = self._table, self._selection, self._is_former
-        cursor = None if after is None else evaluation.parse_cursor(after, selection, is_former)
-        texts, since, last = evaluation.page_items(table, self._find(), limit, cursor, is_former)
+        table, selection, release = self._table, self._selection, self._release
+        cursor = None if after is None else evaluation.parse_cursor(after, selection, release)
+        texts, since, last = evaluation.page_items(table, self._find(), limit, cursor, release)
         page = self._with(selection)
         rows = self._page.rows if self._page else {}
         read = selection.read(since, last, with_rows=True)
@@ -211,7 +221,7 @@ class TableView(Mapping[K, V]):
         Raises:
             KeyError: the table has no such key.
         """
-        if self._is_former:  # the class of the error is that of earlier members
+        if not self._is_extended:  # the class of the error is that of earlier members
             raise AttributeError(
                 "a command can use cursor() only with Raftyard 0.8 on all members. Upgrade and "
                 "start them, then call again"
@@ -224,7 +234,7 @@ class TableView(Mapping[K, V]):
 
     def keys(self) -> KeysView[K]:
         """Return the keys."""
-        return KeysView(self) if self._is_former else _Keys(self)
+        return _Keys(self) if self._is_extended else KeysView(self)
 
     def items(self) -> _Items[K, V]:
         """Return the pairs of key and row."""
@@ -256,7 +266,7 @@ class TableView(Mapping[K, V]):
         table._use(order)
         if self._page and order not in self._page.texts:
             return False
-        if evaluation.has_row(table, self._selection, order, self._is_former):
+        if evaluation.has_row(table, self._selection, order, self._release):
             return True
         self._find(LookupPurpose.NUMBER)  # the cause may be a mistake in the arguments
         return False
@@ -294,7 +304,7 @@ class TableView(Mapping[K, V]):
     def _with(self, selection: Selection) -> TableView[K, V]:
         other: TableView[K, V] = object.__new__(TableView)
         other._table, other._selection = self._table, selection
-        other._page, other._is_former = self._page, self._is_former
+        other._page, other._release = self._page, self._release
         return other
 
     def _reversed(self) -> TableView[K, V]:
@@ -302,7 +312,7 @@ class TableView(Mapping[K, V]):
         return self._with(self._selection._replace(descending=descending))
 
     def _reversed_for(self, view: Any) -> TableView[K, V]:
-        if self._is_former:
+        if not self._is_extended:
             raise TypeError(f"'{type(view).__name__}' object is not reversible")
         return self._reversed()
 
@@ -322,7 +332,7 @@ class TableView(Mapping[K, V]):
             if rows is table._rows:
                 return found
         if page is None or selection.equal is not page.selection.equal:
-            found = evaluation.find(table, selection, purpose, self._is_former)
+            found = evaluation.find(table, selection, purpose, self._release)
         if page is not None:
             found = evaluation.find_among(table, selection, page.texts)
         if (page or purpose == LookupPurpose.ROWS) and not table._open and is_in_query():

@@ -27,7 +27,7 @@ def write_view(value: Any, walk: Walk) -> str:
     In the result of a query, the keys and rows are their stored texts.
     """
     codec, view = walk.codec, view_of(value)
-    if view._is_former and value is not view:
+    if value is not view and not view._is_extended:
         return write_tagged(value, walk)  # it raises the error of earlier releases
     if codec.canonical or codec.owner or not codec.exact:
         raise TypeError(NOT_STORABLE)

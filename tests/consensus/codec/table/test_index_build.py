@@ -148,7 +148,7 @@ def test_a_build_agrees_with_decoded_rows(kind: Any, monkeypatch: pytest.MonkeyP
         built = index.build_steps(tree, index.declared(rng.choice(INDEXES)), codec.fields)
         for fields, found in run_steps(built).items():
             values = {
-                key: sum((parts.value_part(probes.value_in(row, path)) for path in fields), ())
+                key: sum((parts.field_part(probes.value_in(row, path)) for path in fields), ())
                 for key, row in rows.items()
             }
             expected = sorted(values[key] + parts.part_of(key) for key in rows)

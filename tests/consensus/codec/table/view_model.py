@@ -12,6 +12,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from datetime import UTC, date, datetime, time, timedelta, timezone
 from decimal import Decimal
+from fractions import Fraction
 from ipaddress import IPv4Address, IPv4Network, IPv6Address
 from pathlib import PurePosixPath
 from typing import Any, NamedTuple
@@ -119,9 +120,12 @@ VALID += [UUID(int=1), date(2030, 1, 1), NOON, NOON.replace(tzinfo=None), timede
 VALID += [Color.RED, Color.BLUE, (1, "x"), Point(1, "x"), (), float("inf"), Shape.ROUND, time(8)]
 VALID += [IPv4Address(9), IPv4Address(10), IPv6Address(1), IPv4Network("10.0.0.0/8")]
 VALID += [NOON.astimezone(timezone(timedelta(hours=2))), NOON + timedelta(microseconds=1)]
+VALID += [Fraction(1), Fraction(1, 3), Fraction(5, 2), (Fraction(1, 3), "ann"), (None, (1, 1.0))]
+VALID += [Point(Fraction(1), "x"), (Point(1, "x"), Color.RED)]
 INVALID = [float("nan"), Decimal("NaN"), [1], {"$": "x"}, {1}, (1, [2]), Lacking(1)]
 INVALID += [PurePosixPath("a"), time(8, tzinfo=UTC), {1: 2}]
-LISTS = [[], [1, 1.0, "ann"], [None, [2, Color.RED]], {2, "ann"}, set()]
+LISTS = [[], [1, 1.0, "ann"], [None, [2, Color.RED]], {2, "ann"}, set(), [1, (1, "x")]]
+LISTS += [[Fraction(1), 1], ({2}, "ann")]
 FIELDS = ["a", "b", "inner.a", "inner.b"]
 
 
@@ -130,8 +134,9 @@ def new_value(rng: random.Random) -> Any:
 
 
 def new_inner(rng: random.Random) -> Any:
-    is_list = rng.random() < 0.15
-    return [new_row(rng, 1) for _ in range(rng.randrange(3))] if is_list else new_row(rng, 1)
+    if rng.random() < 0.25:
+        return rng.choice([list, tuple])(new_row(rng, 1) for _ in range(rng.randrange(3)))
+    return new_row(rng, 1)
 
 
 def new_row(rng: random.Random, depth: int = 0) -> Any:
@@ -147,7 +152,7 @@ def new_row(rng: random.Random, depth: int = 0) -> Any:
 
 def value_at(row: Any, name: str) -> Any:
     """Return the value of a field, or a list of the values that lists and sets on its path have."""
-    if isinstance(row, list | set):
+    if isinstance(row, list | set) or (name and type(row) is tuple):
         found = [value_at(element, name) for element in row]
         return [each for value in found for each in elements(value)]
     if not name:
@@ -162,6 +167,13 @@ def elements(value: Any) -> list[Any]:
     return value if isinstance(value, list) else [value]
 
 
+def compared(value: Any, wanted: Any) -> list[Any]:
+    """Return the values with which ``where`` compares its argument."""
+    if isinstance(wanted, tuple) or type(value) not in (list, set, tuple):
+        return elements(value)
+    return [each for item in value for each in compared(item, wanted)]
+
+
 def inner_of(row: Any) -> Any:
     return row.get("inner") if isinstance(row, dict) else getattr(row, "inner", None)
 
@@ -174,7 +186,7 @@ def rank(value: Any) -> Any:
     if isinstance(value, time) and not value.tzinfo:
         return 13, value
     try:
-        return order_of(value)
+        return order_of(value, with_fractions=True)
     except TypeError:
         return (99,)
 
@@ -188,7 +200,7 @@ def change_in_place(rng: random.Random, row: Any) -> None:
     name = rng.choice(["a", "b", "inner"])
     value = new_inner(rng) if name == "inner" else new_value(rng)
     holder = inner_of(row) if name != "inner" and rng.random() < 0.4 else row
-    if isinstance(holder, list) and holder and rng.random() < 0.5:
+    if type(holder) in (list, tuple) and holder and rng.random() < 0.5:
         holder = rng.choice(holder)
     if isinstance(holder, list):
         holder[:] = [*holder[1:], new_row(rng, 1)]
@@ -196,6 +208,8 @@ def change_in_place(rng: random.Random, row: Any) -> None:
         holder[name] = value
     elif isinstance(getattr(holder, name, None), set) and name != "inner":
         getattr(holder, name).symmetric_difference_update({rng.choice([2, "ann"])})
+    elif type(old := getattr(holder, name, None)) is tuple and old and type(old[0]) is set:
+        old[0].symmetric_difference_update({1})
     elif hasattr(holder, name) and not isinstance(holder, tuple):
         setattr(holder, name, value)
 
@@ -211,7 +225,11 @@ class Selection:
         self.order = {name: rng.random() < 0.4 for name in names[count:]}
         """Whether each field is descending."""
         limits = [(None, None)] * 4 + [(1, None), (None, 2.5), (0, 99), ("b", None), (None, NOON)]
-        limits += [(2, 1), *([((1,), None), (IPv4Address(10), None)] if self.order else [])]
+        limits += [
+            (Fraction(1, 2), 2.5),
+            (2, 1),
+            *([((1,), None), (IPv4Address(10), None)] if self.order else []),
+        ]
         self.start, self.stop = rng.choice(limits)
         self.reverse, self.limit = rng.random() < 0.5, rng.choice([1, 7, 50])
         self.grouped = rng.choice(FIELDS)
@@ -223,7 +241,8 @@ class Selection:
 
     def equal_keys(self, rows: dict[Any, Any]) -> list[Any]:
         def matches(row: Any, name: str) -> bool:
-            return rank(self.equal[name]) in map(rank, elements(value_at(row, name)))
+            wanted = self.equal[name]
+            return rank(wanted) in map(rank, compared(value_at(row, name), wanted))
 
         return [key for key, row in rows.items() if all(matches(row, name) for name in self.equal)]
 
@@ -250,6 +269,8 @@ class Selection:
             wanted[next(iter(self.order), "")] = limit
         for name, value in wanted.items():
             column = columns[name] if name else rows
+            if name in self.equal:
+                column = [compared(found, value) for found in column]
             kinds = {kind_of(each) for found in column for each in elements(found)} - {0}
             if kinds and value is not None and kind_of(value) not in kinds:
                 return True

@@ -1,4 +1,4 @@
-"""The lookups of commands before release 0.8 is active. Old logs need them, so they never change.
+"""The lookups of commands before ``CHECKED_LOOKUPS``. Old logs need them, so they never change.
 
 A list is a value without an order, a default in a class is no value, and only an exact index is
 used. A name is accepted if any class of the machine has it.
@@ -14,13 +14,11 @@ from consensus.codec.table import rowtree
 from consensus.codec.table.checks import wrong_kind
 from consensus.codec.table.index import TextReader
 from consensus.codec.table.parts import NONE, FieldPath, kind_of
-from consensus.codec.table.present import find_index, note_use, present_index
+from consensus.codec.table.present import find_index, indexed_fields, note_use, present_index
 from consensus.codec.table.probes import (
-    NAMES_WITH_DEFAULTS,
     Access,
     access_of,
     declares,
-    former_path,
     has_declarations,
     probe_of,
 )
@@ -32,31 +30,23 @@ from consensus.codec.table.source import Source, reader_of
 _ROWS_SEARCHED: Final = 100
 
 
-def with_former_paths(selection: Selection) -> Selection:
-    """Return the selection that reads its fields as these commands do."""
-    equal = {former_path(path): part for path, part in selection.equal.items()}
-    return selection._replace(equal=equal, ordered=tuple(map(former_path, selection.ordered)))
-
-
 def find(table: Source, selection: Selection, *, only_counts: bool) -> Found:
     """Return the rows of a selection with fields, or raise ``TypeError`` if it is a mistake."""
     equal, ordered = selection.equal, selection.ordered
-    fields = find_index(table._rows.indexes, equal, ordered, only_counts=only_counts)
+    fields = find_index(
+        indexed_fields(table, selection.fields[0]), equal, ordered, only_counts=only_counts
+    )
     fields = fields or selection.fields
-    index, used = present_index(table, fields), selection
-    # Usually the rules of both releases give the same entries, and one index serves both.
-    if index.elements or any(not NAMES_WITH_DEFAULTS.isdisjoint(path) for path in fields):
-        used = with_former_paths(selection)
-        index = present_index(table, fields := used.fields)
+    index = present_index(table, fields)
     note_use(table, fields, index)
     wanted_parts = [*equal.values(), selection.limit, *[NONE] * len(ordered)]
-    for path, used_path, part in zip(selection.fields, used.fields, wanted_parts, strict=False):
-        present = index.kinds_at(fields.index(used_path)) - {Rank.NONE}
+    for path, part in zip(selection.fields, wanted_parts, strict=False):
+        present = index.kinds_at(fields.index(path)) - {Rank.NONE}
         if not present:
             _check_names(table, path)
         elif part != NONE and kind_of(part) not in present:
             raise wrong_kind(path, kind_of(part), present)
-    return Found(used, index.tree, used.prefix(fields[: len(equal)]))
+    return Found(selection, index.tree, selection.prefix(fields[: len(equal)]))
 
 
 def _check_names(table: Source, path: FieldPath) -> None:
@@ -70,26 +60,26 @@ def _check_names(table: Source, path: FieldPath) -> None:
         else:
             assert table._codec is not None
             value = table._codec.loads(text.partition(SEPARATOR)[2])
-        for name, former_name in zip(path, former_path(path), strict=True):
+        for name in path:
             if value is None:
                 break
-            if _lacks(value, name, former_name) and not (reader and reader.is_declared(name)):
+            if _lacks(value, name) and not (reader and reader.is_declared(name)):
                 raise TypeError(
                     f"{type(value).__name__} has no field {name!r}, nor has any other class. "
                     "A property is not a field, and a renamed field has only its new name"
                 )
-            value = probe_of(value, former_name)()
+            value = probe_of(value, name, with_defaults=False)()
         else:
             return
 
 
-def _lacks(holder: Any, name: str, former_name: str) -> bool:
+def _lacks(holder: Any, name: str) -> bool:
     """Return whether instances like this one never have a field."""
     kind: type = type(holder)
     if isinstance(holder, dict) or declares(kind, name) or name in getattr(holder, "__dict__", ()):
         return False
     if kind in SCALARS or has_declarations(kind):
         return True
-    if access_of(kind, former_name) is Access.OWN:
+    if access_of(kind, name, with_defaults=False) is Access.OWN:
         return hasattr(getattr(kind, name, None), "__get__")  # a property or method
-    return access_of(kind, former_name) is Access.NEVER
+    return access_of(kind, name, with_defaults=False) is Access.NEVER
