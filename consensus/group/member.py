@@ -52,7 +52,7 @@ from consensus.machines.memory_queries import MemoryAnswer, MemoryQueries, can_l
 from consensus.machines.outcomes.large import LARGE_BYTES, LargeChecks, idle_timeout
 from consensus.machines.router import Router, SingleRouter
 from consensus.machines.state.machine_record import MachineRecord
-from consensus.node.layer import Layer
+from consensus.node.layer import NEEDS_SAME_RELEASE, Layer
 from consensus.node.parts import NodeParts
 from consensus.runtime.concurrency.supervisor import TaskSupervisor
 from consensus.runtime.concurrency.threadpool import ThreadPool
@@ -413,7 +413,8 @@ class GroupMember(Layer):
                     await self.attachment.save_state()
         except Exception as error:
             reason = str(error) if isinstance(error, ConsensusError) else type(error).__name__
-            log.warning("the state was not saved; the next start applies the log", reason=reason)
+            replays = "the state was not saved; the next start applies the log"
+            log.warning(NEEDS_SAME_RELEASE if self.gate.label else replays, reason=reason)
         finally:
             await self.tasks.stop()
             if self.files.is_started:
@@ -467,6 +468,12 @@ class GroupMember(Layer):
 
     def can_lead(self) -> bool:
         return self.gate.is_settled and self.queries.long_query() is None
+
+    def needs_same_program(self) -> bool:
+        if not (self.gate.label and self.attachment.may_save()):
+            return False
+        saved_index = max(self.machine.restored_index, self.machine.position().index)
+        return self.parts.applier.delivered_index > saved_index
 
     def needs_log(self) -> bool:
         if self.monitor.replay.index < math.inf:  # it has not been compared with the last run

@@ -21,6 +21,10 @@ from consensus.types import Committed, Entry, MachineVersion
 VOTE_PREFIX: Final = b"\xffRYv raftyard vote 1 "
 """Begins the log entries of the ``FailureHandler``. No caller may propose such an entry."""
 
+NEEDS_SAME_RELEASE: Final = (
+    "the state was not saved, so the next startup needs the same release of the program. "
+    "Start and stop this release once more before you upgrade"
+)
 NO_HANDLER: Final = "the leader's node has no `answer` handler"
 """The error that a leader sends for an unknown request. It is part of the members' protocol."""
 
@@ -165,6 +169,10 @@ class Layer:
     def can_lead(self) -> bool:
         """Return False while the layer keeps the machine from applying commands."""
         return True
+
+    def needs_same_program(self) -> bool:
+        """Return whether a stop must save commands that only this program can replay."""
+        return False
 
     def needs_log(self) -> bool:
         """Return whether a snapshot could lose something that a replay of the log would restore."""
