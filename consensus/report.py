@@ -16,6 +16,7 @@ from typing import Any, Final, TypeVar, get_args, get_origin, get_type_hints
 import attrs
 
 from consensus.problems import Code, Problem
+from consensus.quorum import quorum_size
 from consensus.types import MachineVersion
 
 __all__ = [
@@ -332,7 +333,7 @@ class GroupReport:
             return 0
         if any(voter.reachable is None for voter in voters):
             return None
-        return max(0, self.applying_voters - (len(voters) // 2 + 1))
+        return max(0, self.applying_voters - quorum_size(len(voters)))
 
     @property
     def applying_voters(self) -> int:

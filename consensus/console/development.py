@@ -30,6 +30,7 @@ from consensus.launcher.guardian import guarded
 from consensus.launcher.ports import HOST, is_in_use
 from consensus.launcher.processes import STOP_TIMEOUT_S, log_tail, stop_all
 from consensus.problems import Code, Problem
+from consensus.quorum import is_quorum
 from consensus.remote.client import Client
 from consensus.runtime.concurrency.threads import in_thread
 
@@ -252,7 +253,7 @@ class DevelopmentGroup:
     async def _save_backup(self, path: Path) -> bool:
         """Return whether the group has answered with a backup."""
         endpoints = [member.client for member in self._members if member.running]
-        if 2 * len(endpoints) > len(self._members):
+        if is_quorum(len(endpoints), len(self._members)):
             with contextlib.suppress(ConsensusError):
                 async with Client(endpoints) as client:
                     await client.backup(path, timeout_s=SAVE_TIMEOUT_S)

@@ -14,6 +14,7 @@ from consensus.group.node import Node
 from consensus.group.program.switch import rules
 from consensus.hosting.reports.reporter import REQUEST, Reporter
 from consensus.node.voters import CATCH_UP_S, current_voters, voters_of
+from consensus.quorum import is_quorum
 from consensus.runtime.logs import get_logger
 from consensus.runtime.timeouts import CHANGE_TIMEOUT_S
 
@@ -67,7 +68,7 @@ class LeaderService:
         except errors.ReadFailed as error:
             return f"the leader does not have the latest state: {error}"
         others = set(await current_voters(node.engine, without=name))
-        if 2 * len(others) <= len(voters_of(node.engine)):
+        if not is_quorum(len(others), len(voters_of(node.engine))):
             missing = ", ".join(sorted(voters_of(node.engine) - others - {name}))
             return (
                 f"the other voters that are up to date ({', '.join(sorted(others))}) are too few: "
@@ -110,7 +111,7 @@ async def transfer_before_stop(node: Node) -> None:
             return
         others = await current_voters(engine, without=engine.node_id)
         successors = _successors(node, others)
-        if successors and 2 * len(others) > len(voters_of(engine)):
+        if successors and is_quorum(len(others), len(voters_of(engine))):
             # The transfer is then not an operator's, so priorities apply after the next start.
             engine.set_machine_stalled(True)
             await node.transfer_leadership(successors[0], engine.scaled_timeout_s(STOP_TRANSFER_S))
@@ -157,7 +158,7 @@ async def prepare_rebuild(node: Node, timeout_s: float) -> None:
     voters = voters_of(node.engine)
     if node.engine.match_indexes() is None:
         raise errors.Unsupported(f"a member of {type(node.engine).__name__} cannot be rebuilt")
-    if 2 * len(voters - {name}) <= len(voters) or len(voters) == 1:
+    if not is_quorum(len(voters - {name}), len(voters)) or len(voters) == 1:
         raise errors.GroupUnhealthy(
             f"{name} was not rebuilt: a group of {len(voters)} has no majority without one of its "
             "voters. Add a member first, or restore a backup"

@@ -28,6 +28,7 @@ from consensus.hosting.start import addresses, joining, wildcards
 from consensus.hosting.start.engines import create_engine, native_engine
 from consensus.hosting.start.exposure import check_peer_port
 from consensus.problems import Problem
+from consensus.quorum import is_quorum
 from consensus.runtime.concurrency.supervisor import TaskSupervisor
 from consensus.runtime.logs import get_logger
 from consensus.settings import MemberSettings
@@ -305,6 +306,6 @@ async def _survey(settings: MemberSettings, cluster: str) -> str:
         if settings.name not in known:
             return f"{name} has continued without this member"
     votes = len(running) + (settings.name in configuration.voters)
-    if running and 2 * votes > len(configuration.voters):
+    if running and is_quorum(votes, len(configuration.voters)):
         return f"the group has a majority with {', '.join(running)}"
     return ""

@@ -14,6 +14,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from consensus import errors
+from consensus.quorum import is_quorum, quorum_size
 from consensus.raft.configuration import Configuration, Peer
 from consensus.raft.state import RaftState
 from consensus.types import (
@@ -157,7 +158,7 @@ def _check_safe(state: RaftState, now: Configuration, draft: _Draft) -> None:
     silent = before - started - leaves
     if silent and state.now_ticks - state.leader_since < timeout:
         raise errors.ChangeUnderWay(f"this new leader has no response from {_names(silent)} yet")
-    majority = len(draft.voters) // 2 + 1
+    majority = quorum_size(len(draft.voters))
     grows_from_one = len(before) == 1 and len(draft.voters) == 2 and before <= started
     if (joins or leaves) and len(draft.voters & started) < majority and not grows_from_one:
         raise errors.NotEnoughStarted(
@@ -168,7 +169,7 @@ def _check_safe(state: RaftState, now: Configuration, draft: _Draft) -> None:
     available = available_members(state)
     # A learner can take the place of a lost voter in one change, as it could in two.
     counted = before if joins else before - (leaves - available)
-    if added and len(counted) > 1 and 2 * len(counted & available) <= len(counted) + 1:
+    if added and len(counted) > 1 and not is_quorum(len(counted & available), len(counted) + 1):
         raise errors.GroupUnhealthy(
             f"{_names(counted - available)} cannot be reached or is being rebuilt; restart or "
             "remove it before adding a member"
@@ -211,7 +212,7 @@ def _check_majority(state: RaftState, voters: set[NodeId]) -> None:
     none before the members' votes are committed, and those would need the new majority.
     """
     missing = voters - available_members(state)
-    if 2 * len(missing) >= len(voters):
+    if not is_quorum(len(voters - missing), len(voters)):
         raise errors.GroupUnhealthy(
             f"too few of the voters {_names(voters)} could be reached after this change: "
             f"{_names(missing)} did not respond or is being rebuilt"
@@ -219,7 +220,7 @@ def _check_majority(state: RaftState, voters: set[NodeId]) -> None:
     followers = (voters - missing) & state.progress.keys()
     base_index = state.log.snapshot.index
     behind = {node for node in followers if state.progress[node].match_index < base_index}
-    if 2 * len(missing | behind) >= len(voters):
+    if not is_quorum(len(voters - missing - behind), len(voters)):
         raise errors.ChangeUnderWay(f"{_names(behind)} has not caught up with the leader's log yet")
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import enum
 from collections.abc import Mapping, Sequence
 
+from consensus.quorum import quorum_size
 from consensus.raft.configuration import Configuration
 from consensus.types import NodeId
 
@@ -35,4 +36,4 @@ def vote_result(configuration: Configuration, votes: Mapping[NodeId, bool]) -> V
 
 def _majority_index(voters: Sequence[NodeId], match_index: Mapping[NodeId, int]) -> int:
     ranked = sorted([match_index.get(voter, 0) for voter in voters], reverse=True)
-    return ranked[len(ranked) // 2]
+    return ranked[quorum_size(len(ranked)) - 1]

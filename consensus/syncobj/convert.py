@@ -19,6 +19,7 @@ import attrs
 
 from consensus.engines.native.startup.bootstrap import state_from_backup, write_data_directory
 from consensus.errors import ConsensusError
+from consensus.quorum import is_quorum
 from consensus.runtime.system import require_unix
 from consensus.storage.durable import sync_directory
 from consensus.syncobj.cluster.directory import CLUSTER, MEMBER, directory_for
@@ -61,7 +62,7 @@ def convert(members: Sequence[MemberFiles], *, custom_serializer: bool = False) 
         sources
     ):
         raise ValueError("two members have the same address or the same file")
-    if 2 * len(sources) <= len(members):
+    if not is_quorum(len(sources), len(members)):
         raise ValueError("the files of a majority are needed: fewer may lack acknowledged calls")
     for file in sources.values():
         if directory_for(file).exists():

@@ -10,6 +10,7 @@ import time
 from collections.abc import Callable, Iterable
 from typing import Any, Final
 
+from consensus.quorum import is_quorum
 from consensus.runtime.logs import get_logger
 from consensus.runtime.system import require_unix
 from consensus.syncobj.cluster.admin import serve_command
@@ -394,7 +395,7 @@ class SyncObj:
     def hasQuorum(self) -> bool:
         """Whether this node is connected to a majority of the members."""
         view, own = self.__replica.view, self.__selfNode is not None
-        return 2 * (len(view.connected) + own) > len(view.others) + own
+        return is_quorum(len(view.connected) + own, len(view.others) + own)
 
     def isNodeConnected(self, node: Node | str) -> bool:
         """Whether this node has an open connection to a member or to a read-only node."""

@@ -27,6 +27,7 @@ from consensus.launcher.ports import ReservedPorts
 from consensus.machines.adapter import adapter_of
 from consensus.machines.labels import has_auto_switch, label_of
 from consensus.problems import Code, Problem
+from consensus.quorum import is_quorum
 from consensus.runtime.concurrency.loopthread import LoopThread
 from consensus.runtime.security.secret import secret_contexts
 from consensus.statemachine import StateMachine
@@ -497,7 +498,7 @@ class ReplicaGroup:
         """Return the members that run and are connected, if they are a majority."""
         running = set(filter(self.is_live, self._intact()))
         side = max(running - self._network.separated, running & self._network.separated, key=len)
-        return sorted(side) if 2 * len(side) > len(self.names) else []
+        return sorted(side) if is_quorum(len(side), len(self.names)) else []
 
     def _replica(self, member: str) -> Replica:
         name = member or next(iter(self._with_groups_label(self.majority()) or self._intact()), "")

@@ -18,6 +18,7 @@ from typing import Final, NamedTuple
 
 from consensus.group.program.switch.messages import program
 from consensus.problems import COMMANDS_WAIT_CODES, Code, Problem
+from consensus.quorum import is_quorum
 from consensus.report import GroupReport, MemberDetails
 
 QUIET_S: Final = 10.0
@@ -114,7 +115,7 @@ class Voters:
         return self.are_majority(self.with_label(label))
 
     def are_majority(self, names: Iterable[str]) -> bool:
-        return len(self._voters.intersection(names)) > len(self._voters) // 2
+        return is_quorum(len(self._voters.intersection(names)), len(self._voters))
 
     def down(self) -> set[str]:
         """Return the voters that do not answer."""

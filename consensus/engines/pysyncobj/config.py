@@ -12,6 +12,7 @@ from pysyncobj.encryptor import HAS_CRYPTO
 from pysyncobj.node import TCPNode
 
 from consensus.errors import ConfigError
+from consensus.quorum import is_quorum
 from consensus.runtime.net.addresses import split_address
 from consensus.runtime.net.resolver import known_addresses
 from consensus.types import NodeId
@@ -74,7 +75,7 @@ class MemberConfig:
 
     def is_majority(self, peers: int) -> bool:
         """Return whether this member and ``peers`` others are a majority of the group."""
-        return 2 * (peers + 1) > len(self.peers) + 1
+        return is_quorum(peers + 1, len(self.peers) + 1)
 
 
 def check_addresses(addresses: Iterable[str], password: str | None) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 from typing import NamedTuple
 
+from consensus.quorum import quorum_size
 from consensus.types import NodeId
 
 
@@ -71,5 +72,5 @@ def majority_range(readings: Iterable[Reading], voters: int) -> tuple[int, int] 
 
     For three readings of three voters, both are the median.
     """
-    walls, quorum = sorted(each.wall_ms for each in readings), voters // 2 + 1
+    walls, quorum = sorted(each.wall_ms for each in readings), quorum_size(voters)
     return (walls[-quorum], walls[quorum - 1]) if len(walls) >= quorum else None

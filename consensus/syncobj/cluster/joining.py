@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from consensus.quorum import is_quorum
 from consensus.raft.messages import AnyMessage, PreVote, RequestVote
 
 
@@ -34,7 +35,7 @@ class LogState(NamedTuple):
 def covers_all_majorities(answers: Sequence[LogState], others: int) -> bool:
     """Whether each majority with this member has another that answered and has its data."""
     intact = sum(not answer.joining for answer in answers)
-    return len(answers) == others or intact > others - (others + 1) // 2
+    return len(answers) == others or not is_quorum(others + 1 - intact, others + 1)
 
 
 class JoinGuard:
@@ -52,7 +53,7 @@ class JoinGuard:
         """Whether the member may rely on these answers of its ``others`` partners."""
         if self._durable and any(answer.knew_other_data for answer in answers):
             return covers_all_majorities(answers, others)
-        return len(answers) >= (others + 1) // 2
+        return is_quorum(len(answers) + 1, others + 1)
 
     def record(self, answers: Sequence[LogState]) -> None:
         """Set the limits from sufficient answers."""

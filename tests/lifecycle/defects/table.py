@@ -192,7 +192,7 @@ DEFECTS = [
         Mutant(
             "Finish does not wait until a majority has migrated",
             rules.may_finish,
-            "2 * len(holders) > len(voters)",
+            "is_quorum(len(holders), len(voters))",
             "True",
         ),
         "switches",

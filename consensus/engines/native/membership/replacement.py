@@ -22,6 +22,7 @@ from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
 from consensus.errors import AddressTaken, GroupUnhealthy
+from consensus.quorum import is_quorum
 from consensus.raft.changes import available_members
 from consensus.raft.configuration import Peer
 from consensus.raft.state import RaftState
@@ -117,7 +118,7 @@ def _check_lost(leader: RaftState, former: NodeId) -> None:
             f"{SILENT_TIMEOUTS} election timeouts"
         )
     voters = set(leader.configuration.voters)
-    if 2 * len(voters & available_members(leader)) <= len(voters):
+    if not is_quorum(len(voters & available_members(leader)), len(voters)):
         raise GroupUnhealthy(f"{former} is not replaced while no majority of voters is available")
     if recent := recent_replacements(leader.configuration.peers):
         raise AddressTaken(

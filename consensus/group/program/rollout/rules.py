@@ -36,6 +36,7 @@ from consensus.group.program.switch.rules import (
     latest_state,
 )
 from consensus.problems import NEEDS_LOG_CODES, Code
+from consensus.quorum import is_quorum
 from consensus.storage.program_record import PreparationNote
 
 NEVER: Final = -1
@@ -116,7 +117,7 @@ class Group(NamedTuple):
         return any(self.switches[name].has_reached(self.state) for name in self.rollouts)
 
     def is_majority(self, voters: Collection[str]) -> bool:
-        return 2 * len(voters) > len(self.voters)
+        return is_quorum(len(voters), len(self.voters))
 
     def holders(self, label: str) -> list[str]:
         """Return the answering voters with a label that have the states of the latest step."""

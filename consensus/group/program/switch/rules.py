@@ -40,6 +40,8 @@ import enum
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any, NamedTuple
 
+from consensus.quorum import is_quorum
+
 
 class Action(enum.StrEnum):
     """The kinds of steps."""
@@ -340,7 +342,7 @@ def leading_label(members: Members, voters: Collection[str]) -> str:
     """Return the label with which the group continues: the next one once a majority has it."""
     state = latest_state(members)
     labels = [members[name].label for name in voters if name in members]
-    if state.next_label is not None and 2 * labels.count(state.next_label) > len(voters):
+    if state.next_label is not None and is_quorum(labels.count(state.next_label), len(voters)):
         return state.next_label
     return state.label
 
@@ -372,7 +374,7 @@ def may_finish(
         for name, progress in _migrating_voters(state, members, voters).items()
         if not lacks_migration(progress.levels, levels)
     ]
-    return 2 * len(holders) > len(voters)
+    return is_quorum(len(holders), len(voters))
 
 
 def may_adopt(state: SwitchState, index: int, answering: Members, others: Collection[str]) -> bool:
@@ -382,7 +384,7 @@ def may_adopt(state: SwitchState, index: int, answering: Members, others: Collec
     the leadership moves, nobody seems to answer, so the leader must also hear a majority.
     """
     heard = [progress for name, progress in answering.items() if name in others]
-    has_majority = 2 * (len(heard) + 1) > len(others) + 1
+    has_majority = is_quorum(len(heard) + 1, len(others) + 1)
     return has_majority and all(
         progress.state == state and (progress.tried_index is None or progress.tried_index >= index)
         for progress in heard
@@ -456,7 +458,7 @@ def lagging_voters(leader: str, matches: Mapping[str, int], voters: Collection[s
     """Return the voters that must catch up before a leader can commit; see ``match_indexes``."""
     available = [name for name in voters if name in matches]
     lagging = [name for name in available if matches[name] < matches.get(leader, 0)]
-    has_majority = 2 * (len(available) - len(lagging)) > len(voters)
+    has_majority = is_quorum(len(available) - len(lagging), len(voters))
     return [] if has_majority else sorted(lagging)
 
 
@@ -566,5 +568,5 @@ def unsaved_voters(
     if not saved:
         return sorted(voters)
     missing = set(voters) - saved - exempt
-    has_majority = 2 * len(missing) < len(voters)
+    has_majority = is_quorum(len(voters) - len(missing), len(voters))
     return sorted(missing.intersection(reachable) if has_majority else missing)

@@ -36,6 +36,7 @@ from consensus.group.reports.table import ReportTable
 from consensus.group.service import Service
 from consensus.group.snapshots import LinesSnapshot, read_lines
 from consensus.problems import Code, Problem, advised
+from consensus.quorum import is_quorum
 from consensus.runtime.logs import get_logger
 from consensus.runtime.releases import (
     NEWEST_RELEASE,
@@ -223,7 +224,7 @@ class Activation(Service):
         """Return ``_earlier_members`` without the founders for which a new group does not wait."""
         earlier = self._earlier_members()
         late = {name for name in self._founders if earlier.get(name) == ""}
-        if 2 * len(late) >= len(self._founders):
+        if not is_quorum(len(self._founders) - len(late), len(self._founders)):
             return earlier
         return {name: release for name, release in earlier.items() if name not in late}
 
