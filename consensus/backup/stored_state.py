@@ -127,7 +127,7 @@ def _stored_steps(node: Node, stored: Checkpoint | _SnapshotFile) -> Steps[Backu
     group = node.group
     if group.gate.is_current:  # it has passed Migrate meanwhile
         return (yield from _present_steps(node))
-    if group.gate.progress.is_blocked:
+    if group.gate.is_blocked:
         raise StateUnavailable(group.gate.problem().text)
     info = _describe(node, stored.position)
     if isinstance(stored, _SnapshotFile):

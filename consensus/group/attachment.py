@@ -34,7 +34,6 @@ from consensus.group.machine import GroupMachine, PlainGroupMachine
 from consensus.group.plain import plain_files, storage_directory
 from consensus.group.service import Service
 from consensus.machines.adapter import Adapter
-from consensus.machines.labels import has_auto_switch
 from consensus.machines.machine_set import MachineSet
 from consensus.machines.state.machine_record import MachineRecord
 from consensus.runtime.logs import get_logger
@@ -98,6 +97,7 @@ class Attachment:
         group = self._group
         return [
             group.gate,
+            group.switch_advisor,
             group.failures,
             group.timekeeper,
             group.monitor,
@@ -122,7 +122,6 @@ class Attachment:
         self._router.open(self._record, group.context.skipped_calls)
         group.prepare = group.prepare_command
         group.failures.gate = group.gate
-        group.gate.has_auto_switch = has_auto_switch(adapters)
         group.large_checks.is_allowed = not any(each.own.prepare_command for each in adapters)
         group.time.has_timers = group.failures.expects_votes = True
 
@@ -179,7 +178,7 @@ class Attachment:
     def may_save(self) -> bool:
         """Return whether to call ``save_state`` at a stop, or after a migration."""
         gate = self._group.gate
-        if not gate.is_current or gate.progress.is_saved or gate.progress.is_blocked:
+        if not gate.is_current or self._group.switch_reports.own.is_saved or gate.is_blocked:
             return False
         # After a replay with changed code, the log is the only way back to the right state.
         return self._engine.data_directory is not None and not self._group.monitor.replayed_changes

@@ -232,7 +232,7 @@ class DurableGroupMachine(GroupMachine):
         self._waiting = None
         self._replacements += 1
         # A start would prefer the checkpoint to the snapshot, and a blocked member may write none.
-        if position.index <= self._applied.index or self._gate.progress.is_blocked:
+        if position.index <= self._applied.index or self._gate.is_blocked:
             yield self._writing
             self._remove_checkpoint()
         yield from super().restore_steps(chunks, position)

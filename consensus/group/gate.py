@@ -28,7 +28,8 @@ class Gate(Protocol):
 
     def passable(self, entries: Sequence[Entry]) -> int: ...
 
-    def problem(self) -> Problem: ...
+    @property
+    def problem(self) -> Callable[[], Problem]: ...
 
 
 class SetupCommands(Protocol):

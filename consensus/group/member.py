@@ -23,18 +23,19 @@ from consensus.group.events.service import EventService
 from consensus.group.failures.service import FailureService
 from consensus.group.machine import GroupMachine
 from consensus.group.names import logged_name
+from consensus.group.program.readiness import DeploymentReadiness
 from consensus.group.program.received import check_received
 from consensus.group.program.recorder import ProgramRecorder
 from consensus.group.program.rollout.proposer import RolloutProposer
 from consensus.group.program.rollout.service import RolloutService
+from consensus.group.program.switch.advisor import SwitchAdvisor
 from consensus.group.program.switch.coordinator import Coordinator
 from consensus.group.program.switch.drops import Drops
 from consensus.group.program.switch.entries import has_step
 from consensus.group.program.switch.gate import ProgramGate
 from consensus.group.program.switch.handover import Handover
 from consensus.group.program.switch.kept_backup import KeptBackup
-from consensus.group.program.switch.layouts import layout_digest
-from consensus.group.program.switch.levels import MachineLevels
+from consensus.group.program.switch.reports import SwitchReports
 from consensus.group.program.switch.requests import SwitchRequests
 from consensus.group.program.versions.activation import Activation
 from consensus.group.program.versions.admission import Admission
@@ -46,7 +47,6 @@ from consensus.group.time.timekeeper import Timekeeper
 from consensus.group.time.timers import TimerRunner
 from consensus.machines.adapter import Adapter, adapter_of
 from consensus.machines.durable import durable_adapters
-from consensus.machines.labels import label_of
 from consensus.machines.machine_set import MachineSet
 from consensus.machines.memory_queries import MemoryAnswer, MemoryQueries, can_leave_loop
 from consensus.machines.outcomes.large import LARGE_BYTES, LargeChecks, idle_timeout
@@ -86,6 +86,9 @@ class GroupMember(Layer):
     monitor: Monitor
     call_service: CallService
     schedule_service: ScheduleService
+    switch_advisor: SwitchAdvisor
+    coordinator: Coordinator
+    rollout: RolloutService
     deduplicates: bool
 
     def __init__(
@@ -146,15 +149,17 @@ class GroupMember(Layer):
         """Whether the node works on a copy, and belongs to no group."""
         self.gate = ProgramGate(
             parts,
-            reports,
             self.time,
-            program_label=lambda: label_of(router.adapters.values()),
+            router,
             needs_migration=lambda: self.admission.needs_migration(),
             has_failed=lambda: self.admission.has_failed(),
-            stored_layout=lambda: layout_digest(router.restored_program),
-            levels=MachineLevels(router),
+            problem=lambda: self.switch_advisor.problem(),
         )
-        self.kept_backup = KeptBackup(parts.engine.data_directory, self.gate, self.files)
+        self.switch_reports = switches = SwitchReports(parts, self.gate, reports)
+        self.switch_advisor = SwitchAdvisor(
+            parts, self.gate, switches, lambda: self.coordinator.stall or self.rollout.problem()
+        )
+        self.kept_backup = KeptBackup(parts.engine.data_directory, self.gate, switches, self.files)
         self.monitor = Monitor(
             parts,
             router,
@@ -180,15 +185,17 @@ class GroupMember(Layer):
         self.handover = Handover(
             parts,
             self.gate,
+            switches,
             exchange,
             tasks,
             needs_log=lambda: self.attachment.needs_log(self.machine.applied_index),
             check=partial(check_received, router),
         )
-        self.drops = Drops(parts, self.gate, exchange, self.failures.resolver, tasks)
+        self.drops = Drops(parts, self.gate, switches, exchange, self.failures.resolver, tasks)
         self.coordinator = Coordinator(
             parts,
             self.gate,
+            switches,
             exchange,
             self.admission,
             self.handover,
@@ -198,16 +205,21 @@ class GroupMember(Layer):
             is_skipped=self.failures.resolver.is_skipped,
             migrate_index=self.kept_backup.migrate_index,
         )
-        self.switch_requests = SwitchRequests(parts, self.gate, self.coordinator, self.drops)
+        self.switch_requests = SwitchRequests(
+            parts, self.gate, switches, self.coordinator, self.drops
+        )
         self.rollout = RolloutService(
             parts,
-            router,
             self.gate,
+            switches,
             self.monitor,
             activation=self.activation,
             drops=self.drops,
             recorder=self.recorder,
             tasks=tasks,
+        )
+        self.readiness = DeploymentReadiness(
+            parts, self.gate, switches, self.switch_advisor, self.rollout, exchange
         )
         self.rollout_proposer = RolloutProposer(
             parts.engine,
@@ -349,7 +361,7 @@ class GroupMember(Layer):
 
     @property
     def saves_in_pause(self) -> bool:
-        progress = self.gate.progress
+        progress = self.switch_reports.own
         return progress.is_blocked and progress.must_save
 
     @property

@@ -80,7 +80,7 @@ class LeaderService:
 
 def _successors(node: Node, voters: list[str]) -> list[str]:
     """Return the voters that can use the group's state. Others would only hand over again."""
-    members = node.group.gate.members()
+    members = node.group.switch_reports.members()
     state = rules.latest_state(members)
     return [it for it in voters if it not in members or rules.can_succeed(members[it], state)]
 

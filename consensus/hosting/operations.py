@@ -23,7 +23,6 @@ from consensus.errors import (
     SnapshotFailed,
 )
 from consensus.group.failures import messages, notes
-from consensus.group.program.switch.rules import Trial, latest_state, leading_label
 from consensus.hosting import leader
 from consensus.hosting.backups import backup_blocks
 from consensus.hosting.log_reader import LogReader
@@ -68,10 +67,10 @@ class LocalOperations(MemberOperations):
                 timeout_s += runner.node.engine.scaled_timeout_s(READ_S) - READ_S
         ends_s = time.monotonic() + timeout_s
         try:
-            self._check_trial()
-            if not self._joins_after_switch():
+            runner.node.group.readiness.check_trial()
+            if not (runner.is_catching_up and runner.node.group.readiness.joins_after_switch()):
                 await runner.check_ready(timeout_s)
-            self._check_trial()  # the member may have applied Begin meanwhile
+            runner.node.group.readiness.check_trial()  # the member may have applied Begin meanwhile
         except ConsensusError as error:
             status = runner.status()
             # Of two equal problems, that of the status has the more specific code.
@@ -81,32 +80,6 @@ class LocalOperations(MemberOperations):
             report = await self.report(max(CONFIRM_S, ends_s - time.monotonic()))
             warnings = [*report.group_warnings()]
         return Health(True, True, (*runner.status().problems, *warnings), runner.is_serving)
-
-    def _joins_after_switch(self) -> bool:
-        """Whether this is a new learner with the next label, which waits for the voters' restarts.
-
-        It gets no state before the switch ends, so a rolling update must not wait for that state.
-        """
-        node = self._runner.node
-        if not (self._runner.is_catching_up and node.group.parts.state.is_running):
-            return False
-        gate, status = node.group.gate, node.engine.status()
-        learners = [member.id for member in status.members if member.learner]
-        if status.leader is None or status.node_id not in learners:
-            return False
-        if node.group.rollout.preparation:
-            return node.group.rollout.may_join_later()
-        members = gate.members()
-        is_next = latest_state(members).next_label == gate.label
-        return is_next and leading_label(members, gate.voters()) != gate.label
-
-    def _check_trial(self) -> None:
-        """Let a rolling update stop at the first member whose trial does not succeed."""
-        gate = self._runner.node.group.gate
-        if gate.trial is Trial.RUNNING:
-            raise ReadFailed("this member tries its migrations on a copy of the data")
-        if gate.trial is Trial.FAILED:
-            raise ReadFailed(gate.trial_failure())
 
     def _why_not_ready(self, error: ConsensusError, status: NodeStatus) -> list[Problem]:
         """Return what the problems of ``status`` do not say about a failed check."""

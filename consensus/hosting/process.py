@@ -61,11 +61,11 @@ async def _notify_when_ready(runner: Runner, systemd: ServiceNotifier) -> None:
     """Let ``systemctl restart`` return when the next member may stop, or fail with the rollout."""
     operations = LocalOperations(runner)
     status = ""
-    while not runner.node.group.rollout.leaves_start_to_operator():
+    while not runner.node.group.readiness.leaves_start_to_operator():
         health = await operations.health()
         if health.ready:
             break
-        if runner.node.group.rollout.ends_start():
+        if runner.node.group.readiness.ends_start():
             runner.fail_start(runner.node.group.gate.problem().text)
             return
         reason = next(iter(health.problems), status)

@@ -251,23 +251,17 @@ class Runner:
             raise Halted(self._failure)
         if problem := self.node.queries.problem():
             raise ReadFailed(problem)
-        if await self.node.group.rollout.wait_prepared(ends_s - time.monotonic()):
+        if await self.node.group.readiness.wait_started(ends_s - time.monotonic()):
             return
-        if not self.node.group.gate.is_settled:
-            left_s = max(POLL_S, ends_s - time.monotonic())
-            if await self.node.group.coordinator.awaits_other_members(left_s):
-                return
         await self.node.read_index(max(POLL_S, round(ends_s - time.monotonic(), 2)))
 
     async def check_ready(self, timeout_s: float) -> None:
         """Like ``wait_ready``, but a prepared member is ready only if the next member may stop."""
         ends_s = time.monotonic() + timeout_s
-        if not self.is_catching_up and await self.node.group.rollout.check_ready(timeout_s):
+        if not self.is_catching_up and await self.node.group.readiness.check_ready(timeout_s):
             return
         await self.wait_ready(max(POLL_S, round(ends_s - time.monotonic(), 2)))
-        group = self.node.group
-        if group.rollout.preparation:  # an Abort, for example, has come in between
-            raise ReadFailed(group.gate.problem())
+        self.node.group.readiness.check_no_rollout()
 
     @property
     def is_serving(self) -> bool:

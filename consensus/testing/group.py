@@ -413,7 +413,7 @@ class ReplicaGroup:
         ``auto_switch``, a member with a new label must only be prepared.
         """
         for name in self.majority() if self._switches_itself() else ():
-            self.replicas[name]._run(lambda node: node.group.rollout.wait_prepared(TIMEOUT_S))
+            self.replicas[name]._run(lambda node: node.group.readiness.wait_prepared(TIMEOUT_S))
         replicas = [self.replicas[name] for name in self._with_groups_label(self.majority())]
         for replica in replicas:
             replica.wait_ready()

@@ -62,7 +62,7 @@ class NodeLink(Link):
         gate = group.gate
         if gate.is_settled or not group.parts.state.is_running or gate.is_founding:
             return False
-        return gate.progress.is_blocked or not (gate.is_current or gate.can_read)
+        return gate.is_blocked or not (gate.is_current or gate.can_read)
 
     @contextlib.asynccontextmanager
     async def while_it_has_program(self, *, interrupts: bool) -> AsyncIterator[None]:

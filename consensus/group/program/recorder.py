@@ -119,9 +119,9 @@ class ProgramRecorder(Service):
     def _update(self) -> None:
         if self._is_closed:
             return
-        progress = self._gate.progress
-        record = self._record.with_switch(progress.state[:4], progress.state.step_index)
-        if progress.is_blocked:
+        state = self._gate.state.value
+        record = self._record.with_switch(state[:4], state.step_index)
+        if self._gate.is_blocked:
             record = record.with_switch(None, self._applied().applied_index + 1)
         elif self._gate.is_current:
             record = self._with_own_program(record)

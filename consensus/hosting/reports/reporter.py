@@ -122,7 +122,7 @@ class Reporter:
             members = tuple(
                 attrs.evolve(member, details=self._details_of(member.name)) for member in members
             )
-        progress = node.group.gate.members()
+        progress = node.group.switch_reports.members()
         switch = latest_state(progress)
         answering = {member.name for member in members if member.reachable is not False}
         return GroupReport(
@@ -144,7 +144,7 @@ class Reporter:
             next_label=switch.target,
             switch_index=switch.step_index,
             is_migrating=switch.is_migrating,
-            switch_open_s=node.group.gate.open_s(),
+            switch_open_s=node.group.switch_reports.open_s(),
             needed_label=needed_label(progress, {status.node_id, *answering}),
         )
 
@@ -293,7 +293,7 @@ class Reporter:
             label=node.group.gate.label,
             trial=node.group.gate.trial.value,
             trial_omission=node.group.gate.trials.omission,
-            kept_backup=node.group.gate.progress.backup_path,
+            kept_backup=node.group.switch_reports.own.backup_path,
             preparation=node.group.rollout.shown_preparation.value,
             preparation_s=node.group.rollout.preparation_s,
             log_sync_seconds=_histogram(node.engine.stats().log_syncs),

@@ -42,7 +42,7 @@ class PhaseWatch:
             self._is_closed = True
 
     def _check(self, node: Node) -> None:
-        progress = node.group.gate.progress
+        progress = node.group.switch_reports.own
         if progress.state.step_index > self._step_index and self._has_begun(progress):
             with self._lock:
                 if not (self.member or self._is_closed):

@@ -45,7 +45,7 @@ ANY_ANSWER = Answer("any answer", None)
 
 
 async def _progress(node: Node) -> Any:
-    return node.group.gate.progress
+    return node.group.switch_reports.own
 
 
 async def _needs_migration(node: Node) -> bool:

@@ -87,6 +87,7 @@ class RolloutProposer(Service):
 
     async def _abort(self, cause: AbortCause, begun: SwitchState) -> None:
         text = messages.aborted(cause, handovers.STALL_S)
-        if self._reports.publish(abort_cause=text, aborted_begin=begun.step_index):
+        progress = self._reports.own._replace(abort_cause=text, aborted_begin=begun.step_index)
+        if self._reports.publish(progress):
             log.warning("aborting the switch", label=begun.next_label, cause=text)
         await self._requests.abort_automatically(begun)

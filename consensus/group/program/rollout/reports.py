@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from consensus.group.program.rollout.rules import Group, RolloutProgress
 from consensus.group.program.switch.drops import Drops
-from consensus.group.program.switch.gate import ProgramGate
+from consensus.group.program.switch.reports import SwitchReports
 from consensus.group.program.switch.rules import SwitchProgress
 from consensus.group.reports.table import MemberReport, ReportTable
 
@@ -19,15 +17,14 @@ def read_progress(report: MemberReport) -> RolloutProgress:
 class RolloutReports:
     """The key ``rollout`` of the reports in ``table``."""
 
-    def __init__(self, gate: ProgramGate, drops: Drops, table: ReportTable) -> None:
+    def __init__(self, switches: SwitchReports, drops: Drops, table: ReportTable) -> None:
         self._drops = drops
-        self._gate = gate
+        self._switches = switches
         self._table = table
         self.own = RolloutProgress()
 
-    def publish(self, **fields: Any) -> bool:
-        """Set fields of this member's progress, and return whether one has changed."""
-        progress = self.own._replace(**fields)
+    def publish(self, progress: RolloutProgress) -> bool:
+        """Replace this member's progress, and return whether it has changed."""
         if progress == self.own:
             return False
         self.own = self._table.own["rollout"] = progress
@@ -49,7 +46,7 @@ class RolloutReports:
 
     def group(self) -> Group:
         """Return what this running member knows. Only a leader knows which members answer."""
-        answering = self._gate.answering()
+        answering = self._switches.answering()
         rollouts = {name: each for name, each in self._all().items() if name in answering}
         everyone = {name: answering.get(name, SwitchProgress()) for name in self._drops.members()}
-        return Group(self._gate.members(), rollouts, self._gate.voters(), everyone)
+        return Group(self._switches.members(), rollouts, self._switches.voters(), everyone)

@@ -1,4 +1,4 @@
-"""One member's part in a rollout: its preparation, its readiness and its problem."""
+"""One member's part in a rollout: its preparation and its problem."""
 
 from __future__ import annotations
 
@@ -16,11 +16,10 @@ from consensus.group.program.rollout.rules import Preparation, Wait
 from consensus.group.program.switch.drops import Drops
 from consensus.group.program.switch.entries import digest_of
 from consensus.group.program.switch.gate import ProgramGate
-from consensus.group.program.switch.rules import SwitchState, latest_state
+from consensus.group.program.switch.reports import SwitchReports
+from consensus.group.program.switch.rules import SwitchState
 from consensus.group.program.versions.activation import Activation
 from consensus.group.service import Service
-from consensus.machines.labels import has_auto_switch
-from consensus.machines.router import Router
 from consensus.node.parts import NodeParts
 from consensus.problems import Problem
 from consensus.runtime.behaviours import ROLLOUTS
@@ -37,7 +36,7 @@ ASK_TIMEOUT_S: Final = 1.0
 class RolloutService(Service):
     """Reports this member's ``RolloutProgress``. The host runs the early trial.
 
-    | the member | ``_has_new_label`` | ``_knows_group`` | ``preparation`` |
+    | the member | ``has_new_label`` | ``knows_group`` | ``preparation`` |
     |---|---|---|---|
     | lacks ``auto_switch``, or has kept its label | no | no | ``NONE`` |
     | has a new label, and has not reached a leader | yes | no | ``RUNNING``, by its own state |
@@ -49,8 +48,8 @@ class RolloutService(Service):
     def __init__(
         self,
         parts: NodeParts,
-        router: Router,
         gate: ProgramGate,
+        switches: SwitchReports,
         monitor: Monitor,
         *,
         activation: Activation,
@@ -60,25 +59,25 @@ class RolloutService(Service):
     ) -> None:
         self._parts = parts
         self._engine = parts.engine
-        self._router = router
         self._gate = gate
+        self._switches = switches
         self._monitor = monitor
         self._exchange = monitor.exchange
         self._activation = activation
         self._recorder = recorder
         self._tasks = tasks
-        self.reports = RolloutReports(gate, drops, monitor.exchange.table)
+        self.reports = RolloutReports(switches, drops, monitor.exchange.table)
         self.allows_trial = False
         """Whether the host may run the early trial now. The gate wakes it at each change."""
         self.delays_start = False
         """Whether the member has run another program, so a rolling restart must wait for it."""
-        self._is_running = False
+        self.is_running = False
         self._has_auto_switch = False
-        self._has_new_label = False
-        self._knows_group = False
+        self.has_new_label = False
+        self.knows_group = False
         self._last_label: str | None = None
         self._note: PreparationNote | None = None
-        self._is_repeated = False
+        self.is_repeated = False
         """Whether an earlier run has begun this preparation."""
         self._outcome = Preparation.RUNNING
         self._cause = ""
@@ -87,38 +86,37 @@ class RolloutService(Service):
     def open(self) -> None:
         gate = self._gate
         is_hosted = gate.is_enforced and gate.trials.are_expected
-        self._has_auto_switch = is_hosted and has_auto_switch(self._router.adapters.values())
+        self._has_auto_switch = is_hosted and gate.has_auto_switch
         if not self._has_auto_switch:
             return
         record = ProgramRecord.read(self._engine.data_directory)
         self._last_label = record.last_label
         was_current = self._was_current(gate.label)
         self._note = record.preparation
-        self._has_new_label = rules.has_new_label(gate.label, self._note, was_current=was_current)
-        self.delays_start = self._has_new_label and record.last_label is not None
-        self.reports.publish(is_new=record.last_label is None)
+        self.has_new_label = rules.has_new_label(gate.label, self._note, was_current=was_current)
+        self.delays_start = self.has_new_label and record.last_label is not None
+        self.reports.publish(self.reports.own._replace(is_new=record.last_label is None))
 
     def start(self) -> None:
         if not self._gate.is_enforced:
             return
-        self._is_running = True
+        self.is_running = True
         note = self._note
         if note is not None and note.label == self._gate.label:
             if note.program != self._recorder.program_digest:
                 note = self._new_note(note.group_label, None)
-            self._is_repeated = note.began_index is not None
+            self.is_repeated = note.began_index is not None
             self._keep(note)
         else:
             self._keep(None)
-        self._gate.explain = self._problem
         self._exchange.listeners.append(self._update)
         self._gate.listeners.append(self._update)
         self._update()
-        if self._has_new_label:
+        if self.has_new_label:
             self._tasks.run_once("find the label of the group", self._find_group)
 
     def close(self) -> None:
-        self._is_running = False
+        self.is_running = False
 
     # -- the preparation -----------------------------------------------------------------------
 
@@ -130,7 +128,7 @@ class RolloutService(Service):
     @property
     def shown_preparation(self) -> Preparation:
         """What the status says. Unlike ``preparation``, it depends on the other members."""
-        wait = self._wait()
+        wait = self.why_not_ready()
         if wait is Wait.ABORTED:
             return Preparation.ABORTED
         return Preparation.FAILED if wait and wait.is_failure else self.preparation
@@ -153,17 +151,18 @@ class RolloutService(Service):
     def note_clean_stop(self) -> None:
         """Let the next run prepare anew, because an operator has stopped this one."""
         outcome = self.preparation or self._outcome
-        if self._is_running and self._note and rules.stop_renews(outcome, self._state()):
+        if (
+            self.is_running
+            and self._note
+            and rules.stop_renews(outcome, self._switches.latest_state())
+        ):
             self._keep(self._note._replace(began_index=None))
-
-    def _state(self) -> SwitchState:
-        return latest_state(self._gate.members())
 
     def _was_current(self, label: str) -> bool:
         return self._last_label == digest_of(label).hex()
 
     def _is_overtaken(self, state: SwitchState) -> bool:
-        if self._note is None or not self._knows_group:
+        if self._note is None or not self.knows_group:
             return False
         return rules.is_overtaken(state, self._note, was_current=self._was_current(state.label))
 
@@ -180,187 +179,111 @@ class RolloutService(Service):
         timeout_s = self._engine.scaled_timeout_s(ASK_TIMEOUT_S)
         while True:
             with contextlib.suppress(ConsensusError, TimeoutError):
-                index = await self._refresh(timeout_s)
+                index = await self.refresh(timeout_s)
                 if self.preparation:  # the others must know whether the member has all commands
                     async with asyncio.timeout(timeout_s):
                         await self._parts.applier.wait_paused(index)
                 if not (self.preparation and self._gate.is_founding):
                     break
             await self._gate.wait_changed(POLL_S)
-        note = self._note or self._new_note(self._state().label, None)
-        if note.began_index is None:
-            note = note._replace(began_index=index)
+        note = self._note or self._new_note(self._switches.latest_state().label, None)
+        began_index = index if note.began_index is None else note.began_index
         if note.group_label != self._gate.label:
-            self._keep(note)
-        self._knows_group = True
-        self.reports.publish(began_index=note.began_index)
+            self._keep(note._replace(began_index=began_index))
+        self.knows_group = True
+        self.reports.publish(self.reports.own._replace(began_index=began_index))
         self._update()
         self._gate.wake()
 
-    async def _refresh(self, timeout_s: float) -> int:
+    async def refresh(self, timeout_s: float) -> int:
         """Exchange reports with a confirmed leader, and return its commit index."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
                 index = await self._engine.read_index(timeout_s)
-                while self._is_running and not await self._exchange.refresh():
+                while self.is_running and not await self._exchange.refresh():
                     await self._gate.wait_changed(POLL_S)
-                if not self._is_running:
+                if not self.is_running:
                     raise self._parts.state.error()
                 return index
         raise ReadFailed(f"no leader has answered within {round(timeout_s, 2):g} s")
 
     def _update(self) -> None:
-        if not self._is_running:
+        if not self.is_running:
             return
         gate = self._gate
         preparation = Preparation.NONE
         allows_trial = False
-        if self._has_new_label:
-            state = self._state()
-            if self._knows_group and state.label == gate.label:
-                self._has_new_label = False
+        if self.has_new_label:
+            state = self._switches.latest_state()
+            if self.knows_group and state.label == gate.label:
+                self.has_new_label = False
                 self._keep(None)
             elif rules.takes_part(gate.label, state) and not self._is_overtaken(state):
                 preparation = Preparation.FAILED if gate.trials.has_failed else self._outcome
                 # After a Begin for this label, the trial of that switch takes over.
-                is_early = self._knows_group and state.next_label != gate.label
+                is_early = self.knows_group and state.next_label != gate.label
                 allows_trial = is_early and not gate.trials.has_failed
         can_activate = gate.is_settled and ROLLOUTS.applies_in(self._activation.next_release())
         codes = {problem.code for problem in self._monitor.reported.texts()}
-        has_changed = self.reports.publish(
+        progress = self.reports.own._replace(
             preparation=preparation,
             has_release=gate.has_release_0_8 or can_activate,
             is_paused=gate.is_settled and self._parts.applier.paused.is_set(),
             problem_code=min(codes.intersection(rules.OBSTRUCTING_CODES), default=""),
         )
-        if has_changed or allows_trial != self.allows_trial:
+        if self.reports.publish(progress) or allows_trial != self.allows_trial:
             self.allows_trial = allows_trial
             self._exchange.request()
             gate.wake()
 
-    # -- readiness -----------------------------------------------------------------------------
+    # -- the status ----------------------------------------------------------------------------
 
-    def _wait(self) -> Wait | None:
+    def why_not_ready(self) -> Wait | None:
         """Return why the member is not ready, by the last reports; None if it takes no part."""
-        if not (self._is_running and self.preparation):
+        if not (self.is_running and self.preparation):
             return None
-        if self.preparation is not Preparation.FAILED and not self._has_reports:
-            if self._knows_group and self._state().is_automatic:
+        if self.preparation is not Preparation.FAILED and not self.has_reports:
+            if self.knows_group and self._switches.latest_state().is_automatic:
                 return Wait.HANDOVER
             is_prepared = self.preparation is Preparation.PREPARED
             return Wait.SILENT_VOTERS if is_prepared else Wait.PREPARING
         return rules.why_not_ready(self._engine.node_id, self.reports.group())
 
     @property
-    def _has_reports(self) -> bool:
-        return self._knows_group and self._engine.status().leader is not None
+    def has_reports(self) -> bool:
+        """Whether a leader keeps the reports of the other members up to date."""
+        return self.knows_group and self._engine.status().leader is not None
 
-    def _problem(self) -> Problem | None:
+    def problem(self) -> Problem | None:
+        """Return the rollout's explanation, or None if that of the switch says more."""
         gate = self._gate
-        if not self._is_running:
+        if not self.is_running:
             return None
         if not self.preparation:
-            state = self._state()
+            state = self._switches.latest_state()
             is_involved = state.is_automatic and gate.label in (state.label, state.next_label)
             name = self._engine.node_id
             return messages.handover(name, self.reports.group()) if is_involved else None
-        if self.preparation is not Preparation.FAILED and not self._has_reports:
+        if self.preparation is not Preparation.FAILED and not self.has_reports:
             return None if self.reports.own.is_new else messages.waits_for_leader(gate.label)
         cause = self._cause or messages.trial_failed(gate.trials.cause)
-        return messages.problem(self._engine.node_id, self.reports.group(), self._wait(), cause)
-
-    async def check_ready(self, timeout_s: float) -> bool:
-        """Return True if the next member may stop, and False if this member takes no part.
-
-        Raises:
-            ReadFailed: the next member must not stop.
-        """
-        ends_s = time.monotonic() + timeout_s
-        while self._is_running and self._has_new_label and not self._knows_group:
-            if time.monotonic() >= ends_s:
-                raise ReadFailed(f"no leader has answered within {round(timeout_s, 2):g} s")
-            await self._gate.wait_changed(POLL_S)
-        # Only reports count that the member has requested after the end of its preparation.
-        is_prepared = self._is_running and self.preparation is Preparation.PREPARED
-        if is_prepared:
-            await self._refresh(max(POLL_S, ends_s - time.monotonic()))
-        if not (self._is_running and self.preparation):
-            return False
-        if not is_prepared or self._wait() is not None:
-            raise ReadFailed(self._gate.problem())
-        return True
-
-    def may_join_later(self) -> bool:
-        """Return whether a voter has this learner's label, and the next member may stop."""
-        if not (self._is_running and self.preparation):
-            return False
-        return rules.may_join_later(self._gate.label, self.reports.group())
-
-    async def wait_prepared(self, timeout_s: float) -> bool:
-        """Return True once the member is prepared, and False if it takes no part.
-
-        If the handover follows at once, it also waits for that, up to the end of ``timeout_s``. A
-        failure after Begin raises nothing: a program that ended here could not take the Abort.
-
-        Raises:
-            ReadFailed: the preparation has failed, or has not ended in time, or the group needs
-                its former program.
-        """
-        gate = self._gate
-        ends_s = time.monotonic() + timeout_s
-        has_begun = is_refreshed = False
-        while self._is_running and self._has_new_label:
-            if self._knows_group and not self.preparation:
-                return False
-            wait = self._wait()
-            has_begun |= wait is Wait.HANDOVER or (self._knows_group and self._state().is_automatic)
-            has_failed = wait is not None and wait.is_failure and wait is not Wait.ABORTED
-            is_pending = self._is_pending(wait)
-            if is_pending and time.monotonic() < ends_s:
-                await gate.wait_changed(POLL_S)
-            elif (is_pending or has_failed) and not has_begun:
-                raise ReadFailed(gate.problem())
-            elif is_refreshed or time.monotonic() >= ends_s:
-                return True
-            else:  # the last reports may precede those that make a Begin due
-                is_refreshed = True
-                with contextlib.suppress(ConsensusError):
-                    await self._refresh(min(ASK_TIMEOUT_S, ends_s - time.monotonic()))
-        while has_begun and self._is_running and not gate.can_read and time.monotonic() < ends_s:
-            await gate.wait_changed(POLL_S)
-        return has_begun and self._is_running
-
-    def _is_pending(self, wait: Wait | None) -> bool:
-        """Return whether the preparation or the handover can still end without an operator."""
-        if wait is Wait.NO_SOURCE:  # a member that answers may still be applying its log
-            return not self.reports.group().silent_members
-        return not self._knows_group or wait in (Wait.PREPARING, Wait.HANDOVER)
-
-    def leaves_start_to_operator(self) -> bool:
-        """Return whether the member has found that no rollout leads to its label."""
-        is_known = self._knows_group or rules.is_operators_switch(self._gate.state.value)
-        return self._has_new_label and is_known and not self.preparation
-
-    def ends_start(self) -> bool:
-        """Return whether the member should end its process; see ``rules.ends_start``."""
-        if not (self._is_running and self.preparation and self._has_reports):
-            return False
-        name = self._engine.node_id
-        return rules.ends_start(name, self.reports.group(), is_repeated=self._is_repeated)
+        return messages.problem(
+            self._engine.node_id, self.reports.group(), self.why_not_ready(), cause
+        )
 
     # -- calls ---------------------------------------------------------------------------------
 
     def refusal(self) -> str:
         """Return why the member's own proxies fail at once; "" if they work or wait."""
         gate = self._gate
-        if not (self._has_auto_switch and self._is_running) or gate.is_settled or gate.is_founding:
+        if not (self._has_auto_switch and self.is_running) or gate.is_settled or gate.is_founding:
             return ""
-        is_known = self._knows_group if self._has_new_label else self._exchange.known.is_set()
-        state = self._state()
+        is_known = self.knows_group if self.has_new_label else self._exchange.known.is_set()
+        state = self._switches.latest_state()
         if not is_known or state.is_open or state.label == gate.label:
             return ""
-        wait = self._wait()
-        is_alone = gate.voters() == [self._engine.node_id]
+        wait = self.why_not_ready()
+        is_alone = self._switches.voters() == [self._engine.node_id]
         if wait is Wait.HANDOVER or (wait is Wait.PREPARING and is_alone):
             return ""
         return gate.problem().text

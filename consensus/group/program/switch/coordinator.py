@@ -24,11 +24,12 @@ from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
 from typing import Final
 
-from consensus.errors import ConsensusError, ReadFailed, StateUnavailable
+from consensus.errors import ConsensusError, StateUnavailable
 from consensus.group.program.switch import messages, rules
 from consensus.group.program.switch.entries import encode_migration, encode_step
 from consensus.group.program.switch.gate import ProgramGate
 from consensus.group.program.switch.handover import Handover
+from consensus.group.program.switch.reports import SwitchReports
 from consensus.group.program.switch.rules import Action, SwitchState, SwitchStep, Trial
 from consensus.group.program.versions.admission import Admission
 from consensus.group.reports.exchange import Exchange
@@ -66,6 +67,7 @@ class Coordinator(Service):
         self,
         parts: NodeParts,
         gate: ProgramGate,
+        reports: SwitchReports,
         exchange: Exchange,
         admission: Admission,
         handover: Handover,
@@ -78,6 +80,7 @@ class Coordinator(Service):
         self._parts = parts
         self._engine = parts.engine
         self._gate = gate
+        self._reports = reports
         self._exchange = exchange
         self._admission = admission
         self._handover = handover
@@ -87,6 +90,8 @@ class Coordinator(Service):
         self._is_skipped = is_skipped
         self._migrate_index = migrate_index
         self._could_commit_s = self._had_source_s = time.monotonic()
+        self.stall: Problem | None = None
+        """Why this member, as the leader, cannot commit."""
 
     def start(self) -> None:
         self._gate.listeners.append(self._exchange.request)
@@ -137,13 +142,13 @@ class Coordinator(Service):
 
     def _migration_failed(self, cause: str) -> Problem:
         gate = self._gate
-        members = gate.members()
+        members = self._reports.members()
         is_running = self._parts.state.is_running
-        answering = gate.answering() if is_running else members
-        voters = gate.voters() if is_running else []
+        answering = self._reports.answering() if is_running else members
+        voters = self._reports.voters() if is_running else []
         down = sorted(set(voters) - answering.keys())
         further = self._further_voters()
-        if further or gate.progress.has_other_levels:
+        if further or self._reports.own.has_other_levels:
             sources = further or rules.state_holders(members)
             return messages.migration_failed_here(cause, sources, down)
         have_tried = rules.may_adopt(gate.state.value, self._changed_index(), answering, voters)
@@ -157,7 +162,9 @@ class Coordinator(Service):
             return []
         index = self._parts.applier.applied.index
         levels = gate.levels.current()
-        return rules.further_voters(state, levels, index, gate.members(), gate.voters())
+        return rules.further_voters(
+            state, levels, index, self._reports.members(), self._reports.voters()
+        )
 
     def _has_skipped_migration(self) -> bool:
         """After Migrate, the only entries that an operator has a reason to skip are migrations."""
@@ -167,44 +174,13 @@ class Coordinator(Service):
         is_pending = self._gate.is_current and self._admission.needs_migration()
         return is_pending and any(map(self._is_skipped, indexes))
 
-    async def awaits_other_members(self, timeout_s: float) -> bool:
-        """Wait until the member can answer queries (False), or only others must restart (True).
-
-        The member counts as ready in both cases, because a supervisor may wait for that before it
-        restarts the next member. A trial that fails or outlasts ``timeout_s`` also gives True: a
-        program that ended with an error here could not take the Abort.
-
-        Raises:
-            ReadFailed: neither has happened in time.
-        """
-        gate = self._gate
-        applier = self._parts.applier
-        try:
-            async with asyncio.timeout(timeout_s):
-                while not gate.can_read and self._parts.state.is_running:
-                    await applier.wait_paused(await self._engine.read_index(timeout_s))
-                    await self._exchange.known.wait()
-                    members = gate.members()
-                    is_next = rules.latest_state(members).next_label == gate.label
-                    if is_next and rules.leading_label(members, gate.voters()) != gate.label:
-                        return True
-                    if gate.trial is Trial.FAILED:
-                        return True
-                    if not gate.can_read:
-                        await gate.wait_changed(POLL_S)
-        except TimeoutError:
-            if gate.progress.awaits_trial and self._engine.status().leader is not None:
-                return True
-            raise ReadFailed(gate.problem().text) from None
-        return False
-
     async def _run(self) -> None:
         gate = self._gate
         exchanged_s = stepped_s = 0.0
         step_index = -1
         while True:
-            gate.note_time()
-            progress = gate.progress
+            self._reports.note_time()
+            progress = self._reports.own
             self._follow()
             can_commit = self._check_voters()
             if gate.is_settled:
@@ -212,7 +188,7 @@ class Coordinator(Service):
                 continue
             if gate.state.value.is_open:
                 self._engine.elect_early()
-            if (latest := rules.latest_state(gate.members()).step_index) != step_index:
+            if (latest := self._reports.latest_state().step_index) != step_index:
                 step_index, stepped_s = latest, time.monotonic()
             urgent_s = _urgent_poll_s(time.monotonic() - stepped_s)
             awaits_source = self._handover.awaits_source()
@@ -223,21 +199,21 @@ class Coordinator(Service):
             if leads:
                 with contextlib.suppress(ConsensusError):  # the next round tries again
                     await self._lead(can_commit=can_commit)
-            if gate.progress == progress:
+            if self._reports.own == progress:
                 is_urgent = awaits_source or (leads and progress.state.is_automatic)
                 await gate.wait_changed(urgent_s if is_urgent else POLL_S)
 
     def _follow(self) -> None:
         """Begin the work that does not depend on the member's role."""
-        progress = self._gate.progress
+        progress = self._reports.own
         further = self._further_voters()
         lacks_leaders_migration = bool(further) and self._engine.status().leader in further
         self._handover.follow(lacks_migration=lacks_leaders_migration)
         self._check_source()
         index = self._parts.applier.applied.index
-        if self._gate.has_unsaved_levels:
+        if self._reports.has_unsaved_levels:
             self._tasks.run_once("save the migrated state", self._save_levels)
-        elif progress.state.awaits_finish and self._gate.note(tried_index=index):
+        elif progress.state.awaits_finish and self._reports.note_tried(index):
             self._exchange.request()
         if progress.must_save:
             self._tasks.run_once("save the state of Begin", partial(self._save, progress.state))
@@ -246,9 +222,11 @@ class Coordinator(Service):
         """Run the migrations despite a failed trial, if no other member can supply their state."""
         gate = self._gate
         now_s = time.monotonic()
-        waits = gate.trials.avoids_migrations and gate.progress.is_blocked and gate.is_current
+        waits = gate.trials.avoids_migrations and gate.is_blocked and gate.is_current
         has_leader = self._engine.status().leader is not None
-        if not (waits and has_leader) or rules.takes_state(gate.progress, gate.answering()):
+        if not (waits and has_leader) or rules.takes_state(
+            self._reports.own, self._reports.answering()
+        ):
             self._had_source_s = now_s
         elif now_s > self._had_source_s + self._engine.scaled_timeout_s(STALL_S):
             gate.trials.avoids_migrations = False
@@ -257,16 +235,16 @@ class Coordinator(Service):
         """Return False for a leader that needs lagging voters, and may not send them its state."""
         gate = self._gate
         name = self._engine.node_id
-        may_stall = not (gate.is_current or gate.progress.is_blocked)
+        may_stall = not (gate.is_current or gate.is_blocked)
         matches = (self._engine.match_indexes() if may_stall else None) or {}
-        voters = gate.voters() if matches else []
+        voters = self._reports.voters() if matches else []
         lagging = rules.lagging_voters(name, matches, voters)
         if not lagging:
             self._could_commit_s = time.monotonic()
-            gate.stall = None
+            self.stall = None
         elif time.monotonic() > self._could_commit_s + self._engine.scaled_timeout_s(STALL_S):
             absent = sorted(set(voters) - matches.keys())
-            gate.stall = messages.stalled(name, gate.state.value.label, lagging, absent)
+            self.stall = messages.stalled(name, gate.state.value.label, lagging, absent)
         return not lagging
 
     async def _save(self, begun: SwitchState) -> None:
@@ -276,9 +254,9 @@ class Coordinator(Service):
         except StateUnavailable:
             pass  # a query runs, for example; the next round tries again
         except (ConsensusError, TypeError, OSError) as error:
-            self._gate.note_saved(begun, str(error) or type(error).__name__)
+            self._reports.note_saved(begun, str(error) or type(error).__name__)
         else:
-            self._gate.note_saved(begun)
+            self._reports.note_saved(begun)
 
     async def _save_levels(self) -> None:
         """Save the state after a migration, and tell the leader (invariant 7)."""
@@ -296,14 +274,14 @@ class Coordinator(Service):
             # The member has this state, and keeps the log that leads to it. Waiting would not end.
             log.warning("the migrated state was not saved", reason=cause_of(error))
         if levels == self._gate.levels.current():
-            self._gate.note_levels(levels, index)
+            self._reports.note_levels(levels, index)
 
     async def _lead(self, *, can_commit: bool) -> None:
         if self._handover.keeps_leadership():
             return
         name = self._engine.node_id
-        members = self._gate.members()
-        voters = self._gate.voters()
+        members = self._reports.members()
+        voters = self._reports.voters()
         reachable = self._engine.match_indexes() or {}
         has_joiner = any(index == 0 and each not in voters for each, index in reachable.items())
         better = rules.better_leaders(name, members, voters, has_joiner=has_joiner)
@@ -348,14 +326,16 @@ class Coordinator(Service):
             proposed = command
 
     def _may_adopt(self, state: SwitchState) -> bool:
-        others = set(self._gate.voters()) - {self._engine.node_id}
-        have_told = rules.may_adopt(state, self._changed_index(), self._gate.answering(), others)
+        others = set(self._reports.voters()) - {self._engine.node_id}
+        have_told = rules.may_adopt(state, self._changed_index(), self._reports.answering(), others)
         return have_told and not self._further_voters()
 
     async def _finish(self, state: SwitchState) -> None:
         gate = self._gate
         self._follow()  # begins to save the last migration
-        if rules.may_finish(state, gate.levels.current(), gate.members(), gate.voters()):
+        if rules.may_finish(
+            state, gate.levels.current(), self._reports.members(), self._reports.voters()
+        ):
             await self.propose_step(Action.FINISH, state.label)
 
     async def _propose(self, command: bytes) -> None:

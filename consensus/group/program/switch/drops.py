@@ -21,6 +21,7 @@ from consensus.group.program.switch import rules
 from consensus.group.program.switch.entries import encode_step
 from consensus.group.program.switch.gate import ProgramGate
 from consensus.group.program.switch.promises import FILE, Promise
+from consensus.group.program.switch.reports import SwitchReports
 from consensus.group.program.switch.rules import Action, Members, SwitchProgress, SwitchStep
 from consensus.group.reports.exchange import Exchange
 from consensus.group.service import Service
@@ -39,12 +40,14 @@ class Drops(Service):
         self,
         parts: NodeParts,
         gate: ProgramGate,
+        reports: SwitchReports,
         exchange: Exchange,
         resolver: Resolver,
         tasks: TaskSupervisor,
     ) -> None:
         self._parts = parts
         self._gate = gate
+        self._reports = reports
         self._promises = gate.promises
         self._exchange = exchange
         self._resolver = resolver
@@ -59,7 +62,7 @@ class Drops(Service):
 
         A member that was removed since the newest state counts, and has an empty progress.
         """
-        known = self._gate.members()
+        known = self._reports.members()
         indexes = [progress.state_index for progress in known.values()]
         index = max(indexes) or self._parts.applier.applied.index
         names = self._parts.engine.members_since(index)
@@ -68,7 +71,7 @@ class Drops(Service):
     def begin(self, label: str, after: int) -> None:
         """Take the next step towards an automatic Begin, if that Begin can drop the commands."""
         members = self.members()
-        index = rules.droppable_after(label, members, self._gate.voters())
+        index = rules.droppable_after(label, members, self._reports.voters())
         state = rules.latest_state(members)
         if not index or state.step_index != after or state.label == label:
             return
@@ -81,7 +84,7 @@ class Drops(Service):
 
     def _follow(self) -> None:
         gate = self._gate
-        members = gate.members()
+        members = self._reports.members()
         step_index = rules.latest_state(members).step_index
         if any(progress.promise == step_index for progress in members.values()):
             self._promise()
@@ -89,9 +92,9 @@ class Drops(Service):
         for promise in self._promises.undecided(gate.state.value):
             if promise.label != gate.label:
                 reported = promise.step_index
-            elif gate.progress.is_blocked:
+            elif gate.is_blocked:
                 self._propose(SwitchStep(Action.KEEP, promise.label, promise.step_index))
-        if gate.note(applied_max=self._applied_max(), promise=reported):
+        if self._reports.note_promise(self._applied_max(), reported):
             self._exchange.request()
         if self._resolver.is_blocked and gate.can_continue():
             self._tasks.run_once("continue", self._continue)
@@ -101,7 +104,7 @@ class Drops(Service):
         return self._resolver.applied_max if self._parts.applier.applied.index else None
 
     def _promise(self) -> None:
-        state = rules.latest_state(self._gate.members())
+        state = self._reports.latest_state()
         applied_max = self._applied_max()
         if applied_max is None:
             return

@@ -23,6 +23,7 @@ from consensus.errors import ConsensusError, StorageError
 from consensus.group.program.switch import rules
 from consensus.group.program.switch.entries import peek_section
 from consensus.group.program.switch.gate import ProgramGate
+from consensus.group.program.switch.reports import SwitchReports
 from consensus.group.program.switch.rules import SwitchState, Trial
 from consensus.group.reports.exchange import Exchange
 from consensus.group.service import Service
@@ -66,6 +67,7 @@ class Handover(Service):
         self,
         parts: NodeParts,
         gate: ProgramGate,
+        reports: SwitchReports,
         exchange: Exchange,
         tasks: TaskSupervisor,
         *,
@@ -77,6 +79,7 @@ class Handover(Service):
         self._transfers = parts.engine.transfer_control
         self._check = check
         self._gate = gate
+        self._reports = reports
         self._exchange = exchange
         self._tasks = tasks
         self._needs_log = needs_log
@@ -99,14 +102,11 @@ class Handover(Service):
 
     def _report(self) -> None:
         """Update this member's report. A leader does so before it answers another report."""
-        self._gate.note(
-            needs_log=self._gate.is_current and self._needs_log(),
-            answering=sorted(self._transfers.answering_members()),
-        )
+        self._reports.note_source(needs_log=self._gate.is_current and self._needs_log())
 
     def _may_send(self, receiver: str) -> bool:
         self._report()
-        own = self._gate.progress
+        own = self._reports.own
         # A member that needs a snapshot has often just restarted, perhaps with another program.
         age_max_s = FRESH_TIMEOUTS * self._engine.election_timeout_s if own.needs_log else math.inf
         return rules.may_send(own, self._exchange.table.told_label(receiver, age_max_s))
@@ -114,26 +114,26 @@ class Handover(Service):
     def keeps_leadership(self) -> bool:
         """Return whether this leader is the source of a handover that has not ended."""
         name = self._engine.node_id
-        return bool(rules.awaited_receivers(name, self._gate.answering(), self._active_voters()))
+        return bool(rules.awaited_receivers(name, self._reports.answering(), self._active_voters()))
 
     def needed_sources(self) -> list[str]:
         """Return the voters that can be the source instead of this leader."""
         name = self._engine.node_id
-        return rules.needed_sources(name, self._gate.answering(), self._active_voters())
+        return rules.needed_sources(name, self._reports.answering(), self._active_voters())
 
     def _active_voters(self) -> set[str]:
-        return set(self._gate.voters()).difference(self.stalled_receivers())
+        return set(self._reports.voters()).difference(self.stalled_receivers())
 
     def stalled_receivers(self) -> list[str]:
         """Return the voters that lack the state of Begin, and have long made no progress.
 
         A receiver that is down counts, and one that starts again must first get further.
         """
-        members = self._gate.members()
+        members = self._reports.members()
         state = rules.latest_state(members)
         now_s = time.monotonic()
         stalled = []
-        for name in sorted(members.keys() & self._gate.voters()):
+        for name in sorted(members.keys() & self._reports.voters()):
             progress = members[name]
             if progress.label != state.next_label or progress.has_reached(state):
                 continue
@@ -149,11 +149,11 @@ class Handover(Service):
 
     def follow(self, *, lacks_migration: bool) -> None:
         """Request the leader's state while the member needs it, and withdraw the request then."""
-        members = self._gate.members()
+        members = self._reports.members()
         state = rules.latest_state(members)
         name = self._engine.node_id
         leader = self._engine.status().leader or ""
-        is_receiver = rules.takes_handover(name, leader, members, self._gate.voters())
+        is_receiver = rules.takes_handover(name, leader, members, self._reports.voters())
         if is_receiver:
             self._note_bytes(state)
         is_long = self._is_compacting or self._transfers.has_long_log()
@@ -166,8 +166,8 @@ class Handover(Service):
 
     def awaits_source(self) -> bool:
         """Return whether this member can request the state as soon as the leader has saved it."""
-        members = self._gate.members()
-        own = self._gate.progress
+        members = self._reports.members()
+        own = self._reports.own
         leader = members.get(self._engine.status().leader or "", own)
         return own.is_blocked and leader.state.next_label == own.label and leader.must_save
 
@@ -176,7 +176,7 @@ class Handover(Service):
             self._requested = begun
             self._received_bytes = self._read_bytes = 0
         self._received_bytes = max(self._received_bytes, self._transfers.received_bytes())
-        self._gate.note(handover_bytes=self._received_bytes + self._read_bytes)
+        self._reports.note_handover(self._received_bytes + self._read_bytes)
 
     async def _take_state(self, index: int) -> None:
         with contextlib.suppress(ConsensusError):
@@ -202,7 +202,7 @@ class Handover(Service):
         if not self._has_started:
             return (yield from read(chunks))
         state, chunks = peek_section(chunks)
-        has_never_switched = state == SwitchState() and not gate.progress.is_blocked
+        has_never_switched = state == SwitchState() and not gate.is_blocked
         if state.label == gate.label or has_never_switched:
             return (yield from read(chunks))
         if state != self._requested:

@@ -13,7 +13,8 @@ from typing import Final, NamedTuple
 
 from consensus.group.failures.notes import read_applying
 from consensus.group.program.switch import messages
-from consensus.group.program.switch.gate import ProgramGate, WayBack
+from consensus.group.program.switch.gate import ProgramGate
+from consensus.group.program.switch.reports import SwitchReports
 from consensus.group.service import Service
 from consensus.runtime.concurrency.threadpool import ThreadPool
 from consensus.runtime.logs import get_logger
@@ -44,14 +45,16 @@ class BackupNote(NamedTuple):
 class KeptBackup(Service):
     """The kept backup in a member's data ``directory``. The thread ``files`` deletes it."""
 
-    def __init__(self, directory: Path | None, gate: ProgramGate, files: ThreadPool) -> None:
+    def __init__(
+        self, directory: Path | None, gate: ProgramGate, reports: SwitchReports, files: ThreadPool
+    ) -> None:
         self._directory = directory
         self._gate = gate
+        self._reports = reports
         self._files = files
         self.path = Path(directory or "", FILE_NAME).absolute()
         self.note: BackupNote | None = None
         """None if the member keeps no backup."""
-        gate.way_back = self._way_back
 
     def open(self) -> None:
         note = NOTE.read(self._directory, lambda fields: BackupNote(**fields))
@@ -105,8 +108,7 @@ class KeptBackup(Service):
 
     def _announce(self, note: BackupNote | None) -> None:
         self.note = note
-        self._gate.publish()
-
-    def _way_back(self) -> WayBack:
-        note = self.note
-        return WayBack(str(self.path), note.label, note.needs_restore) if note else WayBack()
+        if note is None:
+            self._reports.note_backup()
+        else:
+            self._reports.note_backup(str(self.path), note.label, needs_restore=note.needs_restore)

@@ -18,6 +18,7 @@ from consensus.group.program.switch import messages, rules
 from consensus.group.program.switch.coordinator import Coordinator
 from consensus.group.program.switch.drops import Drops
 from consensus.group.program.switch.gate import ProgramGate
+from consensus.group.program.switch.reports import SwitchReports
 from consensus.group.program.switch.rules import Action, SwitchState
 from consensus.group.service import LeaderRequest, Service
 from consensus.machines.labels import check_label, how_to_deploy_fix
@@ -38,11 +39,17 @@ class SwitchRequests(Service):
     request = REQUEST
 
     def __init__(
-        self, parts: NodeParts, gate: ProgramGate, coordinator: Coordinator, drops: Drops
+        self,
+        parts: NodeParts,
+        gate: ProgramGate,
+        reports: SwitchReports,
+        coordinator: Coordinator,
+        drops: Drops,
     ) -> None:
         self._parts = parts
         self._engine = parts.engine
         self._gate = gate
+        self._reports = reports
         self._coordinator = coordinator
         self._drops = drops
 
@@ -116,7 +123,7 @@ class SwitchRequests(Service):
 
     async def answer(self, request: list[Any]) -> dict[str, Any]:
         action, label, *after = request
-        if self._gate.progress.is_blocked:  # it hands over if another member is not
+        if self._gate.is_blocked:  # it hands over if another member is not
             if action == "begin automatically":
                 self._drops.begin(label, *after)
             return {"later": self._gate.problem().text}
@@ -169,10 +176,10 @@ class SwitchRequests(Service):
         return label == state.label and state.is_open and not state.is_migrating
 
     def _check_way_back(self, label: str) -> None:
-        members = self._gate.members()
+        members = self._reports.members()
         for name in rules.backup_holders(members) if self._gate.state.value.is_migrating else ():
             if members[name].backup_label == label and members[name].needs_restore:
-                raise SwitchRefused(messages.has_migrated(members, self._gate.answering()).text)
+                raise SwitchRefused(messages.has_migrated(members, self._reports.answering()).text)
 
     def _check_begin(self, label: str) -> None:
         if self._is_rollback(label):
@@ -187,8 +194,8 @@ class SwitchRequests(Service):
             return []
         if state.next_label != label:
             raise SwitchRefused("another request has ended or replaced it")
-        members = self._gate.members()
-        voters = self._gate.voters()
+        members = self._reports.members()
+        voters = self._reports.voters()
         for name, progress in members.items():
             if name in voters and progress.state == state and progress.error:
                 fix = how_to_deploy_fix(state.label, is_automatic=self._gate.has_auto_switch)
@@ -203,6 +210,6 @@ class SwitchRequests(Service):
         if state.next_label is not None:
             raise ProposalDropped("another switch has begun meanwhile")
         if state.label != before.label or (before.next_label is None and before.is_migrating):
-            problem = messages.has_migrated(self._gate.members(), self._gate.answering())
+            problem = messages.has_migrated(self._reports.members(), self._reports.answering())
             raise SwitchRefused(problem.text)
         return state.label

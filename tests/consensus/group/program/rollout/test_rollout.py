@@ -334,7 +334,7 @@ def test_a_rollout_continues_after_the_prepared_member_has_compacted(replica_gro
     def has_compacted():
         nonlocal sales
         sales += shop_of(group, "b").sell()
-        return in_node(group, "a", lambda node: not node.group.gate.progress.state_index)
+        return in_node(group, "a", lambda node: not node.group.switch_reports.own.state_index)
 
     wait_until_sync(has_compacted, WAIT_S)
     wait_until_ready(group, "a")

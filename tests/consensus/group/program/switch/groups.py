@@ -31,7 +31,7 @@ def in_node(group, name, function):
 
 
 def progress_of(group, name):
-    return in_node(group, name, lambda node: node.group.gate.progress)
+    return in_node(group, name, lambda node: node.group.switch_reports.own)
 
 
 def leader_of(group, name):
@@ -46,7 +46,7 @@ def begin_automatically(group, name, label):
     """Repeat a member's request until the reports show a further step."""
 
     def latest(node):
-        return rules.latest_state(node.group.gate.members())
+        return rules.latest_state(node.group.switch_reports.members())
 
     async def has_begun(node):
         if (state := latest(node)).target == label or state.label == label:

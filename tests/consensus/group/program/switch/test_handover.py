@@ -233,7 +233,7 @@ def test_a_stopping_leader_chooses_a_member_with_its_label(replica_group):
         group.replicas["a"].transfer_leadership("a")
         redeploy(group, in_memory("v2", 2), name)
         shop_of(group, "a").sell()
-        members = in_node(group, "a", lambda node: node.group.gate.members)
+        members = in_node(group, "a", lambda node: node.group.switch_reports.members)
         wait_until_sync(lambda at=name, read=members: read()[at].is_blocked, WAIT_S)
         term = in_node(group, "a", lambda node: node.engine.status().term)
         group.replicas["a"]._run(transfer_before_stop)

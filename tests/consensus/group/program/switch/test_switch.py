@@ -250,11 +250,11 @@ def test_the_former_program_saves_the_state_of_begin_also_after_migrate(replica_
         await node.group.coordinator.propose_step(Action.BEGIN, "v2")
         step = SwitchStep(Action.MIGRATE, "v2", node.group.gate.state.value.step_index)
         loop = asyncio.get_running_loop()
-        while not node.group.gate.progress.is_blocked:
+        while not node.group.gate.is_blocked:
             await node.group.parts.proposals.propose_all([encode_step(step)], 0.2, loop)
 
     async def progress(node):
-        return node.group.gate.progress
+        return node.group.switch_reports.own
 
     replica = group.replicas["a"]
     wait_until_sync(lambda: replica.status().engine.leader == "a")

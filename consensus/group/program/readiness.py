@@ -1,0 +1,213 @@
+"""Decides when a member counts as started, and as ready, during a deployment.
+
+Outside a deployment, a member is ready when it can answer a linearizable read. A member with a new
+label cannot do that until further members have restarted, and a supervisor restarts those only
+after this member is ready. The methods here resolve that deadlock:
+
+| the caller asks | method |
+|---|---|
+| may ``start`` or ``wait_ready`` return? | ``wait_started`` |
+| may the next member stop? | ``check_trial``, ``joins_after_switch``, ``check_ready`` |
+| should systemd stop waiting? | ``leaves_start_to_operator``, ``ends_start`` |
+
+The conditions that depend on the other members are pure functions in the two ``rules`` modules.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+
+from consensus.errors import ConsensusError, ReadFailed
+from consensus.group.program.rollout import rules
+from consensus.group.program.rollout.rules import Preparation, Wait
+from consensus.group.program.rollout.service import ASK_TIMEOUT_S, POLL_S, RolloutService
+from consensus.group.program.switch.advisor import SwitchAdvisor
+from consensus.group.program.switch.gate import ProgramGate
+from consensus.group.program.switch.reports import SwitchReports
+from consensus.group.program.switch.rules import Trial, latest_state, leading_label
+from consensus.group.reports.exchange import Exchange
+from consensus.node.parts import NodeParts
+
+
+class DeploymentReadiness:
+    """The readiness of one member, in a rollout and in an operator's switch."""
+
+    def __init__(
+        self,
+        parts: NodeParts,
+        gate: ProgramGate,
+        reports: SwitchReports,
+        advisor: SwitchAdvisor,
+        rollout: RolloutService,
+        exchange: Exchange,
+    ) -> None:
+        self._parts = parts
+        self._engine = parts.engine
+        self._gate = gate
+        self._reports = reports
+        self._advisor = advisor
+        self._rollout = rollout
+        self._exchange = exchange
+
+    # -- startup -------------------------------------------------------------------------------
+
+    async def wait_started(self, timeout_s: float) -> bool:
+        """Return True if the member has done its part of a deployment, and False if a read decides.
+
+        Raises:
+            ReadFailed: its part has failed, or has not ended in time.
+        """
+        ends_s = time.monotonic() + timeout_s
+        if await self.wait_prepared(timeout_s):
+            return True
+        left_s = max(POLL_S, ends_s - time.monotonic())
+        return not self._gate.is_settled and await self._awaits_other_members(left_s)
+
+    async def wait_prepared(self, timeout_s: float) -> bool:
+        """Return True once the member is prepared, and False if it takes no part.
+
+        If the handover follows at once, it also waits for that, up to the end of ``timeout_s``. A
+        failure after Begin raises nothing: a program that ended here could not take the Abort.
+
+        Raises:
+            ReadFailed: the preparation has failed, or has not ended in time, or the group needs
+                its former program.
+        """
+        rollout = self._rollout
+        gate = self._gate
+        ends_s = time.monotonic() + timeout_s
+        has_begun = is_refreshed = False
+        while rollout.is_running and rollout.has_new_label:
+            if rollout.knows_group and not rollout.preparation:
+                return False
+            wait = rollout.why_not_ready()
+            has_begun |= wait is Wait.HANDOVER or (
+                rollout.knows_group and self._reports.latest_state().is_automatic
+            )
+            has_failed = wait is not None and wait.is_failure and wait is not Wait.ABORTED
+            is_pending = self._is_pending(wait)
+            if is_pending and time.monotonic() < ends_s:
+                await gate.wait_changed(POLL_S)
+            elif (is_pending or has_failed) and not has_begun:
+                raise ReadFailed(gate.problem())
+            elif is_refreshed or time.monotonic() >= ends_s:
+                return True
+            else:  # the last reports may precede those that make a Begin due
+                is_refreshed = True
+                with contextlib.suppress(ConsensusError):
+                    await rollout.refresh(min(ASK_TIMEOUT_S, ends_s - time.monotonic()))
+        while has_begun and rollout.is_running and not gate.can_read and time.monotonic() < ends_s:
+            await gate.wait_changed(POLL_S)
+        return has_begun and rollout.is_running
+
+    def _is_pending(self, wait: Wait | None) -> bool:
+        """Return whether the preparation or the handover can still end without an operator."""
+        rollout = self._rollout
+        if wait is Wait.NO_SOURCE:  # a member that answers may still be applying its log
+            return not rollout.reports.group().silent_members
+        return not rollout.knows_group or wait in (Wait.PREPARING, Wait.HANDOVER)
+
+    async def _awaits_other_members(self, timeout_s: float) -> bool:
+        """Wait until the member can answer queries (False), or only others must restart (True).
+
+        The member counts as ready in both cases, because a supervisor may wait for that before it
+        restarts the next member. A trial that fails or outlasts ``timeout_s`` also gives True: a
+        program that ended with an error here could not take the Abort.
+
+        Raises:
+            ReadFailed: neither has happened in time.
+        """
+        gate = self._gate
+        applier = self._parts.applier
+        try:
+            async with asyncio.timeout(timeout_s):
+                while not gate.can_read and self._parts.state.is_running:
+                    await applier.wait_paused(await self._engine.read_index(timeout_s))
+                    await self._exchange.known.wait()
+                    if self._awaits_restarts():
+                        return True
+                    if gate.trial is Trial.FAILED:
+                        return True
+                    if not gate.can_read:
+                        await gate.wait_changed(POLL_S)
+        except TimeoutError:
+            if self._reports.own.awaits_trial and self._engine.status().leader is not None:
+                return True
+            raise ReadFailed(gate.problem().text) from None
+        return False
+
+    def _awaits_restarts(self) -> bool:
+        """Return whether Begin names this member's label, which too few voters have for Migrate."""
+        members = self._reports.members()
+        label = self._gate.label
+        is_next = latest_state(members).next_label == label
+        return is_next and leading_label(members, self._reports.voters()) != label
+
+    # -- the health check ----------------------------------------------------------------------
+
+    def check_trial(self) -> None:
+        """Raise ``ReadFailed`` until the trial has passed, so that a bad release stops here."""
+        if self._gate.trial is Trial.RUNNING:
+            raise ReadFailed("this member tries its migrations on a copy of the data")
+        if self._gate.trial is Trial.FAILED:
+            raise ReadFailed(self._advisor.trial_failure())
+
+    def joins_after_switch(self) -> bool:
+        """Return whether a member without a state is a learner that awaits the voters' restarts.
+
+        It gets no state before the switch ends, so a rolling restart must not wait for that state.
+        """
+        if not self._parts.state.is_running:
+            return False
+        status = self._engine.status()
+        learners = [member.id for member in status.members if member.learner]
+        if status.leader is None or status.node_id not in learners:
+            return False
+        if self._rollout.preparation:
+            return rules.may_join_later(self._gate.label, self._rollout.reports.group())
+        return self._awaits_restarts()
+
+    async def check_ready(self, timeout_s: float) -> bool:
+        """Return True if the next member may stop, and False if this member takes no part.
+
+        Raises:
+            ReadFailed: the next member must not stop.
+        """
+        rollout = self._rollout
+        ends_s = time.monotonic() + timeout_s
+        while rollout.is_running and rollout.has_new_label and not rollout.knows_group:
+            if time.monotonic() >= ends_s:
+                raise ReadFailed(f"no leader has answered within {round(timeout_s, 2):g} s")
+            await self._gate.wait_changed(POLL_S)
+        # Only reports count that the member has requested after the end of its preparation.
+        is_prepared = rollout.is_running and rollout.preparation is Preparation.PREPARED
+        if is_prepared:
+            await rollout.refresh(max(POLL_S, ends_s - time.monotonic()))
+        if not (rollout.is_running and rollout.preparation):
+            return False
+        if not is_prepared or rollout.why_not_ready() is not None:
+            raise ReadFailed(self._gate.problem())
+        return True
+
+    def check_no_rollout(self) -> None:
+        """Raise ``ReadFailed`` if the member takes part after all, for example after an Abort."""
+        if self._rollout.preparation:
+            raise ReadFailed(self._gate.problem())
+
+    # -- systemd -------------------------------------------------------------------------------
+
+    def leaves_start_to_operator(self) -> bool:
+        """Return whether the member has found that no rollout leads to its label."""
+        rollout = self._rollout
+        is_known = rollout.knows_group or rules.is_operators_switch(self._gate.state.value)
+        return rollout.has_new_label and is_known and not rollout.preparation
+
+    def ends_start(self) -> bool:
+        """Return whether the member should end its process; see ``rules.ends_start``."""
+        rollout = self._rollout
+        if not (rollout.is_running and rollout.preparation and rollout.has_reports):
+            return False
+        name = self._engine.node_id
+        return rules.ends_start(name, rollout.reports.group(), is_repeated=rollout.is_repeated)

@@ -1,0 +1,84 @@
+"""Chooses what the status says about a member that is not settled. ``messages`` has the texts."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+
+from consensus.group.program.switch import messages
+from consensus.group.program.switch.entries import steps_in
+from consensus.group.program.switch.gate import ProgramGate
+from consensus.group.program.switch.reports import SwitchReports
+from consensus.group.program.switch.rules import Action, Trial
+from consensus.group.service import Service
+from consensus.node.parts import NodeParts
+from consensus.problems import Code, Problem
+
+
+class SwitchAdvisor(Service):
+    """Explains why a member takes no commands, and what an operator can do. It changes nothing.
+
+    Args:
+        specific_problem: returns the problem of a stalled leader or of a rollout, if there is one.
+    """
+
+    def __init__(
+        self,
+        parts: NodeParts,
+        gate: ProgramGate,
+        reports: SwitchReports,
+        specific_problem: Callable[[], Problem | None],
+    ) -> None:
+        self._parts = parts
+        self._gate = gate
+        self._reports = reports
+        self._specific_problem = specific_problem
+
+    def problems(self) -> Iterable[Problem]:
+        gate = self._gate
+        if gate.is_settled or gate.is_founding:
+            return
+        if gate.trial is Trial.FAILED:
+            yield self.trial_failure()
+        elif gate.trial is Trial.OMITTED and gate.trials.cause:
+            yield messages.trial_omitted(gate.trials.cause)
+        if not (gate.is_blocked and self._parts.applier.paused.is_set()):  # the pause reports it
+            yield self.problem()
+
+    def problem(self) -> Problem:
+        """Return why a member that is not settled takes no commands."""
+        problem = self._specific_problem()
+        if problem is None and not self._gate.is_founding:
+            problem = self._switch_problem()
+        text = "this member waits for a majority of the voters, and for the label of its group"
+        return problem or Problem(Code.SWITCH_OPEN, text)
+
+    def trial_failure(self) -> Problem:
+        """Return the problem of a member whose trial has failed."""
+        cause = self._gate.trials.cause
+        return messages.trial_failed(cause, self._reports.members(), self._reports.answering())
+
+    def _switch_problem(self) -> Problem | None:
+        gate = self._gate
+        engine = self._parts.engine
+        is_running = self._parts.state.is_running
+        leads = is_running and engine.status().leader == engine.node_id
+        members = self._reports.members()
+        view = messages.Standpoint(
+            engine.node_id,
+            self._reports.voters() if is_running else [],
+            self._reports.heard_by_leader(members) if is_running else (),
+            leads=leads,
+            has_auto_switch=gate.has_auto_switch,
+            has_failed=gate.trials.has_failed,
+            lacks_finish=leads and gate.is_blocked and self._log_lacks_finish(),
+        )
+        return messages.problem(members, view)
+
+    def _log_lacks_finish(self) -> bool:
+        """Return whether the member has received its whole log, and no Finish waits in it."""
+        applier = self._parts.applier
+        if not self._reports.own.backup_path:
+            return False
+        if applier.delivered_index < self._parts.engine.status().log_index:
+            return False
+        return not any(step.action is Action.FINISH for _, step in steps_in(applier.unapplied()))
