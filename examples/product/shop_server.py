@@ -1,18 +1,22 @@
 """One server of the product: the shop's web API and a member in one process."""
 
+import json
 import logging
 import os
+import platform
 import secrets
 from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager
+from importlib.metadata import version
 from pathlib import Path
-from typing import Annotated, Literal
+from typing import Annotated, Any, Literal
 from uuid import UUID
 
 from fastapi import APIRouter, Depends, FastAPI, Header, HTTPException, Request
 from fastapi.responses import JSONResponse, PlainTextResponse
 from shop import Line, Order, Shop
 
+import consensus
 from consensus import ChangeRefused, ConsensusError, Consistency, Refused, Replica, with_options
 from statemachines import Lease, Locks, singleton
 
@@ -82,6 +86,39 @@ async def members() -> dict[str, str]:
 @admin.delete("/members/{name}")
 async def remove(name: str) -> None:
     await replica.remove_member.aio(name)
+
+
+@admin.get("/tolerated-failures")
+async def tolerated_failures() -> int:
+    return (await replica.report.aio()).tolerated_failures or 0
+
+
+NETWORK_PROBLEMS = {"no-leader", "not-joined", "member-unreachable", "member-refused"}
+
+
+def without_data(fields: dict[str, Any]) -> dict[str, Any]:
+    """Omit the keys and arguments of timers, and the messages that can quote stored data."""
+    private = {"key", "arguments", "halted"}
+    if fields.get("code") not in NETWORK_PROBLEMS:
+        private |= {"text", "cause"}
+    return {name: value for name, value in fields.items() if name not in private}
+
+
+@admin.get("/diagnosis")
+async def diagnosis() -> Any:
+    found = await replica.health.aio()
+    probes = {"live": found.live, "serving": found.serving, "ready": found.ready}
+    content = {
+        "versions": {
+            "python": platform.python_version(),
+            "raftyard": consensus.__version__,
+            "shop": version("shop"),
+        },
+        "health": {**probes, "problems": [each.to_json() for each in found.problems]},
+        "members": await replica.members.aio(),
+        "report": (await replica.report.aio()).to_json(),
+    }
+    return json.loads(json.dumps(content), object_hook=without_data)
 
 
 @app.exception_handler(Refused)

@@ -4,6 +4,7 @@ import contextlib
 import itertools
 import json
 import os
+import platform
 import re
 import shutil
 import subprocess
@@ -12,10 +13,10 @@ import sys
 import httpx
 import pytest
 
-from consensus import Replica
+from consensus import Replica, __version__
 from consensus.problems import Code, remedy_of
 from tests.docs.manual import ROOT
-from tests.examples.product import GUIDE, TIMEOUT_S, Load, Server, Versions
+from tests.examples.product import GUIDE, PASSWORD, TIMEOUT_S, Load, Server, Versions
 from tests.waiting import wait_until_sync
 
 pytestmark = [pytest.mark.timeout(800), pytest.mark.xdist_group("product")]
@@ -164,6 +165,23 @@ def members_of(server):
     return {address: name for name, address in members.items()}
 
 
+def tolerated_failures(server):
+    return server.request("GET", "/admin/tolerated-failures").raise_for_status().json()
+
+
+def check_diagnosis_without_quorum(server):
+    server.wait_for("ready", problem="no-leader")
+    answer = server.request("GET", "/admin/diagnosis").raise_for_status()
+    found = answer.json()
+    python = platform.python_version()
+    assert found["versions"] == {"python": python, "raftyard": __version__, "shop": "1"}
+    assert found["health"]["problems"][0]["code"] == "no-leader"
+    assert len(found["members"]) == 3
+    assert found["report"]["next_timers"], "their keys are the IDs of the orders"
+    assert not re.search(r"\w{8}(-\w{4}){3}-\w{12}|\b(ada|tea)\b|a secret of", answer.text)
+    assert PASSWORD not in answer.text
+
+
 def reports_of(servers):
     return sum(server.log.read_text().count("tea in stock: ") for server in servers)
 
@@ -178,7 +196,9 @@ def test_the_orders_survive_each_step_of_the_guide(versions, servers, load):
     assert a.passes("live")
     wait_until_sync(lambda: reports_of([a]) and any(a.home.glob("backups/*.backup")), TIMEOUT_S)
     for server in b, c:
+        assert tolerated_failures(a) == 0
         install(server, JOIN, versions.first, a)
+    wait_until_sync(lambda: all(tolerated_failures(each) == 1 for each in servers), TIMEOUT_S)
     assert "member" in b.admin(FOUND, versions.first)
 
     # The host of the leader and of the job is lost, and gets a successor with its address.
@@ -204,6 +224,7 @@ def test_the_orders_survive_each_step_of_the_guide(versions, servers, load):
     # Two hosts are lost, and the group is restored from the third.
     b.kill()
     c.kill()
+    check_diagnosis_without_quorum(a)
     a.request("POST", "/admin/backup?consistency=serializable").raise_for_status()
     a.stop()
     for server in servers:
