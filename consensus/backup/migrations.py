@@ -10,6 +10,7 @@ import asyncio
 import contextlib
 import gc
 import json
+import shutil
 import tempfile
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from functools import partial
@@ -23,6 +24,7 @@ from consensus.codec.pieces import no_garbage_collection
 from consensus.codec.table.mapping import Table, open_row_count
 from consensus.errors import Halted, SnapshotFailed, Stopped
 from consensus.group.checks.checking import hashes_of
+from consensus.group.durable import CHECKPOINT_FILE, MACHINES_DIRECTORY
 from consensus.machines.adapter import Adapter, adapter_of
 from consensus.machines.copies import copy_machine
 from consensus.machines.durable import DurableAdapter, durable_adapters
@@ -57,6 +59,22 @@ class MigrationTrial(NamedTuple):
     difference: str = ""
 
 
+class SavedState(NamedTuple):
+    """The state in a stopped member's directory: a snapshot, or else the checkpoint and stores."""
+
+    directory: Path
+    snapshot: StoredState | None
+
+    def copy_to(self, target: Path) -> None:
+        """Copy the files that a ``ReplayNode`` needs in addition to ``snapshot``."""
+        stores = () if self.snapshot else (CHECKPOINT_FILE, MACHINES_DIRECTORY)
+        for name in FILE_NAME, *stores:
+            if (path := self.directory / name).is_dir():
+                shutil.copytree(path, target / name, ignore=shutil.ignore_patterns("*.discarded"))
+            elif path.exists():
+                shutil.copyfile(path, target / name)
+
+
 class _KeptChunks(StateSnapshot):
     """A snapshot that several runs can read."""
 
@@ -69,12 +87,12 @@ class _KeptChunks(StateSnapshot):
 
 def try_migrations(
     machine: StateMachine,
-    path: Path,
+    path: Path | SavedState,
     skip_calls: Collection[str],
     snapshots: Mapping[Adapter, StateSnapshot],
     progress: WorkProgress,
 ) -> MigrationTrial:
-    """Migrate the backup at ``path`` twice, in other instances than ``machine``.
+    """Migrate a backup or a saved state twice, in other instances than ``machine``.
 
     Args:
         snapshots: of the backup's states in memory, as this program has read them. A copy that
@@ -115,7 +133,7 @@ class TrialRun:
     """One trial, on copies of the machines.
 
     Args:
-        path: the backup; None for the initial state.
+        path: the backup, or a saved state; None for the initial state.
         directory: where the copy of the data is, if not in the system's temporary directory.
         snapshots, progress: see ``try_migrations``.
 
@@ -126,7 +144,7 @@ class TrialRun:
     def __init__(
         self,
         machine: StateMachine,
-        path: Path | None,
+        path: Path | SavedState | None,
         skip_calls: Collection[str],
         directory: Path | None = None,
         *,
@@ -193,13 +211,18 @@ class TrialRun:
         if not any(map(_has_migrations, copies.values())):
             return MigrationTrial([], is_complete=True)
         machine = copies[""] if "" in copies else MachineSet(**copies)
+        path = self._path
         with (
-            open_backup(self._path) if self._path else contextlib.nullcontext() as backup,
+            open_backup(path) if isinstance(path, Path) else contextlib.nullcontext() as backup,
             storage_errors("cannot copy the data to the temporary directory"),
             tempfile.TemporaryDirectory(prefix="raftyard-", dir=self._directory) as directory,
             asyncio.Runner(loop_factory=asyncio.new_event_loop) as runner,
         ):
             state = self._prepare(backup, Path(directory)) if backup else None
+            if isinstance(path, SavedState):
+                with self._progress.step(self._steps[0]):
+                    path.copy_to(Path(directory))
+                state = path.snapshot
             node = ReplayNode(machine, Path(directory), state, self._skip_calls)
             try:
                 with self._progress.step(self._steps[0]):

@@ -111,8 +111,8 @@ class _Scrub:
         # The record also lists machines that were removed. The check reports those with a state.
         router.open(self._record, frozenset(self._removed_machines()))
         findings = CompatibilityCheck(router, StoredData(snapshot=self._backup.chunks())).run()
-        if refusals := findings.refusals():
-            raise IncompatibleProgram(f"this program cannot read the backup: {refusals[0]}")
+        if errors := findings.errors():
+            raise IncompatibleProgram(f"this program cannot read the backup: {errors[0]}")
         return router
 
     def _removed_machines(self) -> set[str]:

@@ -22,10 +22,11 @@ from consensus.group.durable import MACHINES_DIRECTORY
 from consensus.group.expiries import propose_due_commands
 from consensus.group.failures import messages
 from consensus.group.node import Node
-from consensus.group.program.pending_calls import PENDING_TIMERS, PendingCallWatch
+from consensus.group.program.pending_calls import PendingCallWatch
 from consensus.hosting.backups import BackupSchedule
 from consensus.hosting.leader import POLL_S, LeaderService, transfer_before_stop
-from consensus.hosting.program.compatibility import check_backup, check_start
+from consensus.hosting.program.compatibility import check_backup, check_start, check_without_data
+from consensus.hosting.program.startup_warnings import report_findings, warn_about_sigterm
 from consensus.hosting.program.trial import TrialRunner, check_trial_timeout
 from consensus.hosting.reports import membership
 from consensus.hosting.reports.reporter import Reporter
@@ -62,6 +63,8 @@ class EngineProvider:
     """
 
     can_restart = False
+    bootstraps = False
+    """Whether a member without data creates a group, rather than joining one."""
     backup: Path | None = None
     """What ``prepare`` restores into a directory without data."""
 
@@ -177,7 +180,8 @@ class Runner:
         self._stopping = asyncio.Event()
         self._ended = asyncio.Event()
         self._failure = self._logged_failure = ""
-        self._doubts: list[str] = []
+        self._findings = Findings()
+        self._has_test_clock = clock is not None
         self._last_status: NodeStatus | None = None
         self._rebuilt_s: list[float] = []
 
@@ -354,23 +358,25 @@ class Runner:
             port.bind()
         for name, work in self.background.items():
             self.tasks.start(name, work)
-        findings = self._check_program()
-        self._doubts = first_few(findings.doubts()) if findings else []
+        self._findings = self._check_program()
         await self._start_node()
-        if findings is not None:  # they replace what the monitor has found without the data
-            self.node.group.reported.warn("class", findings.causes(PENDING_TIMERS))
+        if self.node.group.gate.label and not self._has_test_clock:
+            warn_about_sigterm()
         for port in self.ports:
             await port.start()
         self._supervising = asyncio.create_task(self._supervise())
 
-    def _check_program(self) -> Findings | None:
+    def _check_program(self) -> Findings:
         """Raise ``IncompatibleProgram`` if the machines cannot use the data of the first start."""
         directory, backup = self._provider.engine.data_directory, self._provider.backup
         if directory is None:
-            return None
-        if backup is not None and backup.is_file() and stored_identity(directory) is None:
+            return Findings()
+        is_new = stored_identity(directory) is None
+        if backup is not None and backup.is_file() and is_new:
             return check_backup(self._machine, backup, self._skip_calls)
-        return check_start(self._machine, directory, self._skip_calls, self._pause_at)
+        findings = check_start(self._machine, directory, self._skip_calls, self._pause_at)
+        bootstraps = is_new and self._provider.bootstraps
+        return findings or check_without_data(self._machine, bootstraps=bootstraps)
 
     async def _start_node(self, **options: int) -> None:
         engine = await self._provider.prepare()
@@ -382,12 +388,14 @@ class Runner:
             gate.trials.expect()
         try:
             await node.start()
+            report_findings(self._findings, node.group.reported)
             if not node.is_halted():
                 await self._provider.started(node, self._node_tasks)
                 self._node_tasks.start("timers", partial(propose_due_commands, node))
                 if data is not None:
+                    blockers = first_few(self._findings.blockers())
                     trials = TrialRunner(
-                        node, data, gate, node.group.router, self._trial_timeout_s, self._doubts
+                        node, data, gate, node.group.router, self._trial_timeout_s, blockers
                     )
                     self._node_tasks.start("trials", trials.run)
                 self._node_tasks.start("report", self.reporter.run)

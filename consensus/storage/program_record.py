@@ -61,12 +61,15 @@ class ProgramRecord:
         complete_after: changes of the program before this index may be missing.
         switches: the state of the switch from each index on; None if the member does not know it.
         preparation: releases before 0.8 ignore it, and omit it when they write the file.
+        computed_labels: the labels that ``source_label`` has given this member's programs. Releases
+            before 0.9 ignore and omit them.
     """
 
     periods: tuple[Period, ...] = ()
     complete_after: int = 0
     switches: dict[int, SwitchFields | None] = attrs.Factory(dict)
     preparation: PreparationNote | None = None
+    computed_labels: tuple[str, ...] = ()
 
     @property
     def last_label(self) -> str | None:
@@ -89,7 +92,8 @@ class ProgramRecord:
         }
         note = stored.get("preparation")
         preparation = PreparationNote(*note[: len(PreparationNote._fields)]) if note else None
-        return cls(periods, int(stored["complete_after"]), switches, preparation)
+        computed = tuple(map(str, stored.get("computed_labels", ())))
+        return cls(periods, int(stored["complete_after"]), switches, preparation, computed)
 
     def write(self, directory: Path | None) -> None:
         """Replace the file. It blocks, and raises ``OSError`` if the disk fails."""

@@ -443,6 +443,8 @@ class ReplicaGroup:
             return  # the last member of a rolling restart has that problem
         if problem.code is Code.DISK_LOW:  # it says nothing about the tested program
             return
+        if problem.code is Code.LABEL_INCOMPLETE:  # tests often subclass a labelled machine
+            return
         # Each comparison of the states names another index.
         topic = problem.subjects[0] if problem.code is Code.STATE_DIFFERS else problem
         self._problems.setdefault(topic, problem)

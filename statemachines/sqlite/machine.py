@@ -212,6 +212,10 @@ class SqliteMachine(DurableMethodMachine):
         opened = opened_store(self)
         return len(opened.migrations) if opened else 0
 
+    @classmethod
+    def _raftyard_scripts(cls) -> object:
+        return store.Scripts(cls.migrations)
+
     def _raftyard_tables(self) -> object:
         return store.tables_of(self.db)
 

@@ -42,6 +42,11 @@ def unquoted(token: str) -> str:
     return token[1:-1].replace(token[0] * 2, token[0]) if token[0] in "\"'`" else token
 
 
+def tokens_of(sql: str) -> list[str]:
+    """Return the tokens as they are written, without comments and white space."""
+    return [token[0] for token in _tokens(sql)]
+
+
 def words_of(sql: str) -> Iterator[str]:
     """Yield the tokens of a statement in lower case, with their quotes."""
     return (token[0].lower() for token in _tokens(sql))

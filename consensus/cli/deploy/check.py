@@ -73,11 +73,12 @@ def check(
     Name all machines of the program, as in `raftyard check shop:Shop statemachines:Locks`, or a
     function that returns their MachineSet.
 
-    Against a backup or a group, the new scripts and migrations run on a temporary copy.
+    The new scripts and migrations run on a temporary copy of the data. For a directory, that
+    requires a member that has shut down cleanly.
 
-    The last line is the verdict: "cannot start" (exit code 1), "needs a switch or a version" (a
-    warning, exit code 0) or "no obstacle found" (0). The exit code is 2 if the program or the data
-    cannot be read, or the migrations have no result.
+    The last line is the verdict: "cannot start" (exit code 1), "blocked" or "needs a switch or a
+    version" (warnings, exit code 0), or "no obstacle found" (0). The exit code is 2 if the program
+    or the data cannot be read, or the migrations have no result.
     """
     try:
         settings = client_settings(options)

@@ -15,6 +15,7 @@ import click
 from consensus.cli.deploy.progress import erase_progress, shown_progress
 from consensus.errors import ConsensusError, IncompatibleProgram
 from consensus.group.descriptions.findings import Findings
+from consensus.group.descriptions.severities import Kind
 from consensus.hosting.program.child import run_in_child
 from consensus.hosting.program.compatibility import check_against, program_has_auto_switch
 from consensus.hosting.program.loading import load_machines
@@ -33,6 +34,7 @@ class CheckOutcome(enum.StrEnum):
     CANNOT_START = "cannot start"
     NOT_CHECKED = "not checked"
     NEEDS_SWITCH = "needs a switch or a version"
+    BLOCKED = "blocked"
     FITS_SWITCH = "no obstacle found for a switch to the new label"
     FITS_RESTART = "no obstacle found for a rolling restart"
 
@@ -42,18 +44,16 @@ class CheckResult(NamedTuple):
 
     Args:
         error: why the program cannot start, or was not checked.
-        lacks_migration: stored values keep a former type, and no new version converts them.
         durations: how long loading and migrating have taken, and what wait follows from that.
-        doubt: a further finding for which a deployment needs ``--force``.
+        blocker: why a deployment requires ``--force``, or "".
     """
 
     verdict: CheckOutcome
     error: str = ""
     warnings: Sequence[str] = ()
-    lacks_migration: bool = False
     notes: Sequence[str] = ()
     durations: str = ""
-    doubt: str = ""
+    blocker: str = ""
 
     def print_findings(self) -> None:
         for warning in self.warnings:
@@ -112,28 +112,29 @@ def _print_message(error: BaseException) -> None:
 def _result_of(
     findings: Findings, seconds: Mapping[str, float], has_auto_switch: bool
 ) -> CheckResult:
-    warnings = findings.all_warnings()
-    if findings.lacks_trial:
-        return CheckResult(CheckOutcome.NOT_CHECKED, "the migrations have not run", warnings)
-    if findings.changes_label:
+    warnings = findings.warnings()
+    blocker = findings.blocker_summary()
+    if findings.has(Kind.NOT_CHECKED):
+        return CheckResult(CheckOutcome.NOT_CHECKED, Kind.NOT_CHECKED.summary, warnings)
+    if blocker:
+        verdict = CheckOutcome.BLOCKED
+        if findings.has(Kind.CHANGED_CODE):
+            verdict = CheckOutcome.NEEDS_SWITCH
+    elif findings.changes_label:
         verdict = CheckOutcome.FITS_SWITCH
-    elif findings.obstacles:
-        verdict = CheckOutcome.NEEDS_SWITCH
     else:
         verdict = CheckOutcome.FITS_RESTART
     durations = describe_durations(
         seconds, is_switch=findings.changes_label, has_auto_switch=has_auto_switch
     )
-    return CheckResult(
-        verdict, "", warnings, findings.lacks_migration, findings.notes, durations, findings.doubt
-    )
+    return CheckResult(verdict, "", warnings, findings.notes(), durations, blocker)
 
 
 def describe_durations(
     seconds: Mapping[str, float], *, is_switch: bool, has_auto_switch: bool = False
 ) -> str:
     """Return the durations of a check's steps, and the wait on members that are as fast."""
-    load_s, migrate_s = seconds[LOADING], seconds.get(MIGRATING)
+    load_s, migrate_s = seconds.get(LOADING, 0.0), seconds.get(MIGRATING)
     took = f"loading the data takes {load_s:.1f} s"
     if migrate_s is not None:
         took += f", and migrating it {migrate_s:.1f} s"

@@ -259,8 +259,4 @@ def _doubt(result: CheckResult) -> str:
     """Return an uncertain reason against the deployment, or ""."""
     if result.verdict is CheckOutcome.NOT_CHECKED:
         return f"the program was not checked: {result.error}"
-    if result.verdict is CheckOutcome.NEEDS_SWITCH:
-        return "the program needs a switch, but has the group's label"
-    if result.lacks_migration:
-        return "stored values would keep another type than the program expects"
-    return result.doubt
+    return result.blocker

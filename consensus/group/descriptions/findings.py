@@ -8,10 +8,14 @@ from collections import Counter, defaultdict
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+from consensus.group.descriptions.severities import Kind, Severity
 from consensus.machines.method_adapter import MethodAdapter
 
 CHANGES_MAX: Final = 5
 """An error names so many changes."""
+HOW_TO_ROLL_BACK: Final = (
+    "To roll back, keep the newer release's declarations, and revert only its behaviour"
+)
 
 
 class Impact(enum.Enum):
@@ -36,13 +40,15 @@ class Change(NamedTuple):
     """Stored values keep a type that the program no longer declares."""
 
     def __str__(self) -> str:
-        return f"{self.text}. {self.remedy}"
+        return f"{self.text}. {self.remedy}" if self.remedy else self.text
 
 
 def or_drop(*names: str) -> str:
-    """Return the end of a remedy, which tells how to give up the data."""
+    """Return the end of a remedy, which tells how to discard the data. No rollback needs that."""
     listed = ", ".join(f'"{name}"' for name in names)
-    return f"or give up the data with __dropped__ = [{listed}] in each machine that has them"
+    return (
+        f"or, except in a rollback, discard the data with __dropped__ = [{listed}] in each machine"
+    )
 
 
 def first_few(texts: list[str]) -> list[str]:
@@ -60,35 +66,41 @@ def file_of(machine: type) -> str:
 
 
 class Findings:
-    """The changes that concern stored data, each with the number of values in each place."""
+    """The findings of one check, each with its kind and the number of values in each place."""
 
     def __init__(self) -> None:
         self._places: defaultdict[Change, Counter[str]] = defaultdict(Counter)
-        self._refused: set[Change] = set()
+        self._kinds: dict[Change, Kind] = {}
         self._unsettled: Counter[tuple[Change, str]] = Counter()
         self.count = 0
         """Rises with each call of ``add``."""
-        self.obstacles: list[Change] = []
-        """The obstacles to a rolling restart. A member that starts does not look for them."""
+        self.has_data = False
+        """Whether the program was compared with stored data."""
         self.changes_label = False
-        self.lacks_trial = False
-        """The migrations could not be tried."""
-        self.lacks_migration = False
-        """A change in a state needs a migration, but its machine has no new version."""
-        self.doubt = ""
-        """A further finding for which a deployment needs ``--force``."""
-        self.notes: list[str] = []
-        """Intended effects that the operator should know before the deployment."""
+        self.is_rollback = False
+        """Whether the group is known to have run this program under an earlier label."""
+        self.has_pending_migrations = False
+        self.exception: Exception | None = None
+        """What the program has raised in the check. Its message may quote stored values."""
         self.states: dict[MethodAdapter, Any] = {}
-        """The states that the check has decoded. They are complete unless a change is refused."""
+        """The states that the check has decoded. They are complete unless there are errors."""
 
-    def add(self, change: Change, place: str, *, refuses: bool = False) -> None:
-        """Count one value; ``place`` is empty if the data could not be searched."""
+    def add(self, change: Change, place: str = "", kind: Kind = Kind.CHANGED_DATA) -> None:
+        """Count one value; ``place`` is empty if the finding is not about particular values."""
         self.count += 1
         self._places[change][place] += 1
         self._unsettled[change, place] += 1
-        if refuses:
-            self._refused.add(change)
+        self.escalate(change, kind)
+
+    def note(self, text: str, kind: Kind = Kind.INTENDED_EFFECT) -> None:
+        """Add a finding without a remedy."""
+        self.add(Change(text, ""), kind=kind)
+
+    def escalate(self, change: Change, kind: Kind) -> None:
+        """Give a finding this kind, unless it has a more severe kind in another place."""
+        known = self._kinds.setdefault(change, kind)
+        if known is not kind:
+            self._kinds[change] = max(known, kind, key=self._severity)
 
     def settle(self, are_repeated: bool) -> None:
         """Keep the counts since the last call, unless their values will be read again."""
@@ -101,45 +113,56 @@ class Findings:
         for change in self.changes_in(place):
             if change.needs_migration:
                 count = self._places[change].pop(place)
-                self.notes.append(
-                    f"{change.text} ({count:,} in {place}) until {migration} converts it"
-                )
+                self.note(f"{change.text} ({count:,} in {place}) until {migration} converts it")
                 if not self._places[change]:
-                    del self._places[change]
+                    del self._places[change], self._kinds[change]
 
-    def is_refused(self, change: Change) -> bool:
-        return change in self._refused
+    def is_error(self, change: Change) -> bool:
+        return change in self._with(Severity.ERROR)
+
+    def has(self, kind: Kind) -> bool:
+        return kind in self._kinds.values()
 
     def changes_in(self, place: str) -> list[Change]:
         return [change for change, places in self._places.items() if place in places]
 
-    def refusals(self) -> list[str]:
-        return [self._text(each) for each in self._places if each in self._refused]
+    def errors(self) -> list[str]:
+        return list(map(self._text, self._with(Severity.ERROR)))
 
-    def doubts(self) -> list[str]:
-        """Return the findings for which a deployment needs ``--force``, without their remedies."""
-        changes = self._places if self.lacks_migration else ()
-        former_types = [self._cause(each) for each in changes if each.needs_migration]
-        return [*former_types, self.doubt] if self.doubt else former_types
+    def blockers(self) -> list[str]:
+        return list(map(self._text, self._with(Severity.BLOCKER)))
 
-    def warnings(self, except_in: str | None = None) -> dict[Change, str]:
-        """Return the text of each warning that concerns another place than ``except_in``."""
+    def blocker_summary(self) -> str:
+        """Return in a few words why a deployment requires ``--force``, or ""."""
+        kinds = dict.fromkeys(self._kinds[change] for change in self._with(Severity.BLOCKER))
+        return "; ".join(kind.summary for kind in kinds)
+
+    def warnings(self) -> list[str]:
+        """Return what a check shows as warnings, which includes the blockers."""
+        return list(map(self._text, self._with(Severity.WARNING, Severity.BLOCKER)))
+
+    def notes(self) -> list[str]:
+        return list(map(self._text, self._with(Severity.NOTE)))
+
+    def causes(self, *kinds: Kind, except_in: str | None = None) -> dict[Change, str]:
+        """Return the findings of some kinds without remedies, unless they are only in one place."""
         return {
-            change: self._text(change)
-            for change, places in self._places.items()
-            if change not in self._refused and places.keys() != {except_in}
+            change: self._cause(change)
+            for change, kind in self._kinds.items()
+            if kind in kinds and self._places[change].keys() != {except_in}
         }
 
-    def causes(self, except_in: str | None = None) -> dict[Change, str]:
-        """Return what ``warnings`` returns, without the remedies."""
-        return {change: self._cause(change) for change in self.warnings(except_in)}
+    def _severity(self, kind: Kind) -> Severity:
+        return kind.severity(changes_label=self.changes_label)
 
-    def all_warnings(self) -> list[str]:
-        """Return the warnings about stored data, and the obstacles to a rolling restart."""
-        return [*self.warnings().values(), *map(str, self.obstacles)]
+    def _with(self, *severities: Severity) -> list[Change]:
+        kinds = self._kinds.items()
+        return [change for change, kind in kinds if self._severity(kind) in severities]
 
     def _text(self, change: Change) -> str:
-        return f"{self._cause(change)}. {change.remedy}"
+        is_missing_declarations = self.is_rollback and self._kinds[change] is Kind.UNUSABLE_DATA
+        remedy = HOW_TO_ROLL_BACK if is_missing_declarations else change.remedy
+        return str(Change(self._cause(change), remedy))
 
     def _cause(self, change: Change) -> str:
         counts = self._places[change].items()

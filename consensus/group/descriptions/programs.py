@@ -31,6 +31,7 @@ from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.router import Router
 from consensus.machines.source.command_code import command_code_of
 from consensus.machines.source.fingerprints import fingerprint, has_changed
+from consensus.machines.source.scripts import scripts_of
 from consensus.machines.source.whole_code import whole_code_of
 from consensus.machines.state.attributes import attribute_names
 
@@ -81,6 +82,8 @@ class MachineDescription(TypedDict):
     queries: NotRequired[dict[str, CallDescription]]
     query_classes: NotRequired[list[str]]
     """The ``argument_classes`` of the queries."""
+    scripts: NotRequired[list[str]]
+    """The digests of a database's SQL scripts. Release 0.8.0 does not have this key."""
 
 
 Program = dict[str, MachineDescription]
@@ -111,7 +114,7 @@ def _describe_machine(adapter: MethodAdapter | None) -> MachineDescription:
     queries = [method for method in adapter.table if method.mark.kind == "query"]
     parts = command_code_of(adapter.table).hashes
     in_arguments_of = adapter.table.codec.classes.in_arguments_of
-    return {
+    description: MachineDescription = {
         "commands": commands,
         "classes": classes,
         "initial": adapter.initial_values,
@@ -136,6 +139,9 @@ def _describe_machine(adapter: MethodAdapter | None) -> MachineDescription:
         "environment": adapter.environment(),
         "capabilities": adapter.capabilities(),
     }
+    if scripts := scripts_of(adapter):
+        description["scripts"] = list(map(scripts.digest, scripts.declared))
+    return description
 
 
 def _stored_attributes(adapter: MethodAdapter) -> Any:

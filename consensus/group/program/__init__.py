@@ -2,9 +2,12 @@
 
 | module | role |
 |---|---|
+| ``verdict`` | runs all checks of a release, for every entry point |
 | ``compatibility`` | checks that a program can use everything that is stored for it |
 | ``stored_values``, ``stored_keys``, ``pending_calls``, ``counting`` | the parts of that check |
-| ``received`` | runs that check on a state that a running member has received |
+| ``stored_scripts`` | the SQL scripts that are edited or missing |
+| ``label_coverage`` | the code that ``source_label`` does not hash |
+| ``received`` | gets the verdict for a state that a running member has received |
 | ``obstacles`` | the changes that a rolling restart cannot make |
 | ``clients`` | the changes that break the clients of the former program |
 | ``switch`` | replaces the program of all members at one log index |

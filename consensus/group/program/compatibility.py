@@ -20,7 +20,8 @@ import contextlib
 import json
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from functools import cached_property, partial
-from typing import Any
+from pathlib import Path
+from typing import Any, NamedTuple
 
 import attrs
 
@@ -37,6 +38,7 @@ from consensus.group.descriptions.programs import (
     changed_classes,
     describe_program,
 )
+from consensus.group.descriptions.severities import Kind
 from consensus.group.descriptions.shapes import replacement, stored_names_of
 from consensus.group.events.consumers import CONSUMERS
 from consensus.group.events.history import UNCONSUMED_MAX, EventHistory
@@ -75,6 +77,16 @@ from consensus.statemachine import GroupTime, run_steps
 from consensus.storage.program_record import Digests, is_same_program
 from consensus.types import Entry
 
+SectionListener = Callable[[str, Iterable[bytes]], None]
+
+
+class UnsavedCommands(NamedTuple):
+    """The first command of another label that a member may have applied but not saved, or 0."""
+
+    first_index: int
+    is_running: bool
+    has_peers: bool
+
 
 @attrs.frozen(kw_only=True)
 class StoredData:
@@ -94,6 +106,10 @@ class StoredData:
         index: the index of the snapshot.
         all_programs: every program that the group has run; empty if some may be unknown.
         may_sample: nothing uses the checked states, so they need not have all unchanged rows.
+        directory: the data directory from which the data come, with the machines on disk.
+        receiver: the data directory of the member that has received the snapshot in a handover.
+        unsaved: None if the source does not show how a member has shut down.
+        has_labels: False if the engine ignores labels.
     """
 
     snapshot: Iterable[bytes] | None = None
@@ -108,6 +124,10 @@ class StoredData:
     index: int = 0
     all_programs: Sequence[Digests] = ()
     may_sample: bool = False
+    directory: Path | None = None
+    receiver: Path | None = None
+    unsaved: UnsavedCommands | None = None
+    has_labels: bool = True
 
 
 class CompatibilityCheck:
@@ -115,7 +135,7 @@ class CompatibilityCheck:
 
     Args:
         preview: is given for a check before a deployment, and counts its rows. Such a check loads
-            each state, also if no class has changed, and can be asked for ``obstacles``.
+            each state, even if no class has changed.
     """
 
     def __init__(
@@ -140,6 +160,9 @@ class CompatibilityCheck:
         self._snapshot_label = ""
         self._next_label: str | None = None
         """That of the switch that is open in the snapshot."""
+        self._versions: dict[str, int] = {}
+        """The active versions in the snapshot."""
+        self.is_preview = preview is not None
         self.findings = Findings()
 
     @property
@@ -147,6 +170,23 @@ class CompatibilityCheck:
         """Whether the program needs a switch, so that it never runs beside the former program."""
         last_label = self._stored.last_label
         return self._label != (self._snapshot_label if last_label is None else last_label)
+
+    @property
+    def is_deployment(self) -> bool:
+        """False for a member that merely restarts, or that has never run a program."""
+        stored = self._stored
+        has_run = stored.last_label is not None or stored.snapshot is not None
+        return self.is_preview or (self.changes_label and stored.has_labels and has_run)
+
+    @property
+    def has_pending_version(self) -> bool:
+        """Whether the program declares a later version than the snapshot has."""
+        adapters = self._adapters.items()
+        return any(self._versions.get(name, 1) < it.versions.declared for name, it in adapters)
+
+    def running(self, name: str) -> MachineDescription | None:
+        """Return the description of a machine in the release that has run last."""
+        return self._last.get(name) or self._described.get(name)
 
     @cached_property
     def _may_be_rollback(self) -> bool:
@@ -159,20 +199,29 @@ class CompatibilityCheck:
         earlier = self._stored.all_programs
         return not earlier or any(is_same_program(present, program) for program in earlier)
 
-    def run(self) -> Findings:
-        """Return the findings; raise ``IncompatibleProgram`` for an unknown version."""
+    def run(self, read_store: SectionListener = lambda *_: None) -> Findings:
+        """Return the findings; raise ``IncompatibleProgram`` for an unknown version.
+
+        ``read_store`` gets the part of the snapshot for each machine on disk.
+        """
+        findings = self.findings
         try:
-            self._check_all()
+            self._check_all(read_store)
         except Exception:
             self._stored.verify()
             raise
-        if self.findings.count or self.findings.notes:
+        if findings.count:
             self._stored.verify()
-        return self.findings
+        findings.has_data = True
+        findings.changes_label = self.changes_label and self.is_deployment
+        if findings.changes_label:
+            is_same = partial(is_same_program, digests_of(self._program, self._label))
+            findings.is_rollback = any(map(is_same, self._stored.all_programs))
+        return findings
 
-    def _check_all(self) -> None:
+    def _check_all(self, read_store: SectionListener) -> None:
         if self._stored.snapshot is not None:
-            self._check_snapshot(self._stored.snapshot)
+            self._check_snapshot(self._stored.snapshot, read_store)
         self._check_log()
         for name in self._adapters:
             self._check_timers(name)
@@ -185,7 +234,8 @@ class CompatibilityCheck:
             if not adapter.has_json_state and name in self._last:
                 for _, change in changed_classes({name: self._last[name]}, self._program):
                     self.findings.add(change, "")
-        self.findings.notes += self._notes_on_lost_fields()
+        for text in self._notes_on_lost_fields():
+            self.findings.note(text)
 
     def _notes_on_lost_fields(self) -> Iterator[str]:
         lost: dict[str, bool] = {}
@@ -202,16 +252,15 @@ class CompatibilityCheck:
                 "new records. Its clients and a rollback need a default there"
             )
 
-    def obstacles(self) -> list[Change]:
-        """Return the obstacles to a rolling restart. Call it after ``run``."""
-        found: list[Change] = []
-        for name, adapter in self._adapters.items():
-            former = self._last.get(name) or self._described.get(name)
+    def check_code(self) -> None:
+        """Add the obstacles to running beside the previous release. Call it after ``run``."""
+        for name, adapter in () if self.changes_label else self._adapters.items():
+            former = self.running(name)
             if former and adapter.takes_only_calls:
                 inspectors = [values for machine, values in self._inspectors if machine == name]
                 stored = {kind for values in inspectors for kind in values.changed_classes}
-                found += Obstacles(adapter.table, former, self._program[name], stored)
-        return list(dict.fromkeys(found))
+                for change in Obstacles(adapter.table, former, self._program[name], stored):
+                    self.findings.add(change, kind=Kind.CHANGED_CODE)
 
     def check_types(self) -> None:
         """Note whether a state keeps values of a former type for good. Call it after ``run``."""
@@ -228,17 +277,19 @@ class CompatibilityCheck:
                     self.findings.add(change, "")
                     changes.append(change)
                 changes += self.findings.changes_in(f"the state of {name}")
-        self.findings.lacks_migration = any(change.needs_migration for change in changes)
+        for change in changes:
+            if change.needs_migration:
+                self.findings.escalate(change, Kind.OLD_TYPE)
 
     def check_clients(self) -> None:
         """Warn of changes that need an earlier release of the clients. Call it after ``run``."""
         for name, adapter in self._adapters.items():
-            former = self._last.get(name) or self._described.get(name)
+            former = self.running(name)
             if former and adapter.takes_only_calls:
                 events = self._events.read(name, 0, UNCONSUMED_MAX)
                 emitted = {each for _, text in events for each in class_names_in(text)}
                 for change in ClientChanges(adapter.table, former, self._program[name], emitted):
-                    self.findings.add(change, "")
+                    self.findings.add(change, kind=Kind.BROKEN_CLIENTS)
 
     def _by_current_names(self, program: Program) -> Program:
         return {self._router.current_name(name): each for name, each in program.items()}
@@ -253,7 +304,8 @@ class CompatibilityCheck:
         if impact is Impact.UNLESS_ROLLBACK and not self._may_be_rollback:
             impact = Impact.HARMFUL
         is_harmful = impact is Impact.HARMFUL and is_described and self._is_new
-        self.findings.add(change, place, refuses=is_harmful or impact is Impact.FATAL)
+        is_unusable = is_harmful or impact is Impact.FATAL
+        self.findings.add(change, place, Kind.UNUSABLE_DATA if is_unusable else Kind.CHANGED_DATA)
 
     def _inspector(
         self, name: str, place: str, if_undecodable: Impact, *, in_log: bool = False
@@ -265,7 +317,7 @@ class CompatibilityCheck:
         self._inspectors.append((name, checked.values))
         return checked
 
-    def _check_snapshot(self, chunks: Iterable[bytes]) -> None:
+    def _check_snapshot(self, chunks: Iterable[bytes], read_store: SectionListener) -> None:
         active = ActiveRelease(GroupTime(release=RELEASE_0_3))
         readers: dict[str, SectionReader] = {
             RELEASE: active.load_steps,
@@ -286,11 +338,15 @@ class CompatibilityCheck:
             elif name in self._adapters and self._adapters[name].has_json_state:
                 with reading_snapshot(active.time):
                     self._check_state(name, section.chunks)
+            elif name in self._adapters and self._adapters[name].is_durable:
+                read_store(name, section.chunks)
             elif section.used and name not in {*self._router.adapters, *self._router.skipped}:
                 self._add("the snapshot", True, _lacks_machine(name), Impact.FATAL)
 
     def _check_version(self, stored_name: str, version: int) -> None:
-        if adapter := self._adapters.get(self._router.current_name(stored_name)):
+        name = self._router.current_name(stored_name)
+        self._versions[name] = version
+        if adapter := self._adapters.get(name):
             try:
                 adapter.versions.check(version)
             except StorageError as error:
@@ -328,7 +384,7 @@ class CompatibilityCheck:
         self.findings.states[adapter] = state
         if former and not (adapter.own.dump_state or adapter.own.load_state):
             self._check_attributes(name, former, state, place)
-            if isinstance(state, dict) and not self.findings.refusals():
+            if isinstance(state, dict) and not self.findings.errors():
                 kind = type(adapter.machine)
                 for change in changed_items(
                     name, kind, state, former, present, adapter.table.codec
@@ -417,7 +473,7 @@ class CompatibilityCheck:
         for changed in sorted(misread & table.codec.classes.in_arguments_of(commands)):
             text, remedy, _ = changes[changed]
             reason = f"other members can log calls with {changed} during the upgrade"
-            if not self.findings.is_refused(changes[changed]):
+            if not self.findings.is_error(changes[changed]):
                 self._add("", True, Change(f"{text} ({reason})", remedy))
 
     def _check_timers(self, name: str) -> None:
@@ -441,7 +497,7 @@ class CompatibilityCheck:
         periodic_calls = {timer.method: timer.call for timer in timers if timer.every_ms}
         periodic = {decode_call(call.encode()).method for call in periodic_calls.values()}
         for method in sorted(periodic.intersection(present.get("dropped", ()))):
-            self.findings.notes.append(f"a periodic timer of {method} never ends. {END_THE_TIMER}")
+            self.findings.note(f"a periodic timer of {method} never ends. {END_THE_TIMER}")
         if former:
             keys = ChangedKeys(former["classes"], present["classes"], present["dropped"])
             for timer in timers if keys else ():

@@ -5,13 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 from functools import partial
 from pathlib import Path
-from typing import cast
 
 from consensus.errors import IncompatibleProgram
 from consensus.group.descriptions.findings import Findings, first_few
-from consensus.group.program.compatibility import CompatibilityCheck, StoredData
-from consensus.machines.adapter import adapter_of
-from consensus.machines.method_adapter import MethodAdapter
+from consensus.group.program.compatibility import StoredData
+from consensus.group.program.verdict import judge
 from consensus.machines.router import Router
 from consensus.storage.program_record import all_programs
 
@@ -28,42 +26,20 @@ def check_received(
 
     Args:
         directory: the member's data directory.
-        refuses_doubts: also refuse what a deployment would accept only with ``--force``.
+        refuses_doubts: the switch is automatic, so no operator has accepted the blockers.
     """
-    stored = StoredData(snapshot=chunks, index=index, all_programs=all_programs(directory))
-    check = CompatibilityCheck(router, stored)
+    programs = all_programs(directory)
+    stored = StoredData(snapshot=chunks, index=index, all_programs=programs, receiver=directory)
     try:
-        findings = check.run()
-        refusals = findings.refusals()
-        if refuses_doubts and not refusals:
-            check.check_types()
-            refusals = findings.doubts()
-        if not refusals:
-            try_loading(findings)
+        findings = judge(router, stored)
     except IncompatibleProgram as error:
         return str(error)
     except ValueError as error:
         return f"the snapshot cannot be read: {error}"
-    if not refusals:
+    reasons = findings.errors() or (findings.blockers() if refuses_doubts else [])
+    if not reasons:
         keep_states(findings, index)
-    return "; ".join(first_few(refusals))
-
-
-def try_loading(findings: Findings) -> None:
-    """Run each class's own ``load_state``, on another instance than the caller's.
-
-    That method may change its argument, so ``findings`` no longer has these states afterwards.
-    """
-    for adapter in list(findings.states):
-        if adapter.own.load_state:
-            state = findings.states.pop(adapter)
-            try:
-                cast(MethodAdapter, adapter_of(adapter.create())).state.load(state)
-            except Exception as error:
-                raise IncompatibleProgram(
-                    f"{type(adapter.machine).__name__}.load_state raised {type(error).__name__} "
-                    "for the stored state. Let it accept what the former dump_state returned"
-                ) from error
+    return "; ".join(first_few(reasons))
 
 
 def keep_states(findings: Findings, index: int) -> None:

@@ -15,8 +15,15 @@ from consensus.group.descriptions.programs import Program
 from consensus.group.program.switch.entries import digest_of
 from consensus.group.program.switch.gate import ProgramGate
 from consensus.group.service import AppliedState, Service
+from consensus.machines.source.sources import source_files
 from consensus.runtime.logs import get_logger
-from consensus.storage.program_record import FILE, Digests, PreparationNote, ProgramRecord
+from consensus.storage.program_record import (
+    FILE,
+    ITEMS_MAX,
+    Digests,
+    PreparationNote,
+    ProgramRecord,
+)
 
 log = get_logger("consensus.group.recorder")
 
@@ -98,6 +105,21 @@ class ProgramRecorder(Service):
         self._program = digests_of(self._monitor.exchange.table.own["program"], self._gate.label)
         self._gate.listeners.append(self._update_soon)
         self._update()
+        self._check_origin_of_label()
+
+    def _check_origin_of_label(self) -> None:
+        """Warn of a label that was pinned for a fix, because the next release may still have it."""
+        label, computed = self._gate.label, self._record.computed_labels
+        is_computed = bool(source_files(label))
+        if is_computed and label not in computed:
+            computed = (*computed, label)[-ITEMS_MAX:]
+            self._write(attrs.evolve(self._record, computed_labels=computed))
+        elif label in computed and not is_computed:
+            log.warning(
+                f"the label {label!r} is hand-written, but source_label computed it for an earlier "
+                "release. Only a fix should do that. Restore source_label in the next release, or "
+                "its changes can make the members diverge"
+            )
 
     def close(self) -> None:
         self._is_closed = True

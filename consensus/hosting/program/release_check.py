@@ -21,7 +21,8 @@ def check_release(
 ) -> list[str]:
     """Run the check of ``raftyard check``, and return its warnings. It changes nothing.
 
-    The warnings include each change that needs a switch or a version, unless the label is new.
+    The warnings include the blockers, which stop a rollout: for example a missing SQL script, or
+    changed code under an unchanged label. Notes are not returned.
 
     Example::
 
@@ -36,13 +37,13 @@ def check_release(
         options: for the ``SyncClient`` of a running group, such as ``secret``.
 
     Raises:
-        IncompatibleProgram: a member would refuse to start.
+        IncompatibleProgram: the release cannot start, or cannot serve from these data.
         ConsensusError: the data cannot be read, or the group does not answer.
     """
     if isinstance(machine, Sequence) and not isinstance(machine, StateMachine):
         machine = _with_default_names(machine)
     require_machine(machine)
-    return check_against(machine, against, skip_calls, **options).all_warnings()
+    return check_against(machine, against, skip_calls, **options).warnings()
 
 
 def _with_default_names(machines: Sequence[StateMachine]) -> MachineSet:

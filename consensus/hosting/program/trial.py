@@ -81,7 +81,7 @@ class TrialRunner:
         data: the member's data directory.
         gate: says when a trial is due, and takes its outcome. Its ``trials`` must be expected.
         router: has the member's machines, and their descriptions.
-        doubts: the findings of the start's check for which a deployment needs ``--force``.
+        blockers: the findings of the check at startup that stop a rollout.
     """
 
     def __init__(
@@ -91,7 +91,7 @@ class TrialRunner:
         gate: ProgramGate,
         router: Router,
         timeout_s: float,
-        doubts: Sequence[str] = (),
+        blockers: Sequence[str] = (),
     ) -> None:
         self._node = node
         self._group = node.group
@@ -100,7 +100,7 @@ class TrialRunner:
         self._timeout_s = timeout_s
         self._data = data
         self._directory = data / DIRECTORY
-        self._doubts = doubts
+        self._blockers = blockers
         self._has_tried_early = False
 
     async def run(self) -> None:
@@ -205,8 +205,8 @@ class TrialRunner:
             has_failed = trial is Trial.FAILED
             rollout.note_trial(rollout_messages.trial_failed(cause) if has_failed else "")
 
-        if self._doubts:
-            rollout.note_trial(rollout_messages.doubted(self._doubts))
+        if self._blockers:
+            rollout.note_trial(rollout_messages.doubted(self._blockers))
         elif self._timeout_s and self._group.admission.needs_migration():
             attempt = partial(self._try_early, state)
             await self._try_and_report(

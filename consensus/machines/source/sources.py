@@ -22,6 +22,7 @@ import unicodedata
 from collections.abc import Iterator
 from importlib.machinery import BYTECODE_SUFFIXES, EXTENSION_SUFFIXES, PathFinder
 from pathlib import Path
+from types import ModuleType
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from consensus.errors import ConfigError
@@ -41,6 +42,8 @@ class SourceFile(NamedTuple):
     name: str
     digest: str
     real_path: str
+    is_missing: bool = False
+    """Whether this stands for a module that is installed without its source."""
 
     def __str__(self) -> str:
         return f"{self.digest}  {self.name}"
@@ -99,7 +102,26 @@ def source_files(label: str) -> list[SourceFile]:
 
 def ignored_files(label: str) -> list[str]:
     """Return the names of the files that a label omits for a suffix such as ``.SQL``."""
-    return [file.name for file in _found_files(label) if not file.digest]
+    return [file.name for file in _found_files(label) if not (file.digest or file.is_missing)]
+
+
+def missing_sources(label: str) -> list[SourceFile]:
+    """Return the modules of a label's packages that are installed without their source."""
+    return [file for file in _found_files(label) if file.is_missing]
+
+
+def source_path(module: ModuleType | None) -> str:
+    """Return the ``real_path`` that a module's source has or would have; "" without a file."""
+    path = getattr(module, "__file__", None)
+    if not path:
+        return ""
+    if path.endswith(_COMPILED_SUFFIXES):
+        path = Path(path).with_name(_source_name(Path(path).name))
+    return os.path.realpath(path)
+
+
+def _source_name(compiled_name: str) -> str:
+    return f"{compiled_name.partition('.')[0]}.py"
 
 
 def _found_files(label: str) -> list[SourceFile]:
@@ -123,6 +145,8 @@ def _files_of(module: str) -> list[SourceFile]:
             files += _walk(directory, package, ())
     if not any(file.digest for file in files):
         raise ImportError("it has no source file")
+    if origin and not _open(origin).is_file():  # a frozen application keeps only its data files
+        files.append(_missing(f"{package}/__init__.py", origin))
     return files
 
 
@@ -171,6 +195,14 @@ def _walk(directory: Traversable, name: str, ancestors: tuple[str, ...]) -> Iter
             yield SourceFile(child_name, "", "")
         elif child.name.endswith(".pyc") and not (directory / child.name[:-1]).is_file():
             raise ImportError(f"{child_name} has no source file")
+        elif child.name.endswith(tuple(EXTENSION_SUFFIXES)):
+            source = directory / _source_name(child.name)
+            if source.name.removesuffix(".py").isidentifier() and not source.is_file():
+                yield _missing(child_name, str(source))
+
+
+def _missing(name: str, source: str) -> SourceFile:
+    return SourceFile(name, "", os.path.realpath(source), is_missing=True)
 
 
 def _read(file: Traversable, name: str) -> SourceFile:

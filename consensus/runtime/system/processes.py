@@ -61,6 +61,11 @@ def send_stop(process: subprocess.Popen[bytes], how: signal.Signals) -> None:
         process.kill()
 
 
+def is_killed_by_sigterm() -> bool:
+    """Return whether SIGTERM has its default action, which runs no cleanup."""
+    return not IS_WINDOWS and signal.getsignal(signal.SIGTERM) == signal.SIG_DFL
+
+
 def on_stop(
     callback: Callable[[], object], signals: Sequence[signal.Signals] = STOP_SIGNALS
 ) -> contextlib.ExitStack:

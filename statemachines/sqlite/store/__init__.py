@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from statemachines.sqlite.store.leases import changed_turns
     from statemachines.sqlite.store.migrations import Migrations, command_name
     from statemachines.sqlite.store.scopes import CURRENT, CommandScope, QueryScope
+    from statemachines.sqlite.store.scripts import Scripts
     from statemachines.sqlite.store.session import SessionSettings
 
 __all__ = [
@@ -27,6 +28,7 @@ __all__ = [
     "Directory",
     "Migrations",
     "QueryScope",
+    "Scripts",
     "SessionSettings",
     "changed_turns",
     "combined",

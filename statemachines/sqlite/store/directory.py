@@ -30,6 +30,8 @@ MAGIC: Final = b"SQLite format 3\0"
 
 _STATE: Final = re.compile(r"state-(\d+)\.sqlite")
 _INCOMING: Final = "incoming.sqlite"
+CHECKED_COPY: Final = f"{_INCOMING}-check-"
+"""Begins the name of a temporary copy. Opening the directory removes leftover copies."""
 _DISCARDED: Final = "discarded.sqlite"
 _WRITE_BYTES: Final = 16 * 1024 * 1024
 
@@ -42,8 +44,7 @@ class Directory:
     ) -> None:
         self._path = path
         self._open = partial(Store, settings=settings, context_time=context_time)
-        matches = [_STATE.fullmatch(file.name) for file in path.iterdir()]
-        self._number = max((int(match[1]) for match in matches if match), default=1)
+        self._number = _current_number(path)
         self.store: Store | None = None
 
     @property
@@ -103,6 +104,16 @@ class Directory:
         for file in self._path.glob(pattern):
             if not (file.name.startswith(self._current.name) and self._current.exists()):
                 remove_leftover(file)
+
+
+def _current_number(path: Path) -> int:
+    matches = [_STATE.fullmatch(file.name) for file in path.iterdir()]
+    return max((int(match[1]) for match in matches if match), default=1)
+
+
+def current_database(path: Path) -> Path:
+    """Return the file that a ``Directory`` would open. It may not exist."""
+    return path / f"state-{_current_number(path)}.sqlite"
 
 
 def _finished(future: Future[Any]) -> Steps[None]:

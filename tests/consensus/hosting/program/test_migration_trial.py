@@ -92,7 +92,7 @@ def test_a_switch_that_would_not_finish_is_refused(backup, convert, mails_class,
     [
         ("v1", [CREATE, UNIQUE], "UNIQUE constraint failed"),
         ("v2", [EDITED], "was edited"),
-        ("v2", [], "the database has 1 migrations"),
+        ("v2", [], "is missing SQL script 1"),
     ],
 )
 def test_a_problem_that_stops_no_commands_is_a_warning(backup, label, scripts, cause):

@@ -197,8 +197,10 @@ def test_a_migration_that_the_program_has_is_not_advised(member, release):
     )
     migrated = release(*retyped, declare("@migration(2)\n    def encode(self): ..."), version)
     findings = check_against(migrated.Shop(), member.directory, ())
-    assert findings.all_warnings() == []
-    assert "stays a str (1 in the state of Shop) until @migration(2) converts" in findings.notes[0]
+    assert findings.warnings() == []
+    assert (
+        "stays a str (1 in the state of Shop) until @migration(2) converts" in findings.notes()[0]
+    )
 
 
 def test_an_index_of_a_renamed_field_is_a_warning(member, release):

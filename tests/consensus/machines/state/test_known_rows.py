@@ -86,13 +86,13 @@ class Member:
             if not uses_cache:
                 patch.setattr(CompatibilityCheck, "_known_rows", lambda *_: None)
             findings = self.check(chunks)
-        if findings.refusals():
-            return findings.refusals()
+        if findings.errors():
+            return findings.errors()
         for state in findings.states.values():
             self.adapter.checked_state = 0, partial(self.adapter.state.prepare_load, state)
         with reading_snapshot(GroupTime(release=RELEASE_0_3)):
             run_steps(self.router.prepare_restore(chunks, Position()))()
-        return self.loaded(findings.all_warnings())
+        return self.loaded(findings.warnings())
 
     def loaded(self, findings):
         table = self.machine.rows
@@ -234,5 +234,5 @@ def test_only_new_timers_are_checked(release, monkeypatch):
     member.load(second)
     assert [json.loads(call)["args"]["user"] for call in checked] == ["ann", "bob", 5]
     refusing = Member(release(*BASE, LABEL, NEW_ARGUMENT))
-    assert "2 in pending timers" in refusing.check(first).refusals()[0]
-    assert "2 in pending timers" in refusing.check(first).refusals()[0]
+    assert "2 in pending timers" in refusing.check(first).errors()[0]
+    assert "2 in pending timers" in refusing.check(first).errors()[0]

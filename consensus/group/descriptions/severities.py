@@ -1,0 +1,63 @@
+"""The kinds of findings of the compatibility check. Only this module gives them a severity."""
+
+from __future__ import annotations
+
+import enum
+
+
+class Severity(enum.IntEnum):
+    """What a finding stops."""
+
+    NOTE = enum.auto()
+    """It is only printed. ``check_release`` does not return it, and ``--strict`` ignores it."""
+    WARNING = enum.auto()
+    """It stops nothing."""
+    BLOCKER = enum.auto()
+    """It stops a rollout, and ``raftyard switch`` requires ``--force``. A check warns of it."""
+    ERROR = enum.auto()
+    """The release cannot start or cannot serve. It stops every deployment."""
+
+
+_NOTE, _WARNING, _BLOCKER, _ERROR = Severity
+
+
+@enum.unique
+class Kind(enum.Enum):
+    """A kind of finding: its severity under a new label and under the same label, and a summary."""
+
+    def __init__(self, under_new_label: Severity, under_same_label: Severity, summary: str) -> None:
+        self._severities = {True: under_new_label, False: under_same_label}
+        self.summary = summary
+
+    def severity(self, *, changes_label: bool) -> Severity:
+        return self._severities[changes_label]
+
+    # -- The program and the stored values
+    UNUSABLE_DATA = _ERROR, _ERROR, "the program cannot use the stored data"
+    UNSTORABLE_STATE = _ERROR, _ERROR, "the initial state cannot be stored"
+    OLD_TYPE = _BLOCKER, _BLOCKER, "stored values would keep another type than the program expects"
+    CHANGED_DATA = _WARNING, _WARNING, "a change may affect stored values"
+    UNUSABLE_INDEX = _WARNING, _WARNING, "no lookup can use an index"
+    BROKEN_CLIENTS = _WARNING, _WARNING, "clients of the previous release may fail"
+    INTENDED_EFFECT = _NOTE, _NOTE, "the program drops or converts stored values"
+
+    # -- The label
+    UNHASHED_MACHINES = _ERROR, _WARNING, "the label does not depend on the machines' code"
+    CHANGED_CODE = _NOTE, _BLOCKER, "the program needs a switch, but has the group's label"
+    OUTSIDE_LABEL = _WARNING, _WARNING, "the label does not cover all code"
+
+    # -- Migrations and SQL scripts. Without a switch, a failed migration stops no commands.
+    FAILED_TRIAL = _ERROR, _WARNING, "the program cannot migrate a copy of the data"
+    UNSTABLE_TRIAL = _BLOCKER, _BLOCKER, "the migrations give another result when they run again"
+    NOT_CHECKED = _BLOCKER, _BLOCKER, "the migrations have not run"
+    OTHER_SCRIPTS = _BLOCKER, _BLOCKER, "the program's SQL scripts do not match the database"
+    COMPATIBLE_SCRIPTS = _WARNING, _WARNING, "the SQL scripts differ, but the program can run"
+    UNUSED_MIGRATION = _WARNING, _WARNING, "a migration never runs"
+    TRIAL_PROBLEM = _WARNING, _WARNING, "the members would report a problem"
+
+    # -- Commands that only the previous release can apply again
+    UNSAVED_ALONE = _ERROR, _NOTE, "the only member has not saved its last commands"
+    UNSAVED_WITH_PEERS = _WARNING, _NOTE, "the member has not saved its last commands"
+    UNSAVED_RUNNING = _NOTE, _NOTE, "the running member has not saved its last commands yet"
+
+    NOT_APPLICABLE = _NOTE, _NOTE, "a check does not apply to this source of data"

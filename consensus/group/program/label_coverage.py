@@ -1,0 +1,68 @@
+"""Finds the code that can change without changing a program's ``source_label``."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator
+from types import ModuleType
+from typing import Final
+
+from consensus.codec.kinds.classes import own_bases
+from consensus.codec.kinds.modules import has_stable_commands
+from consensus.group.descriptions.findings import Change, first_few
+from consensus.group.descriptions.severities import Kind
+from consensus.machines.labels import label_of
+from consensus.machines.method_adapter import MethodAdapter
+from consensus.machines.router import Router
+from consensus.machines.source.sources import (
+    ignored_files,
+    missing_sources,
+    source_files,
+    source_path,
+)
+from consensus.machines.source.whole_code import used_modules, whole_code_of
+
+_WRITE_THE_LABEL: Final = (
+    "Compute the label from the sources at build time, and pass that string as label="
+)
+
+
+def label_gaps(router: Router, *, may_import: bool) -> Iterator[tuple[Change, Kind]]:
+    """Yield nothing for a hand-written label. ``may_import`` follows imports inside commands."""
+    label = label_of(router.adapters.values())
+    hashed = {file.real_path for file in source_files(label)}
+    if not hashed:
+        return
+    adapters = router.with_methods.values()
+    missing = missing_sources(label)
+    if missing:
+        names = ", ".join(first_few([file.name for file in missing]))
+        text = f"source_label finds no source for {names}, so changes there keep the label"
+        classes = [base for adapter in adapters for base in own_bases(type(adapter.machine))]
+        homes = {source_path(sys.modules.get(kind.__module__)) for kind in classes}
+        kind = Kind.OUTSIDE_LABEL if homes & hashed else Kind.UNHASHED_MACHINES
+        yield Change(text, _WRITE_THE_LABEL), kind
+    reported = {file.real_path for file in missing}
+    outside = {
+        module.__name__
+        for adapter in adapters
+        for module in _command_modules(adapter, may_import)
+        if (path := source_path(module)) and path not in hashed and path not in reported
+    }
+    if outside:
+        text = f"commands use {', '.join(sorted(outside))}, whose changes do not change the label"
+        yield Change(text, "Add each of these modules to source_label"), Kind.OUTSIDE_LABEL
+    if ignored := ignored_files(label):
+        text = f"changes of {', '.join(ignored)} do not change the label"
+        yield Change(text, "Write the suffixes .py and .sql in lower case"), Kind.OUTSIDE_LABEL
+
+
+def _command_modules(adapter: MethodAdapter, may_import: bool) -> Iterator[ModuleType]:
+    table = adapter.table
+    yield from used_modules(table) if may_import else whole_code_of(table).modules
+    # That search reads the source, so it misses compiled commands.
+    homes = {base.__module__ for base in own_bases(table.machine)}
+    defining = {method.function.__module__ for method in table if method.mark.kind == "command"}
+    for name in homes & defining:
+        if name in sys.modules and not has_stable_commands(name):
+            yield sys.modules[name]

@@ -1,0 +1,112 @@
+"""Compares the SQL scripts of a program with those that its databases have applied."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterable, Iterator, Sequence
+from pathlib import Path
+
+from consensus.group.descriptions.findings import Change
+from consensus.group.descriptions.severities import Kind
+from consensus.group.discarded import MACHINES_DIRECTORY
+from consensus.group.program.compatibility import CompatibilityCheck, StoredData
+from consensus.machines.router import Router
+from consensus.machines.source.scripts import Scripts, scripts_of
+
+
+class ScriptCheck:
+    """Reads the databases in a data directory or in a snapshot, and adds findings to ``check``."""
+
+    def __init__(self, router: Router, stored: StoredData, check: CompatibilityCheck) -> None:
+        self._router = router
+        self._stored = stored
+        self._check = check
+        self._scripts = {
+            name: scripts
+            for name, adapter in router.adapters.items()
+            if (scripts := scripts_of(adapter))
+        }
+        self._applied: dict[str, Sequence[str]] = {}
+
+    @property
+    def has_pending(self) -> bool:
+        """Whether a database is missing a script of the program. It is valid after ``run``."""
+        return any(
+            len(self._applied.get(name, ())) < len(scripts.declared)
+            for name, scripts in self._scripts.items()
+        )
+
+    def read_section(self, name: str, chunks: Iterable[bytes]) -> None:
+        """Take the part of a snapshot that belongs to a machine on disk."""
+        scripts = self._scripts.get(name)
+        if scripts is None or self._stored.directory or not self._check.is_deployment:
+            return
+        if self._stored.receiver:
+            # Commands wait for the copy. The member has checked its own database at startup, and
+            # any later script is one of the running release.
+            running = self._running_digests(name)
+            declared = list(map(scripts.digest, scripts.declared))
+            if running is not None and declared[: len(running)] == running:
+                return
+        with self._reading(name):
+            scratch = self._machine_directory(self._stored.receiver, name)
+            self._applied[name] = scripts.applied_in_snapshot(chunks, scratch)
+
+    def run(self) -> None:
+        """Add the findings. Call it after the snapshot has been read."""
+        for name, scripts in self._scripts.items():
+            self._read_directory(name)
+            running = self._running_digests(name) or ()
+            for change, kind in _differences(name, scripts, self._applied.get(name, ()), running):
+                self._check.findings.add(change, kind=kind)
+
+    def _running_digests(self, name: str) -> list[str] | None:
+        running = self._check.running(name)
+        return running.get("scripts") if running else None
+
+    def _read_directory(self, name: str) -> None:
+        with self._reading(name):
+            if path := self._machine_directory(self._stored.directory, name):
+                self._applied[name] = self._scripts[name].applied_in_directory(path)
+
+    def _machine_directory(self, data: Path | None, name: str) -> Path | None:
+        if data is None:
+            return None
+        path = data / MACHINES_DIRECTORY / name
+        if name == self._router.unnamed and not path.is_dir():
+            path = path.with_name(self._router.former_name or name)
+        return path if path.is_dir() else None
+
+    @contextlib.contextmanager
+    def _reading(self, name: str) -> Iterator[None]:
+        try:
+            yield
+        except OSError as error:
+            text = f"the applied SQL scripts of {name} cannot be read: {error}"
+            if self._stored.directory and not self._check.is_preview:
+                # The member replaces a damaged database, and checks the state that it receives.
+                self._check.findings.note(text, Kind.NOT_APPLICABLE)
+            else:
+                change = Change(text, "Correct that, and try again")
+                self._check.findings.add(change, kind=Kind.NOT_CHECKED)
+
+
+def _differences(
+    machine: str, scripts: Scripts, applied: Sequence[str], running: Sequence[str]
+) -> Iterator[tuple[Change, Kind]]:
+    """Yield each edited or missing script. ``running`` has the digests of the running release."""
+    for number, script in enumerate(applied, 1):
+        if number > len(scripts.declared):
+            is_compatible = scripts.only_adds(script)
+            remedy = "Keep the script in `migrations`, even in a rollback"
+            if not is_compatible:
+                remedy += ". To undo its effect, append another script"
+            text = f"this program is missing SQL script {number} of {machine}, which was applied"
+        elif script.split() != (declared := scripts.declared[number - 1]).split():
+            accepted = scripts.digest(script), *running[number - 1 : number]
+            is_compatible = scripts.digest(declared) in accepted
+            text = f"SQL script {number} of {machine} was edited after it was applied"
+            remedy = "A script runs only once. Undo the edit, and append a new script"
+        else:
+            continue
+        yield Change(text, remedy), Kind.COMPATIBLE_SCRIPTS if is_compatible else Kind.OTHER_SCRIPTS

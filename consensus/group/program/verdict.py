@@ -1,0 +1,160 @@
+"""Judges a release. Given the same data, every entry point reaches the same verdict.
+
+``raftyard check``, ``check_release``, ``raftyard switch --machine``, member startup and a handover
+all call ``judge``. They differ in their source of data, and act only on the severity of a finding.
+A new check belongs here, with a kind in ``descriptions.severities``. If a source cannot provide
+what a check needs, the check says so in a note.
+
+A member that restarts under an unchanged label is the one exception. It may carry a fix, so only
+data that it cannot use prevent its startup, and it skips the checks that could only delay it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import cast
+
+from consensus.codec.table.mapping import Table, declared_indexes
+from consensus.group.descriptions.findings import Change, Findings
+from consensus.group.descriptions.severities import Kind
+from consensus.group.descriptions.shapes import stored_names_of
+from consensus.group.program.compatibility import CompatibilityCheck, StoredData
+from consensus.group.program.label_coverage import label_gaps
+from consensus.group.program.stored_scripts import ScriptCheck
+from consensus.machines.adapter import adapter_of
+from consensus.machines.commands.versions import migrations_of
+from consensus.machines.method_adapter import MethodAdapter
+from consensus.machines.router import Router
+from consensus.machines.state.attributes import attributes_of
+from consensus.machines.state.row_types import row_types_of
+from consensus.runtime.progress import LOADING, WorkProgress
+
+
+def judge(
+    router: Router,
+    stored: StoredData,
+    preview: WorkProgress | None = None,
+    trial: Callable[[Findings], None] | None = None,
+) -> Findings:
+    """Return the findings for the program of an open router. It blocks, and changes no data.
+
+    Args:
+        preview: is given before a deployment, and gets the progress. Without it, the caller is a
+            member that is about to load the data.
+        trial: adds the findings of running the migrations on a copy of the data. A member runs that
+            trial later, because it has to vote meanwhile.
+
+    Raises:
+        IncompatibleProgram: the data have a version that the program does not know.
+        ValueError: the snapshot cannot be read.
+    """
+    with (preview or WorkProgress()).step(LOADING):
+        check = CompatibilityCheck(router, stored, preview)
+        scripts = ScriptCheck(router, stored, check)
+        findings = check.run(scripts.read_section)
+    check_declarations(router, findings, may_import=check.is_preview)
+    if not check.is_deployment:
+        return findings
+    _check_initial_states(router, findings)
+    _check_shutdown(stored, findings)
+    scripts.run()
+    if findings.errors():  # the decoded states may be incomplete
+        return findings
+    check.check_types()
+    check.check_clients()
+    check.check_code()
+    _try_loading(findings)
+    findings.has_pending_migrations = check.has_pending_version or scripts.has_pending
+    if trial is None:
+        findings.note("a member tries the migrations in the background", Kind.NOT_APPLICABLE)
+    elif not findings.errors():
+        trial(findings)
+    if check.is_preview:
+        _check_indexes(findings)
+    else:
+        findings.note("a member checks the indexes when it builds them", Kind.NOT_APPLICABLE)
+    return findings
+
+
+def check_declarations(router: Router, findings: Findings, *, may_import: bool = False) -> None:
+    """Add the findings that do not depend on data. A member without data has only these."""
+    for change, kind in label_gaps(router, may_import=may_import):
+        findings.add(change, kind=kind)
+    for name, adapter in router.with_methods.items():
+        oldest = adapter.versions.oldest
+        for version in migrations_of(type(adapter.machine)):
+            if version <= oldest:
+                change = Change(
+                    f"@migration({version}) of {name} never runs, due to oldest_version={oldest}",
+                    "If the data need it, give it a version that the group has not activated. "
+                    "Otherwise delete it",
+                )
+                findings.add(change, kind=Kind.UNUSED_MIGRATION)
+
+
+def _check_initial_states(router: Router, findings: Findings) -> None:
+    for adapter in router.with_methods.values():
+        if adapter.is_running:  # it was checked at startup, and has a later state now
+            continue
+        try:
+            adapter.check_state()
+        except TypeError as error:
+            text = f"a new {type(adapter.machine).__name__} cannot be stored: {error}"
+            findings.add(Change(text, ""), kind=Kind.UNSTORABLE_STATE)
+
+
+def _check_shutdown(stored: StoredData, findings: Findings) -> None:
+    """Only the previous release may apply its commands again, because it gave their results."""
+    unsaved = stored.unsaved
+    if not findings.changes_label:
+        return
+    if unsaved is None:
+        text = "only a check of a stopped member's directory shows whether it shut down cleanly"
+        findings.note(text, Kind.NOT_APPLICABLE)
+    elif unsaved.first_index and unsaved.is_running:
+        text = "the member is running and has unsaved commands. Stop it cleanly, and check again"
+        findings.note(text, Kind.UNSAVED_RUNNING)
+    elif unsaved.first_index:
+        change = Change(
+            f"the member did not shut down cleanly, and only the previous release can apply its "
+            f"log from index {unsaved.first_index}",
+            "Start that release, wait until it serves, and stop it cleanly",
+        )
+        kind = Kind.UNSAVED_WITH_PEERS if unsaved.has_peers else Kind.UNSAVED_ALONE
+        findings.add(change, kind=kind)
+
+
+def _try_loading(findings: Findings) -> None:
+    """Run each class's own ``load_state``, on another instance than the caller's.
+
+    That method may change its argument, so ``findings`` no longer has these states afterwards.
+    """
+    for adapter in list(findings.states):
+        if adapter.own.load_state:
+            state = findings.states.pop(adapter)
+            try:
+                cast(MethodAdapter, adapter_of(adapter.create())).state.load(state)
+            except Exception as error:
+                change = Change(
+                    f"{type(adapter.machine).__name__}.load_state raised {type(error).__name__} "
+                    "for the stored state",
+                    "Let it accept what the previous dump_state returned",
+                )
+                findings.add(change, kind=Kind.UNUSABLE_DATA)
+                findings.exception = error
+
+
+def _check_indexes(findings: Findings) -> None:
+    """Warn of each declared index with which a lookup in the stored rows would raise."""
+    from consensus.codec.table.checks import wrong_name  # it would delay member startup
+
+    for adapter, state in findings.states.items():
+        kind = type(adapter.machine)
+        stored_names = stored_names_of(kind)
+        for name, new in attributes_of(adapter.machine).items() if type(state) is dict else ():
+            stored = state.get(stored_names.get(name, name))
+            for fields in declared_indexes(new) if type(new) is type(stored) is Table else ():
+                if error := wrong_name(stored, fields, row_types_of(kind).by_attribute.get(name)):
+                    text = f"no lookup can use an index of {kind.__name__}.{name}: {error}"
+                    change = Change(text, "Correct the index and its lookups")
+                    findings.add(change, kind=Kind.UNUSABLE_INDEX)

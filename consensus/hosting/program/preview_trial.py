@@ -1,0 +1,70 @@
+"""Tries the pending migrations for a check before a deployment, and reports them as findings."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from pathlib import Path
+
+from consensus.errors import ConsensusError
+from consensus.group.descriptions.findings import Change, Findings
+from consensus.group.descriptions.severities import Kind
+from consensus.hosting.program.stored_directory import StoredDirectory
+from consensus.machines.adapter import Adapter
+from consensus.problems import Code, Problem, cause_of
+from consensus.runtime.progress import WorkProgress
+from consensus.statemachine import StateMachine, StateSnapshot
+
+
+def run_trial(
+    machine: StateMachine,
+    data: Path | StoredDirectory,
+    skip_calls: Collection[str],
+    progress: WorkProgress,
+    findings: Findings,
+) -> None:
+    """Migrate a copy of a backup or of a data directory."""
+    from consensus.backup.migrations import SavedState, try_migrations  # a member needs no replay
+
+    source: Path | SavedState
+    snapshots: dict[Adapter, StateSnapshot] = {}
+    if isinstance(data, Path):
+        source = data
+        for adapter, state in findings.states.items():
+            has_own_format = adapter.own.dump_state or adapter.own.load_state
+            if adapter.versions.declared > 1 and not has_own_format:
+                snapshots[adapter] = adapter.state.snapshot_of(state)
+    elif not findings.has_pending_migrations:
+        return
+    elif data.can_be_copied():  # the decoded states are only samples, so the trial reads the files
+        source = SavedState(data.path, None if data.has_checkpoint else data.state)
+    else:
+        findings.note(
+            "the migrations were not tried, because the member has not saved its latest state. "
+            "Check against the running group or a backup, or after a clean shutdown",
+            Kind.NOT_APPLICABLE,
+        )
+        return
+    try:
+        trial = try_migrations(machine, source, skip_calls, snapshots, progress)
+    except ConsensusError as error:
+        text = f"the migrations could not be tried: {cause_of(error)}"
+        change = Change(text, "Try them in a group that is restored from a backup")
+        findings.add(change, kind=Kind.NOT_CHECKED)
+        return
+    if not trial.is_complete:
+        causes = "; ".join(map(cause_of, trial.problems)) or "a migration has had no effect"
+        text = f"this program cannot migrate a copy of the data: {causes}"
+        findings.add(Change(text, "Correct the program or the data"), kind=Kind.FAILED_TRIAL)
+        return
+    for problem in map(Problem.of, trial.problems):
+        if problem.code not in (Code.MIGRATION_EDITED, Code.MIGRATION_UNKNOWN):  # see ScriptCheck
+            text = f"in a copy of the data, {cause_of(problem)}"
+            change = Change(text, "The members would report that error")
+            findings.add(change, kind=Kind.TRIAL_PROBLEM)
+    if trial.difference:
+        change = Change(
+            f"a second run of the migrations on the same data {trial.difference}",
+            "Each member runs them twice. Change no variable of a module, copy a template with "
+            "copy.deepcopy, and take the time and random values from context",
+        )
+        findings.add(change, kind=Kind.UNSTABLE_TRIAL)
