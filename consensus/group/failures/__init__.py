@@ -8,6 +8,7 @@
 | ``pauses``, ``messages`` | where the member is paused, and what it says about that |
 | ``resolver`` | how the member passes a command |
 | ``voter`` | what it tells the other members meanwhile |
+| ``repeated_skips`` | the leader's check of a skip that would replace an earlier skip |
 | ``service`` | connects these with the node |
 
 kvstore loads this package, so it imports nothing of the framework for Python objects.

@@ -41,6 +41,8 @@ class Decisions:
         self.begun_index = 0
         """The end of the latest batch. A mark up to this index may come too late to hold it."""
         self._start_term: float = math.inf
+        self._skip_votes: set[int] = set()
+        """The indexes of the operators' votes since startup."""
 
     @property
     def is_open(self) -> bool:
@@ -85,6 +87,8 @@ class Decisions:
         """Count the vote that is committed at ``at_index``."""
         self.ballots.setdefault(vote.index, Ballot()).add(vote, at_index)
         self.marked.update((vote.index, at_index))
+        if vote.outcome is Outcome.SKIPPED:
+            self._skip_votes.add(at_index)
 
     def forget_old_ballot(self, before_index: int) -> None:
         """Remove the oldest ballot if there are too many, and if it precedes ``before_index``."""
@@ -128,6 +132,22 @@ class Decisions:
     def wants_skip(self, index: int) -> bool:
         """Return whether an operator's request to skip a command is not committed yet."""
         return self.note(index).skips > self.skips(index)
+
+    def repeats_skip(self, index: int) -> bool:
+        """Return whether an operator's pending request would replace the state of an earlier skip.
+
+        A member that has applied the skipped command is paused at the deciding vote, so its request
+        names the index of that vote.
+        """
+        is_repeated = self.note(index).skips > 1 or index in self._skip_votes
+        return is_repeated and self.wants_skip(index)
+
+    def withdraw_skip_steps(self, index: int) -> Steps[None]:
+        """Forget an operator's request, so that it cannot take effect after a later outage."""
+        self.note(index).skips = 0
+        if self.notes.by_index.get(index) == Note():
+            del self.notes.by_index[index]
+        yield from self.store_steps(self.notes.applied_max)
 
     def may_vote_failed(self, entry: Entry) -> bool:
         """Return whether a command is undecided, and no earlier run can have acknowledged it."""

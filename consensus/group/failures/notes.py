@@ -131,7 +131,7 @@ def skip_entry(directory: Path | str, index: int, *, force: bool = False) -> Non
 
     The member pauses before the command, and asks the group to skip it. Do this in the directory
     of each member that the command stops. The command may have been acknowledged; its effect is
-    lost on all members.
+    lost on all members. Nothing changes if the member has already continued after such a skip.
 
     Args:
         directory: the member's data directory.
@@ -149,9 +149,12 @@ def skip_entry(directory: Path | str, index: int, *, force: bool = False) -> Non
         advice = "stop that member, or send the request to its client port"
         lock = lock_file(directory / "lock", subject=str(directory), advice=advice)
         try:
+            notes = Notes.read(directory)
+            verdict = notes.by_index.get(index, Note()).verdict
+            if verdict and verdict.skips and read_applying(directory) != range(index, index + 1):
+                return
             if not force and (recorded := stopped_at(directory)) != index:
                 raise ConfigError(f"{directory} has stopped at index {recorded}, not at {index}")
-            notes = Notes.read(directory)
             notes.request_skip(index)
             FILE.write(directory, notes.content())
         finally:

@@ -13,6 +13,8 @@ Invariants:
 4. The state that a failure has left is on disk before the vote (``states``), and the verdict is on
    disk before the member continues (``notes``). So a replay after a crash reaches the same state,
    even if the command would succeed now.
+5. A skip replaces an earlier skip only if no voter with the chosen state answers
+   (``repeated_skips``). So the commands after a skip keep their results.
 
 The states of a member:
 
@@ -259,10 +261,14 @@ class Resolver:
                 stopped_at = range(paused.index, paused.index + 1) if paused else range(0)
                 raise InvalidCommand(messages.not_stopped_at(index, stopped_at))
         elif not decisions.wants_skip(index) and (not skips or paused.needs_state):
-            log.warning(f"skipping a command: {SKIP_WARNING}", index=index)
             decisions.notes.request_skip(index, skips)
+            is_repeated = decisions.repeats_skip(index)
             yield from decisions.store_steps(decisions.notes.applied_max)
-            self._pauses.wake()
+            if is_repeated and paused.needs_state:
+                self._voter.repeat_skip()  # a new pause would interrupt the state transfer
+            else:
+                log.warning(f"skipping a command: {SKIP_WARNING}", index=index)
+                self._pauses.wake()
 
     def _reproduce(
         self, entry: Entry, verdict: Verdict, effect_steps: EffectSteps, adapter: Adapter | None

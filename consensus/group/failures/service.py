@@ -12,9 +12,10 @@ from consensus.group.failures import messages
 from consensus.group.failures.decisions import Decisions
 from consensus.group.failures.pauses import Pauses
 from consensus.group.failures.progress import ReplayProgress
+from consensus.group.failures.repeated_skips import NOT_NEEDED, RepeatedSkips
 from consensus.group.failures.resolver import Resolver
 from consensus.group.failures.voter import REQUEST, Voter
-from consensus.group.failures.votes import PREFIX, Vote
+from consensus.group.failures.votes import PREFIX, Outcome, Vote
 from consensus.group.gate import Gate
 from consensus.group.service import Service
 from consensus.machines.labels import how_to_deploy_fix
@@ -45,6 +46,7 @@ class FailureService(Service):
         self._decisions = decisions = Decisions(parts.engine.data_directory, pause_at)
         self._pauses = pauses = Pauses(parts.engine, decisions, self._record)
         self._voter = Voter(parts, decisions, pauses, time)
+        self._repeated_skips = RepeatedSkips(parts, decisions, pauses)
         self.resolver = Resolver(parts, decisions, pauses, self._voter)
         self.problem, self.check_state = pauses.problem, pauses.check_state
         self.read_ahead = self.resolver.read_ahead
@@ -86,9 +88,16 @@ class FailureService(Service):
         self._voter.tasks.run_once("vote while behind", work)
 
     async def answer(self, request: bytes) -> int:
-        """Propose the request's vote, if any; return the index about which members vote, or 0."""
+        """Propose the request's vote, if any; return the index about which members vote, or 0.
+
+        The answer to a repeated skip can also be ``NOT_NEEDED``.
+        """
         if request:
-            await self._parts.proposals.propose_vote(Vote.decode(request).encode())
+            vote = Vote.decode(request)
+            is_skip = vote.outcome is Outcome.SKIPPED  # a member proposes a first skip itself
+            if is_skip and not await self._repeated_skips.is_needed(vote.index):
+                return NOT_NEEDED
+            await self._parts.proposals.propose_vote(vote.encode())
         return self.paused_index if self.paused_index in self._decisions.ballots else 0
 
     # -- FailureHandler ------------------------------------------------------------------------

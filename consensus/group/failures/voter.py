@@ -7,6 +7,7 @@
 | has passed the command | ``APPLIED`` |
 | cannot reach the command: it waits for a state or a query | ``ABSTAINED``, through the leader |
 | was asked by an operator | ``SKIPPED``; a learner requests the leader's state instead |
+| was asked again after a skip | ``SKIPPED``, through the leader; see ``repeated_skips`` |
 | does not have the verdict's effect | a request for the leader's state |
 
 A task repeats its message until the verdict is known, so a lost vote only delays the verdict.
@@ -21,18 +22,22 @@ from functools import partial
 from typing import Final
 
 from consensus.engine import Engine
-from consensus.errors import ConsensusError, Unsupported
+from consensus.errors import ConsensusError, StorageError, Unsupported
 from consensus.group.failures.decisions import Decisions
 from consensus.group.failures.notes import Note
 from consensus.group.failures.pauses import PausedAt, Pauses, is_learner
+from consensus.group.failures.repeated_skips import NOT_NEEDED
 from consensus.group.failures.votes import NO_EFFECT, QUESTION, Outcome, Vote
 from consensus.group.service import LeaderRequest
 from consensus.node.parts import NodeParts
 from consensus.runtime.behaviours import VOTES_WITHOUT_ABSENT_MEMBERS
 from consensus.runtime.concurrency.steps import wait_steps
 from consensus.runtime.concurrency.supervisor import TaskSupervisor
+from consensus.runtime.logs import get_logger
 from consensus.statemachine import GroupTime
 from consensus.types import NodeId
+
+log = get_logger(__name__)
 
 RETRY_S: Final = 0.1
 REPEAT_S: Final = 30.0
@@ -45,6 +50,7 @@ STALLED_S: Final = 2.0
 with the election timeout."""
 
 _END_PAUSE: Final = "end the pause"
+_REPEAT_SKIP: Final = "repeat the skip"
 
 
 class _Question(LeaderRequest):
@@ -83,6 +89,7 @@ class Voter:
         self.pause_ended()
         if paused.other_program is None:
             self.tasks.run_once(_END_PAUSE, partial(self._end_pause, paused))
+            self.repeat_skip()
         if paused.needs_state or paused.other_program:
             self.tasks.run_once("abstain", self._abstain_while_paused)
         self.answer_earlier_ballots()
@@ -90,6 +97,13 @@ class Voter:
     def pause_ended(self) -> None:
         """Stop repeating the vote, or the request for a state."""
         self.tasks.cancel(_END_PAUSE)
+        self.tasks.cancel(_REPEAT_SKIP)
+
+    def repeat_skip(self) -> None:
+        """Send an operator's request to the leader, if it would replace an earlier skip."""
+        paused = self._pauses.current
+        if paused and self._decisions.repeats_skip(paused.index):
+            self.tasks.run_once(_REPEAT_SKIP, partial(self._repeat_skip, paused))
 
     def answer_ballot(self, index: int) -> None:
         """Tell the paused members that this member has applied the command at ``index``."""
@@ -140,8 +154,9 @@ class Voter:
         while True:
             reported = self._never_connected(index)
             try:
-                if decisions.wants_skip(index) and is_learner(self._engine):
-                    # A learner cannot lead, so it could not send its state to the voters.
+                # A learner cannot lead, so it could not send its state to the voters.
+                takes_state = is_learner(self._engine) or decisions.repeats_skip(index)
+                if decisions.wants_skip(index) and takes_state:
                     await self._engine.request_state(max(index, paused.needs_state))
                 elif decisions.wants_skip(index):
                     await self._catch_up()
@@ -162,6 +177,26 @@ class Voter:
                 await asyncio.sleep(RETRY_S)
                 if not self._never_connected(index) <= reported:
                     break
+
+    async def _repeat_skip(self, paused: PausedAt) -> None:
+        """Ask until the leader has committed the vote, or has the state of the earlier skip."""
+        index, decisions, engine = paused.index, self._decisions, self._engine
+        while decisions.wants_skip(index) and not is_learner(engine):
+            skips = decisions.note(index).skips
+            vote = Vote(index, engine.node_id, Outcome.SKIPPED, paused.effect, skips=skips)
+            try:
+                await self._catch_up()
+                if int(await self._ask_leader(vote.encode())) == NOT_NEEDED:
+                    log.info("ignored a repeated skip: the leader has the state", index=index)
+                    paused.obstacle = ""
+                    await wait_steps(decisions.withdraw_skip_steps(index))
+                    if not paused.needs_state:  # only the request has held the member
+                        self._pauses.wake()
+            except StorageError:
+                raise
+            except ConsensusError as error:
+                paused.obstacle = str(error)
+            await asyncio.sleep(RETRY_S)
 
     async def _vote_during_query(self, index: int) -> None:
         applier = self._parts.applier
