@@ -22,7 +22,7 @@ from consensus.problems import Code, Problem
 from consensus.report import BackupReport
 from consensus.runtime.clock import Clock, SystemClock
 from consensus.runtime.concurrency.threads import in_thread
-from consensus.runtime.logs import get_logger, without_message
+from consensus.runtime.logs import get_logger
 from consensus.runtime.timeouts import READ_TIMEOUT_S
 from consensus.statemachine import releasing
 
@@ -211,7 +211,7 @@ class BackupSchedule:
             log.warning("a scheduled backup failed", reason=self._failure)
         else:
             self._failure = f"{type(error).__name__}; `raftyard backup save` shows the reason"
-            log.warning("a scheduled backup failed", exc_info=without_message(error))
+            log.warning("a scheduled backup failed", exc_info=error)
 
 
 def create_schedule(

@@ -10,13 +10,14 @@ from consensus.errors import (
     ConsensusError,
     DataDamaged,
     Halted,
+    Refused,
     Removed,
     Stopped,
     StorageError,
     Unsupported,
 )
 from consensus.problems import Code, advised, cause_of
-from consensus.runtime.logs import get_logger, without_message
+from consensus.runtime.logs import get_logger
 
 log = get_logger("consensus.node.node")
 
@@ -70,10 +71,11 @@ class RunState:
         The error's message may quote user data. So it is logged only if it comes from the system
         or from this library, or if the error has a true attribute ``is_loggable``.
         """
-        log.error("the state machine failed", exc_info=without_message(error))
+        log.error("the state machine failed", exc_info=error)
         kind = type(error).__name__
         is_of_system = isinstance(error, OSError) and error.errno is not None
-        is_own = isinstance(error, ConsensusError) or getattr(error, "is_loggable", False)
+        is_of_library = isinstance(error, ConsensusError) and not isinstance(error, Refused)
+        is_own = is_of_library or getattr(error, "is_loggable", False)
 
         def reason(detail: str) -> str:
             cause = template.format(detail)
@@ -98,6 +100,6 @@ class RunState:
         if isinstance(error, DataDamaged):
             self.rebuild(str(error))
         else:
-            log.error("a task of the node failed", exc_info=without_message(error))
+            log.error("a task of the node failed", exc_info=error)
             reason = f"a task of the node failed: {type(error).__name__}"
             self.halt(f"{reason}: {error}", reason)

@@ -25,7 +25,7 @@ from consensus.remote.frames import (
 )
 from consensus.remote.permissions import check_command, check_query
 from consensus.remote.unread import PIECE_BYTES, admit_answer
-from consensus.runtime.logs import get_logger, without_message
+from consensus.runtime.logs import get_logger
 from consensus.runtime.net.request_limits import (
     TOO_MANY_BYTES,
     UNFINISHED_BYTES_MAX,
@@ -275,6 +275,6 @@ def encode_any_error(error: BaseException) -> dict[str, Any]:
     if isinstance(error, RelayedError):
         return error.encoded
     if not isinstance(error, ConsensusError):  # raised by the machine
-        log.error("request failed", exc_info=without_message(error))
+        log.error("request failed", exc_info=error)
         return wire.encode_failure(error)
     return wire.encode_error(error)[1]

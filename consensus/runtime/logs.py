@@ -15,6 +15,7 @@ import sys
 from collections.abc import Callable, Container, Coroutine, Mapping
 from typing import Any, ClassVar, Final, Protocol, TextIO
 
+from consensus.runtime.logprivacy import without_user_data
 from consensus.runtime.logrepeats import is_repeated
 
 _STANDARD_FRAMES: Final = 3
@@ -77,7 +78,10 @@ class ServerOutput(Protocol):
 
 
 class Logger:
-    """Logs events with fields: ``log.info("became leader", term=3)``."""
+    """Logs events with fields: ``log.info("became leader", term=3)``.
+
+    Pass an exception as ``exc_info``. Handlers get a copy without its message and variables.
+    """
 
     __slots__ = ("_name", "_standard", "_structlog")
 
@@ -106,7 +110,7 @@ class Logger:
 
     def exception(self, event: str, /, **fields: Any) -> None:
         """Log an error with the traceback of the exception that is being handled."""
-        self._log(logging.ERROR, "error", event, {"exc_info": True, **fields})
+        self._log(logging.ERROR, "error", event, {"exc_info": sys.exception(), **fields})
 
     def _log(self, level: int, method: str, event: str, fields: dict[str, Any]) -> None:
         try:
@@ -125,11 +129,14 @@ class Logger:
                 if level < logging.WARNING and not _has_own_level(standard):
                     is_passed = False  # the program's handlers would repeat the server's whole log
                 if is_shown and not (is_passed and server.gets_records_of(standard, level)):
-                    server.write(method, event, fields)
+                    with without_user_data(fields) as safe:
+                        server.write(method, event, safe)
             if is_passed:
-                exc_info = fields.pop("exc_info", None)
-                text = " ".join([event, *(f"{key}={value!r}" for key, value in fields.items())])
-                standard.log(level, EventText(text), exc_info=exc_info, stacklevel=_STANDARD_FRAMES)
+                with without_user_data(fields) as safe:
+                    error = safe.pop("exc_info", None)
+                    pairs = (f"{key}={value!r}" for key, value in safe.items())
+                    text = EventText(" ".join([event, *pairs]))
+                    standard.log(level, text, exc_info=error, stacklevel=_STANDARD_FRAMES)
         except Exception:
             pass
 
@@ -141,7 +148,8 @@ class Logger:
             if self._structlog is None:
                 self._structlog = structlog.get_logger(self._name)
             taken = _RECORD_NAMES if _passes_extra(structlog) else PARAMETER_NAMES
-            result = getattr(self._structlog, method)(event, **with_free_names(fields, taken))
+            with without_user_data(fields) as safe:
+                result = getattr(self._structlog, method)(event, **with_free_names(safe, taken))
         except Exception:
             return False
         if isinstance(result, Coroutine):  # of an ``AsyncBoundLogger``
@@ -171,18 +179,6 @@ def get_logger(name: str) -> Logger:
 
 
 log = get_logger(__name__)
-
-
-class MessageWithheld(Exception):
-    """Replaces an exception in a log; the message is the type of that exception."""
-
-
-def without_message(error: BaseException) -> Exception:
-    """Return an exception for the log with the type and traceback of ``error``.
-
-    Messages of exceptions may contain keys, values or passwords of requests.
-    """
-    return MessageWithheld(type(error).__name__).with_traceback(error.__traceback__)
 
 
 def log_loop_error(_: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:

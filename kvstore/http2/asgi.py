@@ -7,7 +7,7 @@ import ssl
 from collections.abc import Callable
 from typing import Any, Final
 
-from consensus.runtime.logs import get_logger, without_message
+from consensus.runtime.logs import get_logger
 from consensus.runtime.net.sockets import client_host
 from kvstore.http2.fields import TIMEOUT
 from kvstore.http2.frames import ErrorCode
@@ -88,7 +88,7 @@ class AsgiRunner:
                 code = ErrorCode.CANCEL
             except Exception as error:
                 if not stream.aborted:
-                    log.error("request failed", exc_info=without_message(error))
+                    log.error("request failed", exc_info=error)
             stream.on_abort = None
             if stream.local_open and not stream.aborted:
                 stream.close(stream, code)

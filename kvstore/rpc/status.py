@@ -11,7 +11,7 @@ from collections.abc import Callable
 from typing import Final
 
 from consensus import errors
-from consensus.runtime.logs import get_logger, without_message
+from consensus.runtime.logs import get_logger
 from kvstore import errors as etcd
 from kvstore.errors import Code, EtcdError, Status
 
@@ -67,6 +67,6 @@ def handler_status(error: Exception, path: str, status_of: StatusOf) -> Status:
         return error.status
     status = status_of(error)
     if status is None:
-        log.error("unexpected error in a call", call=path, exc_info=without_message(error))
+        log.error("unexpected error in a call", call=path, exc_info=error)
         return INTERNAL_ERROR
     return status

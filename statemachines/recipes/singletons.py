@@ -50,9 +50,9 @@ def singleton(
 
     The process that holds the lock calls ``function(lease)`` in a thread; a coroutine function runs
     as a task of an ``async with`` block. When the lock is lost or the block ends, ``lease.lost``
-    becomes true and a coroutine is cancelled. An exception, also ``SystemExit``, is logged and
-    passes the lock on. On a member that was removed from its group, the singleton logs that once
-    and stops.
+    becomes true and a coroutine is cancelled. An exception, also ``SystemExit``, is logged without
+    its message and passes the lock on. On a member that was removed from its group, the singleton
+    logs that once and stops.
 
     Args:
         locks: a proxy.
@@ -185,8 +185,8 @@ class Singleton:
     def _call(self, lease: Lease) -> None:
         if inspect.iscoroutine(result := self._function(lease)):
             result.close()
-            raise TypeError(
-                f"{self._function!r} returned a coroutine, which was not run: pass the `async def` "
+            raise _CoroutineReturnedError(
+                "the function returned a coroutine, which was not run: pass the `async def` "
                 "function itself, or a functools.partial of it, to `async with singleton(...)`"
             )
 
@@ -235,6 +235,12 @@ class Singleton:
             if self._task is not None and isinstance(error, endings):
                 raise  # the task was cancelled, or the user has pressed Ctrl-C
             log.error("a singleton failed", lock=request.what, exc_info=error)
+
+
+class _CoroutineReturnedError(TypeError):
+    """A blocking singleton's function has returned a coroutine. The message has no user data."""
+
+    is_loggable = True
 
 
 async def _record_run(request: Request) -> None:

@@ -16,7 +16,7 @@ from consensus.engines.native.driver import Driver, ReadDone
 from consensus.errors import CommandTooLarge, ConsensusError, NotLeader, ReadFailed, Stopped
 from consensus.raft.core import Core
 from consensus.runtime.concurrency.deadlines import Deadlines
-from consensus.runtime.logs import get_logger, without_message
+from consensus.runtime.logs import get_logger
 from consensus.transport import wire_pb2 as wire
 from consensus.transport.tcp import TcpTransport
 from consensus.types import NodeId
@@ -149,7 +149,7 @@ class LeaderRequests:
         except ConsensusError as error:
             answer.failure = str(error)
         except Exception as error:
-            log.error("a member's request failed", peer=sender, exc_info=without_message(error))
+            log.error("a member's request failed", peer=sender, exc_info=error)
             answer.failure = f"the leader failed to answer: {type(error).__name__}"
         self._transport.send(sender, wire.Envelope(answer=answer))
         self._transport.flush()

@@ -16,7 +16,7 @@ from consensus.engines.pysyncobj.config import PeerNode
 from consensus.engines.pysyncobj.raft import Raft
 from consensus.engines.pysyncobj.transport import PeerTransport
 from consensus.errors import ConsensusError, NotLeader, OutcomeUnknown, ProposalDropped, ReadFailed
-from consensus.runtime.logs import get_logger, without_message
+from consensus.runtime.logs import get_logger
 
 log = get_logger(__name__)
 
@@ -116,7 +116,7 @@ class LeaderQuestions:
         except ConsensusError as error:
             data = str(error).encode()
         except Exception as error:
-            log.error("a peer's request failed", peer=node.name, exc_info=without_message(error))
+            log.error("a peer's request failed", peer=node.name, exc_info=error)
             data = f"{type(error).__name__}: {error}".encode()
         self._respond(node, message, outcome, data)
 

@@ -23,7 +23,7 @@ from consensus.remote.wire import (
     encode_failure,
     raise_if_interrupted,
 )
-from consensus.runtime.logs import get_logger, without_message
+from consensus.runtime.logs import get_logger
 from consensus.runtime.net.request_limits import TOO_MANY_BYTES, UnfinishedRequest, request_memory
 from consensus.runtime.security.rights import Right, needed_by, require
 from consensus.statemachine import T
@@ -182,7 +182,7 @@ class HttpRouter:
             return error_response(error)
         except BaseException as error:  # raised by the machine's query
             raise_if_interrupted(error)
-            log.error("request failed", path=path, exc_info=without_message(error))
+            log.error("request failed", path=path, exc_info=error)
             return json_response(HTTPStatus.BAD_REQUEST, encode_failure(error))
 
     async def _post(

@@ -26,7 +26,7 @@ from consensus.machines.running import RUNNING
 from consensus.machines.source.code import calls_id
 from consensus.machines.source.fingerprints import fingerprint, has_changed
 from consensus.problems import Code, Problem, advised
-from consensus.runtime.logs import get_logger, without_message
+from consensus.runtime.logs import get_logger
 from consensus.statemachine import Steps
 from consensus.types import Entry, MachineVersion
 
@@ -308,7 +308,7 @@ class Versions:
         except BaseException as error:
             self.active = version - 1
             self._failure = version, _describe(error, self._kind)
-            log.error("a migration has failed", version=version, exc_info=without_message(error))
+            log.error("a migration has failed", version=version, exc_info=error)
             ordinary = cast(Any, adapter_of(machine)).ordinary_errors
             if (
                 isinstance(error, Exception)

@@ -24,6 +24,7 @@ from consensus.runtime.concurrency.threads import (
     under_gevent,
 )
 from consensus.runtime.concurrency.turns import LoopClass, Turns, new_lending_loop
+from consensus.runtime.logs import log_loop_error
 from consensus.runtime.system import forksafety
 
 T = TypeVar("T")
@@ -102,6 +103,7 @@ class LoopThread(Portal):
         try:
             self.turns = Turns()
             loop = new_lending_loop(self.turns, loop_class)
+            loop.set_exception_handler(log_loop_error)  # the default handler logs arguments
             super().__init__(loop)
             forksafety.detach_children(loop)
             self._run_in_pool = loop.run_in_executor

@@ -100,7 +100,9 @@ class SyncObjMachine(StateMachine):
                 if not loaded:
                     log.exception("the arguments of a call cannot be unpickled", method=key)
                 elif callback is None:
-                    log.warning("a replicated method raised an exception", method=key, error=error)
+                    log.warning(
+                        "a replicated method raised an exception", method=key, exc_info=error
+                    )
         elif key == SET_VERSION:
             self._set_code_version(max(self.code_version, pickle.loads(arguments)))
         else:

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
-from consensus.runtime.logs import get_logger, without_message
+from consensus.runtime.logs import get_logger
 from kvstore.errors import TOO_MANY_REQUESTS
 from kvstore.http2.stream import Message
 from kvstore.http2.unary import UnaryHandler
@@ -89,7 +89,7 @@ class Dispatcher(WorkerChannel):
         request = self._requests.pop(id)
         self.outbox.post(id, 0, "on_send", id, None)
         if not task.cancelled() and (error := task.exception()) and not request.aborted:
-            log.error("request failed", exc_info=without_message(error))
+            log.error("request failed", exc_info=error)
 
     def on_event(self, id: int, event: Message) -> None:
         if id in self._requests:

@@ -17,7 +17,7 @@ import structlog
 import uvloop
 from structlog.testing import capture_logs
 
-from consensus.runtime.logs import get_logger, log_loop_error, without_message
+from consensus.runtime.logs import get_logger, log_loop_error
 from consensus.runtime.serverlog import ServerLog
 from tests.counting import lines_of
 from tests.waiting import wait_until
@@ -73,7 +73,7 @@ def test_records_name_the_line_that_logged(caplog: pytest.LogCaptureFixture) -> 
     assert (detail.name, detail.levelno) == ("consensus.example", logging.DEBUG)
     assert {record.filename for record in caplog.records} == {"test_logs.py"}
     assert failure.getMessage() == "failed part='x'"
-    assert failure.exc_info is not None and failure.exc_info[0] is ValueError
+    assert failure.exc_info is not None and str(failure.exc_info[1]) == "ValueError"
 
 
 def test_captured_logs_leave_no_configuration_behind(caplog: pytest.LogCaptureFixture) -> None:
@@ -180,7 +180,7 @@ def test_messages_that_quote_requests_are_withheld(caplog: pytest.LogCaptureFixt
     try:
         read(password)
     except ValueError as error:
-        log.error("a request failed", exc_info=without_message(error))
+        log.error("a request failed", exc_info=error)
     assert "return int(password)" in caplog.text
     assert "MessageWithheld: ValueError" in caplog.text
     assert "hunter2" not in caplog.text
@@ -219,5 +219,5 @@ async def test_exceptions_of_callbacks_are_logged() -> None:
         loop.call_soon(fail, "hunter2")
         await wait_until(lambda: bool(captured))
     (entry,) = captured
-    assert isinstance(entry["exc_info"], ValueError)
+    assert str(entry["exc_info"]) == "ValueError"
     assert "hunter2" not in str(entry)

@@ -43,7 +43,7 @@ async def test_a_failing_task_is_reported(tmp_path: Path, monkeypatch: pytest.Mo
             reason = await server.wait_halted()
             assert reason == "the background task 'lease expiry' failed: ValueError: broken"
     failures = [entry for entry in logged if entry.get("task") == "lease expiry"]
-    assert all(isinstance(entry["exc_info"], ValueError) for entry in failures)
+    assert all(str(entry["exc_info"]) == "ValueError" for entry in failures)
 
 
 async def test_a_failed_commit_stops_the_member(

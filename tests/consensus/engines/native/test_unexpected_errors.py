@@ -32,7 +32,7 @@ async def test_unexpected_error_stops_the_member(
             monkeypatch.setattr(Driver, method, fail)
             assert await node.wait_halted() == "the engine failed: RuntimeError: a defect"
             assert node.status().halted
-    assert any(isinstance(entry.get("exc_info"), RuntimeError) for entry in logged)
+    assert any(str(entry.get("exc_info")) == "RuntimeError" for entry in logged)
 
 
 @pytest.mark.slow

@@ -37,7 +37,7 @@ async def test_a_failed_task_is_restarted_and_recovers() -> None:
         await wait_until(lambda: not tasks.failing)
     await tasks.stop()
     assert [entry["delay_s"] for entry in logged] == [0.01, 0.02, 0.04]
-    assert isinstance(logged[0]["exc_info"], ValueError)
+    assert str(logged[0]["exc_info"]) == "ValueError"
     assert (tasks.health["work"].failures, stopped) == (3, [])
 
 
