@@ -8,6 +8,7 @@ import json
 import sys
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
+from fractions import Fraction
 from ipaddress import IPv4Address, IPv4Network
 from pathlib import Path
 from uuid import UUID
@@ -57,6 +58,14 @@ def test_a_cursor_continues_behind_its_row(name):
 
 def test_the_present_form_is_that_of_its_sample():
     assert issued() == json.loads((STORED / "cursors-2.json").read_text())
+
+
+def test_the_cursor_of_a_fraction_is_that_of_its_sample():
+    shares = Fraction(-1, 10), Fraction(2), (Fraction(1, 3),), (1,)
+    view = Table({key: {"share": share} for key, share in enumerate(shares)}).order_by("share")
+    cursors = json.loads((STORED / "cursors-fractions-1.json").read_text())
+    assert [view.cursor(key) for key in range(3)] == cursors
+    assert [list(view.page(1, each)[0]) for each in cursors] == [[1], [2], [3]]
 
 
 if __name__ == "__main__":
