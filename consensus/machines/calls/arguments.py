@@ -43,6 +43,8 @@ from consensus.runtime.annotations import (
 
 FLOAT_DIGITS_MAX: Final = 15
 """A number with more digits may have been rounded when its JSON was parsed."""
+FRACTION_CHARACTERS_MAX: Final = 20_000
+"""Python computes the denominator of "0.333" before it applies its own limit on digits."""
 
 _JSON_TYPES: Final = (type(None), bool, int, str)
 _WORDS: Final = {"true": True, "false": False, "none": None}
@@ -65,6 +67,8 @@ def _decimal(value: str | float) -> Decimal:
 
 
 def _fraction(value: str | float) -> Fraction:
+    if type(value) is str and len(value) > FRACTION_CHARACTERS_MAX:
+        raise ValueError(f"it has more than {FRACTION_CHARACTERS_MAX} characters")
     if type(value) is str and "e" in value.lower():  # a large exponent would take hours
         raise ValueError('write it without an exponent, as "1/3" or "0.25"')
     return Fraction(_decimal(value) if type(value) is float else value)

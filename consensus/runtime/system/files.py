@@ -187,10 +187,12 @@ class InodeUsage(NamedTuple):
 
 
 def inode_usage(path: Path) -> InodeUsage:
-    """Return the inodes of a path's file system. Windows has no such limit, and gives 0."""
+    """Return the inodes of a path's file system. Both numbers are 0 if it has no limit."""
     if sys.platform == "win32":
         return InodeUsage(0, 0)
     status = os.statvfs(path)
+    if status.f_favail < 0:  # CephFS reports the existing files as the total
+        return InodeUsage(0, 0)
     return InodeUsage(status.f_files, status.f_favail)
 
 

@@ -99,6 +99,8 @@ def test_fractions_are_text_in_json():
     for wrong in "1e999999999", "1/0", "half", [1, 3]:
         with pytest.raises(InvalidCommand):
             convert(wrong)
+    with pytest.raises(InvalidCommand, match="more than 20000 characters"):
+        convert("0." + "3" * 3_000_000)
     assert loads_untagged(ValueCodec().dumps([Fraction(-1, 3)])) == ["-1/3"]
 
 
