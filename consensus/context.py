@@ -278,13 +278,14 @@ def uuid4() -> UUID:
 def uuid7() -> UUID:
     """Return a new UUID that is greater than all earlier ones, as a key in the order of creation.
 
-    That also holds within one millisecond, and after a correction of the time or a restore. The
-    UUID consists of ``clock_ms``, the command's index and a counter, so it is easy to guess.
+    The order holds even within one millisecond, and after a correction of the time. It holds
+    across a restore once the clock has advanced, so advance a stopped test clock after a restore.
+
+    The UUID consists of ``clock_ms``, the command's index and a counter that starts at a hash of
+    the log entry. Its last digits vary, but it can be guessed, so do not use it as a secret.
     """
     running = running_command("context.uuid7()")
-    if not UUID7.applies_in(
-        running.time.release
-    ):  # the class of the error is that of earlier members
+    if not UUID7.applies_in(running.time.release):  # old members raise the same class
         raise AttributeError(
             "context.uuid7() needs Raftyard 0.8 on all members. Upgrade and start them, then call "
             "again"

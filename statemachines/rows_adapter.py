@@ -81,9 +81,8 @@ class RowsState(AttributeState):
         rows, state = self._row_attributes, self._attributes()
         values = {}
         for name in state.keys() - (rows or set()):
-            with as_release(
-                COMPLETE_OBJECT_CONTENT.since
-            ):  # members of all releases must find the same helpers
+            # Members of all releases must find the same helpers.
+            with as_release(COMPLETE_OBJECT_CONTENT.since):
                 reason = self._why_unstorable(name, state[name])
             if reason:
                 values[name] = state[name]

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import copy
+import hashlib
 import itertools
 import time
 from collections.abc import Callable, Iterator
@@ -27,6 +28,7 @@ from consensus.machines.calls.encoding import decode_call
 from consensus.machines.calls.signatures import MethodTable
 from consensus.machines.timers.pending import CHANGE, Duration, Timers, duration_ms
 from consensus.machines.timers.pending import EPOCH as EPOCH
+from consensus.runtime.behaviours import VARIED_UUID7
 from consensus.statemachine import GroupTime, T
 from consensus.types import Entry
 
@@ -120,12 +122,24 @@ class RunningCommand(RunningCall):
 
         The layout is part of the log's meaning and must never change.
         """
-        if self._uuids >> _UUID_COUNTER_BITS:
+        counter = self._first_uuid_counter() + self._uuids
+        if counter >> _UUID_COUNTER_BITS:
             raise ValueError(f"a command can create {self._uuids} keys with context.uuid7()")
-        sequence = self.entry.index << _UUID_COUNTER_BITS | self._uuids
+        sequence = self.entry.index << _UUID_COUNTER_BITS | counter
         self._uuids += 1
         high, low = divmod(sequence, 2**62)  # the version and the variant lie before these parts
         return UUID(int=max(0, self.entry.clock_ms) << 80 | 7 << 76 | high << 64 | 2 << 62 | low)
+
+    def _first_uuid_counter(self) -> int:
+        """Return a number in the lower half of the counter's range.
+
+        Taking it from ``random`` would change the numbers that the command draws afterwards.
+        """
+        if not VARIED_UUID7.applies_in(self.time.release):
+            return 0
+        term, index, clock_ms, _ = self.entry
+        digest = hashlib.sha256(f"uuid7 {term} {index} {clock_ms}".encode()).digest()
+        return int.from_bytes(digest[:4]) % (1 << (_UUID_COUNTER_BITS - 1))
 
     def repetition(self, machine: Any) -> RunningCommand:
         """Return this command, as far as it has run, for a copy of its machine."""

@@ -47,7 +47,17 @@ EXTENDED_TIMER_API: Final = Behaviour((0, 4))
 """``context.schedule_unless_pending()`` and timers at a local time exist."""
 CONSUMER_ADMINISTRATION: Final = Behaviour((0, 4))
 """The log has commands that move a consumer, or create it after the latest event."""
+SQL_NAMED_PARAMETERS: Final = Behaviour((0, 4))
+"""Raftyard binds the named parameters of a write, which Python's versions bind differently."""
+SQL_UNDONE_RETURNING: Final = Behaviour((0, 4))
+"""A statement with RETURNING has no effect if its rows cannot be returned."""
+SQL_OR_FAIL: Final = Behaviour((0, 4))
+"""A driver's statement with OR FAIL keeps the rows before the conflict, as in SQLite."""
+SQL_LOGGED_PRAGMAS: Final = Behaviour((0, 4))
+"""A logged statement carries its connection's settings, and pragmas have other rules and errors."""
 
+SQL_COUNTERS: Final = Behaviour((0, 5))
+"""``last_insert_rowid()`` and ``changes()`` report on the driver's connection, not the member's."""
 SWITCHES: Final = Behaviour((0, 5))
 """The log has the steps of a switch, and commands have the label of their program."""
 CLASSES_OF_MODULES: Final = Behaviour((0, 5))
@@ -106,5 +116,7 @@ UNDO_LIKE_SNAPSHOT: Final = Behaviour((0, 9))
 TUPLE_AND_FRACTION_LOOKUPS: Final = Behaviour((0, 9))
 """Lookups match the items of plain tuples and treat a ``Fraction`` as a number, instead of missing
 those rows."""
+VARIED_UUID7: Final = Behaviour((0, 9))
+"""The counter in ``context.uuid7()`` does not start at zero, so that the last digits vary."""
 REJECTED_LOOKUP_OPERATORS: Final = Behaviour((0, 9))
 """``where(price__gt=5)`` raises an error for ``dict`` rows too, instead of matching nothing."""

@@ -49,7 +49,7 @@ class Store(MethodMachine, atomic=True):
         self.rows.pop(rng.randrange(9), None)
         if rng.random() < 0.02:
             try:
-                rng.choice(NEW_NAMES)(self.rows.where())
+                return rng.choice(NEW_NAMES)(self.rows.where())
             except Exception as error:
                 return type(error).__name__
         names = [*typed.RIGHT] if is_typed else model.FIELDS

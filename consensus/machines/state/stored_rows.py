@@ -75,9 +75,7 @@ def classes_to_decode(
         for name, shape in stored["classes"].items()
         if shape.get("runs_own_code") or not is_kept(own["classes"].get(name), shape)
     }
-    if not NON_ASCII_CLASS_CHANGES.applies_in(
-        parse_release(stored["release"])
-    ):  # it has missed changes of these classes
+    if not NON_ASCII_CLASS_CHANGES.applies_in(parse_release(stored["release"])):
         classes |= {name for name in stored["classes"] if not name.isascii()}
     return classes
 

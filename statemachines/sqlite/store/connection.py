@@ -9,10 +9,11 @@ from itertools import islice
 from typing import Any, Final, NoReturn, Self
 
 from consensus.plugins import timer_savepoint
+from consensus.runtime.behaviours import SQL_NAMED_PARAMETERS, SQL_UNDONE_RETURNING
 from statemachines.sqlite.parameters import Parameters, by_name, has_names
 from statemachines.sqlite.store import tables
 from statemachines.sqlite.store.returning import has_returning, undone_if_rows_fail
-from statemachines.sqlite.store.rules import is_release_0_4_active
+from statemachines.sqlite.store.rules import is_active
 from statemachines.sqlite.store.session import StoreSession
 from statemachines.sqlite.syntax import first_word, statements_of
 
@@ -162,12 +163,12 @@ class Cursor:
         session = connection._usable_session()
         if not isinstance(sql, str):  # SQLite's module reports it
             return self._start(sql, parameters, many=many)
-        if has_names(sql) and (not session.writes or is_release_0_4_active()):
+        if has_names(sql) and (not session.writes or is_active(SQL_NAMED_PARAMETERS)):
             sql, rows = by_name(sql, parameters if many else [parameters])
             parameters = rows if many else next(iter(rows))
         # A ``row_factory`` can run a statement within another, where SQLite allows no savepoint.
         may_undo = session.writes and not (many or connection._is_returning)
-        if not (may_undo and has_returning(sql) and is_release_0_4_active()):
+        if not (may_undo and has_returning(sql) and is_active(SQL_UNDONE_RETURNING)):
             return self._start(sql, parameters, many=many)
         connection._is_returning = True
         try:

@@ -6,6 +6,7 @@ import sqlite3
 from typing import Final
 
 from consensus import context
+from consensus.runtime.behaviours import SQL_LOGGED_PRAGMAS, Behaviour
 from statemachines.sqlite import pragmas
 from statemachines.sqlite.protocol import RESERVED, RESERVED_PREFIX
 
@@ -31,26 +32,18 @@ _CREATIONS: Final = (
 )
 
 
-def is_release_0_4_active() -> bool:
-    """Return whether logged statements follow the rules of release 0.4."""
+def is_active(behaviour: Behaviour) -> bool:
+    """Return whether the running call has a behaviour that depends on the active release."""
     try:
-        return context.release() >= (0, 4)
+        return behaviour.applies_in(context.release())
     except RuntimeError:  # no call is running, as during an import
-        return True
-
-
-def is_release_0_5_active() -> bool:
-    """Return whether statements of the driver get the counters of their connection."""
-    try:
-        return context.release() >= (0, 5)
-    except RuntimeError:
         return True
 
 
 def of_one_member(subject: str) -> str:
     """Return why a logged statement cannot use something. Earlier logs keep their text."""
     text = f"{subject} differs between members: use it in a query"
-    return f"{text}, or read it outside a transaction" if is_release_0_4_active() else text
+    return f"{text}, or read it outside a transaction" if is_active(SQL_LOGGED_PRAGMAS) else text
 
 
 def pragma_refusal(name: str, value: str | None, *, is_logged: bool) -> str:

@@ -16,6 +16,7 @@ from typing import Any, ClassVar, Final, NamedTuple, NoReturn
 from consensus import context
 from consensus.errors import ReadFailed, StorageError, UncertainError
 from consensus.plugins import NeedsThread, attempt_deadline_s, hidden_failure
+from consensus.runtime.behaviours import SQL_LOGGED_PRAGMAS
 from statemachines.sqlite import pragmas
 from statemachines.sqlite.callbacks import Report
 from statemachines.sqlite.definitions import Define, Functions
@@ -147,7 +148,7 @@ class StoreSession:
     def take_settings(self, text: str) -> str:
         """Apply the settings at the beginning of a text, and return the statement behind them."""
         chosen: dict[str, bool] = {}
-        if isinstance(text, str) and text.startswith("PRAGMA") and self._has_rules_of_0_4():
+        if isinstance(text, str) and text.startswith("PRAGMA") and self._has_current_pragma_rules():
             chosen, text = pragmas.split_settings(text)
         if "case_sensitive_like" in chosen and not self._depends_on_like(text):
             del chosen["case_sensitive_like"]
@@ -181,8 +182,8 @@ class StoreSession:
                     )
         return uses_like
 
-    def _has_rules_of_0_4(self) -> bool:
-        return not self._is_logged or rules.is_release_0_4_active()
+    def _has_current_pragma_rules(self) -> bool:
+        return not self._is_logged or rules.is_active(SQL_LOGGED_PRAGMAS)
 
     def set_counters(self, counters: Counters | None, sql: str) -> None:
         """Give the next statement, whose text is ``sql``, the counters of a driver's connection."""
@@ -340,7 +341,7 @@ class StoreSession:
         return sqlite3.SQLITE_OK
 
     def _authorize_pragma(self, name: str, value: str | None) -> int:
-        if not self._has_rules_of_0_4():
+        if not self._has_current_pragma_rules():
             reason = rules.pragma_refusal_of_0_3(name, value)
         elif pragmas.has_no_effect(name, value) or self._keeps_foreign_keys(name, value):
             return sqlite3.SQLITE_IGNORE

@@ -7,8 +7,10 @@ from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
 from consensus import context
+from consensus.runtime.behaviours import SQL_OR_FAIL
 from statemachines.sqlite.protocol import Answer, Statement, Status, Turn
 from statemachines.sqlite.store import leases
+from statemachines.sqlite.store.rules import is_active
 from statemachines.sqlite.store.scopes import CommandScope
 from statemachines.sqlite.syntax import is_vacuum
 from statemachines.sqlite.transactions.statements import failed, repeat, run
@@ -88,7 +90,7 @@ def autocommit(
         return run(session, scope.connection, statement, types)
     except sqlite3.IntegrityError as error:
         # An exception undoes all rows, as executemany promises. OR FAIL must keep earlier rows.
-        if statement.is_many or session.failure is not None or context.release() < (0, 4):
+        if statement.is_many or session.failure is not None or not is_active(SQL_OR_FAIL):
             raise
         return failed(error)
 

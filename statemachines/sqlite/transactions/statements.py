@@ -8,6 +8,7 @@ import sqlite3
 from collections.abc import Iterable
 from typing import Any
 
+from consensus.runtime.behaviours import SQL_COUNTERS
 from statemachines.sqlite.parameters import bound, in_order
 from statemachines.sqlite.protocol import (
     COUNTERS_ATTRIBUTE,
@@ -17,7 +18,7 @@ from statemachines.sqlite.protocol import (
     Statement,
 )
 from statemachines.sqlite.store.connection import Connection, Cursor
-from statemachines.sqlite.store.rules import is_release_0_5_active
+from statemachines.sqlite.store.rules import is_active
 from statemachines.sqlite.store.session import StoreSession
 from statemachines.sqlite.store.writer import Writer
 
@@ -28,7 +29,7 @@ def run(session: StoreSession, connection: Connection, statement: Statement, typ
         return _run_on_writer(session, connection, statement, types)
     session.set_counters(statement.counters, statement.sql)
     answer = _result(session, connection, statement, types)
-    if statement.counters and statement.sql == COUNTERS_PROBE and is_release_0_5_active():
+    if statement.counters and statement.sql == COUNTERS_PROBE and is_active(SQL_COUNTERS):
         answer.counters = list(statement.counters)
     return answer
 
@@ -36,7 +37,7 @@ def run(session: StoreSession, connection: Connection, statement: Statement, typ
 def _run_on_writer(
     writer: Writer, connection: Connection, statement: Statement, types: bool
 ) -> Answer:
-    counters = statement.counters if is_release_0_5_active() else None
+    counters = statement.counters if is_active(SQL_COUNTERS) else None
     writer.set_counters(counters, statement.sql)
     if counters is None:
         return _result(writer, connection, statement, types)

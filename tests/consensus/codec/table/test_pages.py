@@ -14,7 +14,9 @@ from consensus.codec.table import cursors
 from consensus.machines.adapter import adapter_of
 from consensus.machines.calls.encoding import Call
 from consensus.machines.outcomes.results import decode_result
-from consensus.runtime.releases import RELEASE_0_7
+from consensus.machines.running import RunningCommand
+from consensus.runtime.releases import RELEASE_0_7, RELEASE_0_8, RELEASE_0_9
+from consensus.statemachine import GroupTime
 from consensus.types import Entry
 
 
@@ -232,15 +234,26 @@ def test_the_cursor_of_a_long_key_fits_into_a_url() -> None:
     assert [key[-1] for key in table.page(2, cursor)[0]] == ["c"]
 
 
-def test_keys_grow_in_the_order_of_the_log() -> None:
+@pytest.mark.parametrize(
+    ("release", "end", "shards"), [(RELEASE_0_8, "08000001", 1), (RELEASE_0_9, "09844c68", 4)]
+)
+def test_keys_grow_in_the_order_of_the_log(release, end, shards) -> None:
     board, keys = Board(), []
+    adapter_of(board).time.release = release
     for clock_ms, index in (5, 1), (5, 2), (5, 2**40), (6, 1):
         keys += board.apply(
             Entry(1, index, clock_ms, board.prepare_command(board.encode("create")))
         )
     assert keys == sorted(set(keys))
     assert {key.version for key in keys} == {7}
-    assert str(keys[3]) == "00000000-0005-7000-8000-000008000001"
+    assert str(keys[3]) == f"00000000-0005-7000-8000-0000{end}"
+    assert len({key.int % 256 for key in keys[::2]}) == shards
     adapter_of(board).time.release = RELEASE_0_7  # type: ignore[attr-defined]
     with pytest.raises(AttributeError, match=r"needs Raftyard 0\.8"):
         board.create()
+
+
+def test_a_key_does_not_change_the_random_numbers() -> None:
+    first, second = (RunningCommand(Board(), Entry(1, 2, 3, b""), GroupTime()) for _ in "ab")
+    first.uuid7()
+    assert first.random().random() == second.random().random()
