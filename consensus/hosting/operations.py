@@ -87,6 +87,8 @@ class LocalOperations(MemberOperations):
             return [error.args[0]]
         if not self._runner.is_live:
             return [Problem(Code.MEMBER_HALTED, str(error))]
+        if isolation := self._runner.isolation():
+            return [isolation]
         has_leader = status.engine.leader is not None
         is_joining = any(Problem.of(each).code is Code.NOT_JOINED for each in status.problems)
         if status.paused_index or is_joining:  # the error quotes the problem of that state

@@ -80,6 +80,10 @@ class EngineProvider:
         """Whether the member still waits for its promotion."""
         return False
 
+    def isolation(self) -> Problem | None:
+        """Return why the member cannot work with a leader, if it knows more than that fact."""
+        return None
+
     async def prepare(self) -> Engine:
         """Return the engine for the next start."""
         if self._is_used and self._create is not None:
@@ -309,6 +313,10 @@ class Runner:
             *(self.accepted_secret.problems() if self.accepted_secret else ()),
         )
         return attrs.evolve(status, problems=problems, halted=self._failure or status.halted)
+
+    def isolation(self) -> Problem | None:
+        """See ``EngineProvider.isolation``."""
+        return self._provider.isolation()
 
     def _repair_problems(self, leader: str | None) -> list[str]:
         engine = self.node.engine
