@@ -6,7 +6,7 @@ from typing import Final
 
 import attrs
 
-from chaos.history.format import LOST_ANSWERS, History, Outcome
+from chaos.history.format import LOST_ANSWERS, RELEASE_RESTART, History, Outcome
 
 MIN_SHARE: Final = 0.25
 """Default of ``chaos run --min-share``."""
@@ -26,7 +26,10 @@ class Achieved:
 
 def achieved_faults(history: History) -> Achieved:
     """Compare the started faults with the plan."""
-    started = sum(fault.phase == "start" and fault.kind != LOST_ANSWERS for fault in history.faults)
+    unplanned = (LOST_ANSWERS, RELEASE_RESTART)
+    started = sum(
+        fault.phase == "start" and fault.kind not in unplanned for fault in history.faults
+    )
     return Achieved(started, len(history.header.get("plan", {}).get("fault", ())))
 
 

@@ -61,8 +61,7 @@ def check_assumptions(
             findings.add(Kind.FAULT_WITHOUT_EFFECT, text)
         elif fault.kind == UNANSWERED:
             findings.note(Kind.UNANSWERED, f"{', '.join(fault.target)} {fault.evidence}")
-    started = any(fault.phase == "start" for fault in history.faults)
-    if history.header.get("faults_expected", False) and not started:
+    if history.header.get("faults_expected", False) and not achieved_faults(history).count:
         findings.add(Kind.FAULT_WITHOUT_EFFECT, "the run ended before any fault started")
     result = findings.result(CHECKER)
     if result.verdict is Verdict.VIOLATED:

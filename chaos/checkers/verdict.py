@@ -174,6 +174,8 @@ class Kind(enum.Enum):
     """A call through a proxy, or a subscription, ended with an error or an unknown outcome."""
     REPORTED_PROBLEM = "a member reports a problem of its state machine"
     """A member's status lists a problem after the run, such as a mistake found in checking mode."""
+    NOT_DEPLOYED = "the next release was not deployed"
+    """A member rejected the next release or did not become ready, or the group kept its label."""
     UNDECIDED = "the check could not decide"
     """Gives the reason for the verdict ``UNKNOWN``. It is not a violation."""
     TOO_LITTLE_LOAD = "too little load to test anything"

@@ -42,6 +42,8 @@ class ManagedProcess:
     _environment: Mapping[str, str] = attrs.field(factory=dict)
     starts: int = 0
     paused: bool = False
+    overrides: Mapping[str, str] = attrs.field(factory=dict, init=False)
+    """Variables for all later starts, which take precedence over ``environment``."""
     _process: subprocess.Popen[bytes] | None = None
     _group: int = 0
     """The id of the process group; 0 once it was killed, because ids are used again."""
@@ -83,7 +85,8 @@ class ManagedProcess:
         with self.log_path.open("ab") as log:
             log.write(f"--- start {self.starts + 1}: {' '.join(self.command)}\n".encode())
             self._output_offset = log.tell()
-        variables = {**self._environment, **(environment or {}), TOKEN_VARIABLE: self._token}
+        variables = {**self._environment, **self.overrides, **(environment or {})}
+        variables[TOKEN_VARIABLE] = self._token
         try:
             guardian.start()
             self._process = spawn(self.command, self.log_path, variables)

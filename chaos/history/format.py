@@ -28,6 +28,7 @@ these values (``chaos.history.values``), and distinguishes refusals from other f
 from __future__ import annotations
 
 import enum
+from collections.abc import Mapping
 from typing import Any, Final
 
 import attrs
@@ -61,6 +62,12 @@ UNANSWERED: Final = "calls.unanswered"
 
 UNRECOVERED: Final = "calls.unrecovered"
 """Kind of the fault event that names a method that a member no longer answers after a fault."""
+
+RELEASE_RESTART: Final = "release.restart"
+"""Kind of the fault events of one restart in a rollout. It does not count as an injected fault."""
+
+DEPLOYED: Final = "release.deployed"
+"""Kind of the fault event that says whether the rollout has deployed the next release."""
 
 
 class Outcome(enum.Enum):
@@ -395,3 +402,8 @@ def is_other_system(history: History) -> bool:
 
 class HistoryError(ValueError):
     """A history file cannot be read; the text names the line and the error."""
+
+
+def next_release_of(header: Mapping[str, Any]) -> str:
+    """Return the directory of the release that a run deploys, or an empty string."""
+    return str(header.get("target_settings", {}).get("next_release", ""))

@@ -21,6 +21,7 @@ from chaos.nemesis.injectors import INJECTORS
 from chaos.nemesis.injectors.base import Injector
 from chaos.nemesis.packages import PAUSE_S
 from chaos.nemesis.plan import Plan, PlanError, PlannedFault
+from chaos.nemesis.rollout import Rollout
 from chaos.workloads.error_paths import ErrorPaths
 
 POLL_S: Final = 0.05
@@ -44,6 +45,8 @@ class Nemesis:
         availability: checks the members during and after each fault, which may prolong it.
         error_paths: directs calls at the first isolation and at the first pause of a leader that
             overlap no other fault; see ``aims``.
+        rollout: advances before the first fault and before each fault that waits for the cluster
+            to serve, because no other fault is active then. It finishes after the last fault.
     """
 
     def __init__(
@@ -54,6 +57,7 @@ class Nemesis:
         seconds: float | None,
         availability: AvailabilityMonitor | None = None,
         error_paths: ErrorPaths | None = None,
+        rollout: Rollout | None = None,
     ) -> None:
         self._cluster = cluster
         self._plan = plan
@@ -61,6 +65,7 @@ class Nemesis:
         self._seconds = seconds
         self._availability = availability
         self._error_paths = error_paths
+        self._rollout = rollout
         self._used_aims: set[type[Aim]] = set()
         self._prolonged_s = 0.0
         """The time that aims have added, which does not count towards ``seconds``."""
@@ -93,12 +98,29 @@ class Nemesis:
                     if number > 1 and self._seconds and ends > began + self._seconds:
                         break
                 await _sleep_until(start, tasks)
+                delay_s += await self._advance_rollout(number)
                 tasks.append(asyncio.create_task(self._carry_out(number, fault)))
             await asyncio.gather(*tasks)
+            if self._rollout is not None:
+                await self._rollout.finish()
         finally:
             for task in tasks:
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)
+
+    async def _advance_rollout(self, number: int) -> float:
+        """Make the restarts that precede a fault, and return how long they have delayed it."""
+        if self._rollout is None:
+            return 0.0
+        faults = enumerate(self._plan.faults, start=1)
+        turns = [each for each, fault in faults if each == 1 or fault.when_serving]
+        if number not in turns:
+            return 0.0
+        began = time.monotonic()
+        is_restarting = await self._rollout.before_fault(turns.index(number) + 1, len(turns))
+        if is_restarting and self._availability is not None:
+            self._availability.fault_starts()  # The restart and the fault overlap.
+        return time.monotonic() - began
 
     async def _carry_out(self, number: int, fault: PlannedFault) -> None:
         rng = Random(f"{self._plan.seed}/fault/{number}")

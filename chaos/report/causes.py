@@ -8,7 +8,7 @@ from typing import Any, Final, NamedTuple
 
 from chaos.checkers.verdict import CheckResult, Finding, Kind, Verdict
 from chaos.cluster.targets.base import Api
-from chaos.history.format import History, Operation, is_other_system
+from chaos.history.format import RELEASE_RESTART, History, Operation, is_other_system
 from chaos.nemesis.faults import FAULT_TYPES
 from chaos.report.guide import Circumstance, causes_of
 from chaos.workloads.base import Workload
@@ -103,7 +103,7 @@ def _time_of_certainty(history: History, violation: Violation) -> float:
 def _effects_of(kind: str) -> Circumstance:
     effects = Circumstance.FAULT
     known = FAULT_TYPES.get(kind)
-    if known is not None and known.must_survive & Fault.PROCESS_CRASH_MINORITY:
+    if kind == RELEASE_RESTART or (known and known.must_survive & Fault.PROCESS_CRASH_MINORITY):
         effects |= Circumstance.RESTART
     if kind.startswith("clock."):
         effects |= Circumstance.CLOCK

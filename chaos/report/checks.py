@@ -16,10 +16,11 @@ from chaos.checkers.assumptions import (
 )
 from chaos.checkers.availability import check_availability
 from chaos.checkers.durability import check_convergence, check_problems
+from chaos.checkers.rollout import check_rollout
 from chaos.checkers.verdict import CheckResult, Finding, Kind, Verdict, mistake, worst
 from chaos.cluster.targets.base import Api
 from chaos.history.counts import MethodCounts, count_methods
-from chaos.history.format import History
+from chaos.history.format import History, next_release_of
 from chaos.imports import extend_import_path
 from chaos.mistakes import describe_error
 from chaos.report.causes import Diagnosis, diagnose, workload_of
@@ -130,6 +131,8 @@ def check_history(history: History, floor: LoadFloor | None = None) -> Report:
         floor = LoadFloor(**recorded) if recorded is not None else workload.floor
     assumptions = check_assumptions(history, floor, refusals_count=workload.api is not Api.OWN)
     results = [assumptions, check_recovery(history)]
+    if next_release_of(history.header):
+        results.append(check_rollout(history))
     if was_changed(history):
         results.append(check_membership(history))
     if any(state.problems for state in history.states):

@@ -16,7 +16,7 @@ from chaos.checkers.achieved import achieved_faults, achieved_load
 from chaos.checkers.statediff import differing_members
 from chaos.checkers.verdict import Kind, Verdict
 from chaos.history.counts import count_methods
-from chaos.history.format import History, is_other_system
+from chaos.history.format import History, is_other_system, next_release_of
 from chaos.history.reader import read_history
 from chaos.nemesis.faults import FAULT_TYPES
 from chaos.report.causes import diagnose
@@ -147,6 +147,8 @@ def facts_of(history: History) -> dict[str, str]:
         facts["faults"] = f"{faults.count} of {faults.requested} planned"
     if load.requested:
         facts["requested load"] = f"{load.requested:,} operations"
+    if release := next_release_of(header):
+        facts["next release"] = release
     cluster = header.get("cluster")
     if cluster:
         facts["cluster"] = f"{cluster.get('nodes', '?')} members"

@@ -23,13 +23,14 @@ from chaos.cluster.observer import observe_members
 from chaos.cluster.process import ProcessFailed
 from chaos.cluster.proxies import ProxyServerError
 from chaos.cluster.targets.base import Api, Feature, Target, TargetUnavailable
-from chaos.cluster.targets.machine import SNAPSHOT_COUNT_MAX
+from chaos.cluster.targets.machine import SNAPSHOT_COUNT_MAX, next_release_environment
 from chaos.history.format import HEAL, Outcome
 from chaos.history.reader import read_history
 from chaos.history.recorder import Recorder
 from chaos.nemesis.availability import AVAILABLE_WITHIN_S, AvailabilityMonitor
 from chaos.nemesis.packages import PACKAGES, draw_plan
 from chaos.nemesis.plan import Plan, PlannedFault
+from chaos.nemesis.rollout import Rollout
 from chaos.nemesis.runner import Nemesis
 from chaos.report.checks import Report, check_history
 from chaos.report.page import write_report
@@ -130,6 +131,8 @@ class CellOptions:
         Raises:
             TargetUnavailable: the target or this machine lacks a feature; the text names it.
         """
+        if self.script is not None and next_release_environment(self.target):
+            raise TargetUnavailable("next_release needs packages of faults, not a function")
         lacking = frozenset(Feature) - self.target.provides
         if self.cluster.proxy_program is None:
             lacking -= {Feature.TOXID}
@@ -407,16 +410,18 @@ async def _run_load(
 ) -> None:
     """Run the clients, inject the faults, and wait for the recovery."""
     recorder = workload.setting.recorder
-    complete = options.given_plan is not None
+    environment = next_release_environment(options.target)
+    rollout = Rollout(cluster, recorder, environment, options.seed) if environment else None
+    complete = options.given_plan is not None or rollout is not None
     paths = error_paths_of(workload)
     nemesis = Nemesis(
-        cluster, plan, recorder, None if complete else options.seconds, monitor, paths
+        cluster, plan, recorder, None if complete else options.seconds, monitor, paths, rollout
     )
     clients = asyncio.create_task(_guarded(workload.run))
     observer = asyncio.create_task(observe_members(cluster, recorder))
     tasks: list[asyncio.Future[Any]] = [clients, observer]
     try:
-        if plan.faults and options.target.api is Api.MACHINE:
+        if (plan.faults or rollout) and options.target.api is Api.MACHINE:
             # Without a snapshot, a restart would not test how the machine restores its state.
             await _continue_until(
                 lambda: recorder.writes > SNAPSHOT_COUNT_MAX, clients, WARM_UP_TIMEOUT_S

@@ -74,7 +74,8 @@ def _refuse_beside(option: str, *others: str) -> None:
     context = click.get_current_context()
     for name in others:
         if context.get_parameter_source(name) is not click.core.ParameterSource.DEFAULT:
-            raise click.UsageError(f"{option} decides what the members are; remove --{name}")
+            flag = name.replace("_", "-")
+            raise click.UsageError(f"{option} decides what the members are; remove --{flag}")
 
 
 def _find_target(
@@ -82,7 +83,16 @@ def _find_target(
 ) -> Target:
     """Return the user's target, a served state machine if the workload needs one, or a server."""
     if ":" in name:
-        _refuse_beside("--target", "command", "engine", "machine", "replica", "workers", "program")
+        _refuse_beside(
+            "--target",
+            "command",
+            "engine",
+            "machine",
+            "replica",
+            "workers",
+            "program",
+            "next_release",
+        )
         with _errors_of("--target"):
             return load_target(name)
     if name not in TARGETS:
@@ -94,7 +104,7 @@ def _find_target(
             f"{engine!r} is not one of {', '.join(ENGINES)}, or module:Name", param_hint="--engine"
         )
     if settings["command"]:
-        _refuse_beside("--command", "target", "machine")
+        _refuse_beside("--command", "target", "machine", "next_release")
     elif workload.api is Api.MACHINE:
         machine = machine or workload.machine
         if not machine:
@@ -165,6 +175,14 @@ def _proxy_program(choice: str) -> str | None:
     default="",
     show_default=False,
     help="State machine to serve and test: module:Machine.",
+)
+@click.option(
+    "--next-release",
+    default="",
+    show_default=False,
+    metavar="DIRECTORY",
+    help="Directory with the next release of the machine's module. Each cell deploys it with a "
+    "rolling restart, which the faults interrupt.",
 )
 @click.option(
     "--replica", is_flag=True, help="Run the machine in Replica programs, not in raftyard serve."
@@ -253,6 +271,7 @@ def run(
     program: str,
     workload: str,
     machine: str,
+    next_release: str,
     replica: bool,
     checking: bool,
     model: str,
@@ -293,6 +312,7 @@ def run(
         replica=replica,
         checking=checking,
         command=command,
+        next_release=next_release,
     )
     try:
         chosen.check()

@@ -16,6 +16,7 @@ from chaos.cluster.cluster import POLL_S, Cluster, ClusterFailed
 from chaos.cluster.process import ManagedProcess
 from chaos.cluster.targets.base import Api, Feature, Target, TargetUnavailable
 from chaos.cluster.targets.commandline import CommandLine
+from chaos.cluster.targets.machine import next_release_environment
 from chaos.history.format import Outcome
 from chaos.history.recorder import Recorder
 from chaos.nemesis.injectors import INJECTORS
@@ -312,6 +313,8 @@ def start_cluster(
         raise ClusterFailed(f"{directory} is not empty; choose another directory")
     options = cluster_options(nodes, 0, proxy)
     cluster = Cluster(as_target(target), directory, options, uses_own_api=True)
+    if next_release_environment(cluster.target):
+        raise TargetUnavailable("only check_cell and `chaos run` deploy a next_release")
     with contextlib.ExitStack() as cleanup:
         cleanup.callback(cluster.remove_data)
         loop = cleanup.enter_context(background_loop())

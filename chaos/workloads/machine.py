@@ -17,7 +17,7 @@ from chaos.checkers.assumptions import LoadFloor
 from chaos.cluster.rpc import CallFailed
 from chaos.cluster.targets.base import Api
 from chaos.cluster.targets.machine import machine_hash, machine_problems, machine_snapshot
-from chaos.history.format import MemberState, Operation, Outcome
+from chaos.history.format import MemberState, Operation, Outcome, next_release_of
 from chaos.history.recorder import Recorder
 from chaos.workloads.base import Process, Setting, Workload
 from chaos.workloads.recording import Call, record_call
@@ -88,10 +88,15 @@ class MachineWorkload(Workload[Client]):
 
     async def collect(self) -> None:
         """Record the hash of every member, at the same applied index if they reach one."""
-        await collect_states(self.setting.direct, self.setting.recorder)
+        after_rollout = bool(next_release_of(self.setting.header))
+        await collect_states(
+            self.setting.direct, self.setting.recorder, after_rollout=after_rollout
+        )
 
 
-async def collect_states(direct: Mapping[str, str], recorder: Recorder) -> None:
+async def collect_states(
+    direct: Mapping[str, str], recorder: Recorder, *, after_rollout: bool = False
+) -> None:
     """Record the hash and the problems of the members at these client addresses."""
     found = await _comparable_hashes(direct)
     same_index = len({index for index, _ in found.values()}) == 1
@@ -103,7 +108,7 @@ async def collect_states(direct: Mapping[str, str], recorder: Recorder) -> None:
                 snapshots[member] = snapshot
     parts = differing_parts(snapshots) if len(snapshots) == len(found) else {}
     for member, (index, digest) in sorted(found.items()):
-        problems = await machine_problems(direct[member], HASH_CALL_S)
+        problems = await machine_problems(direct[member], HASH_CALL_S, after_rollout=after_rollout)
         recorder.state(MemberState(member, index, digest, 0, parts.get(member, {}), problems))
 
 

@@ -24,6 +24,7 @@ def target_of(
     replica: bool = False,
     checking: bool = True,
     command: str = "",
+    next_release: str = "",
 ) -> Target:
     """Return the target that the options of ``chaos run`` select.
 
@@ -33,20 +34,23 @@ def target_of(
         workers, program: see ``KvstoreTarget``.
         replica, checking: see ``ReplicaTarget``.
         command: see ``ProgramTarget``.
+        next_release: see ``MachineTarget``.
 
     Raises:
         TargetUnavailable: no target has this name, or an option does not apply to it.
     """
     if (workers or program) and (machine or command or name != KvstoreTarget.name):
         raise TargetUnavailable("--workers and --program apply only to kvstore")
+    if next_release and not machine:
+        raise TargetUnavailable("--next-release needs --machine")
     if command:
         return ProgramTarget(command, engine, checking)
     if replica:
         if not machine:
             raise TargetUnavailable("--replica needs a workload on a machine: --workload calls")
-        return ReplicaTarget(machine, engine, checking)
+        return ReplicaTarget(machine, engine, checking, next_release=next_release)
     if machine:
-        return MachineTarget(machine, engine)
+        return MachineTarget(machine, engine, next_release=next_release)
     if name not in TARGETS:
         raise TargetUnavailable(
             f"{name!r} is not a target; there are {', '.join(TARGETS)}, and module:Target"

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import base64
 import json
+import os
+import shlex
 import ssl
 import sys
 import tempfile
@@ -14,6 +16,8 @@ from typing import Any, Final
 import grpc
 import httpx
 
+from chaos.checkers.expectations import declaration_of
+from chaos.cluster.next_release import check_next_release, release_environment
 from chaos.cluster.rpc import CallFailed, MemberStatus
 from chaos.cluster.targets.base import (
     Api,
@@ -48,6 +52,15 @@ _CAUSED_BY_THE_RUN: Final = (
     Code.NO_LEADER,
 )
 """Faults, upgrades or a busy host cause these problems. Other checks find a lasting outage."""
+
+_CAUSED_BY_A_ROLLOUT: Final = (
+    Code.CODE_DIFFERS,
+    Code.ROLLOUT_OPEN,
+    Code.ROLLOUT_PAUSED,
+    Code.SWITCH_OPEN,
+)
+"""A member reports these until it has new reports from the others. ``check_rollout`` finds a
+rollout that has not ended."""
 
 
 class MachineControl(Control):
@@ -112,7 +125,9 @@ async def machine_snapshot(address: str, index: int, timeout_s: float) -> bytes 
     return base64.b64decode(found["snapshot"]) if found.get("applied_index") == index else None
 
 
-async def machine_problems(address: str, timeout_s: float) -> tuple[str, ...]:
+async def machine_problems(
+    address: str, timeout_s: float, *, after_rollout: bool = False
+) -> tuple[str, ...]:
     """Return the problems in a member's status that concern its machine."""
     async with Client([address]) as client:
         try:
@@ -121,7 +136,8 @@ async def machine_problems(address: str, timeout_s: float) -> tuple[str, ...]:
             return ()
     own = report.details.get(report.reporter)
     problems = own.problems if own else ()
-    return tuple(str(problem) for problem in problems if problem.code not in _CAUSED_BY_THE_RUN)
+    expected = (*_CAUSED_BY_THE_RUN, *(_CAUSED_BY_A_ROLLOUT if after_rollout else ()))
+    return tuple(str(problem) for problem in problems if problem.code not in expected)
 
 
 class MachineTarget(Target):
@@ -130,18 +146,29 @@ class MachineTarget(Target):
     Args:
         machine: "module:Machine", as ``raftyard serve`` takes it.
         engine: the replication engine, "native", "pysyncobj" or "module:Name".
+        next_release: a directory with the next release of the machine's module. Each cell deploys
+            it with a rolling restart. It needs a new label and ``auto_switch=True``. New in 0.9.
     """
 
     name = "machine"
     api = Api.MACHINE
+    _next_release = ""
 
-    def __init__(self, machine: str, engine: str = "native") -> None:
+    def __init__(
+        self, machine: str, engine: str = "native", *, next_release: str | Path = ""
+    ) -> None:
         self.machine = machine
         self.engine = engine
+        self._next_release = os.path.abspath(next_release) if next_release else ""
 
     @property
     def run_options(self) -> str:
-        return f"--machine {self.machine} --engine {self.engine}"
+        release = f" --next-release {shlex.quote(self._next_release)}" if self._next_release else ""
+        return f"--machine {self.machine} --engine {self.engine}{release}"
+
+    @property
+    def settings(self) -> dict[str, Any]:
+        return {"next_release": self._next_release} if self._next_release else {}
 
     def check(self) -> None:
         super().check()
@@ -150,6 +177,19 @@ class MachineTarget(Target):
                 load_machine(self.machine, Path(directory)).close()
         except ConfigError as error:
             raise TargetUnavailable(f"--machine: {error}") from error
+        if self._next_release:
+            self._check_next_release()
+
+    def _check_next_release(self) -> None:
+        declared = declaration_of(self.engine)
+        if declared is None or not declared.state_transfer:
+            raise TargetUnavailable(
+                f"--next-release: the engine {self.engine} ignores labels; use the native engine"
+            )
+        try:
+            check_next_release(self.machine, self._next_release)
+        except ConfigError as error:
+            raise TargetUnavailable(f"--next-release: {error}") from error
 
     def control(self, address: str, timeout_s: float) -> Control:
         return MachineControl(address, timeout_s)
@@ -173,12 +213,20 @@ class ReplicaTarget(MachineTarget):
     Args:
         machine: "module:Machine".
         checking: see ``Replica``.
+        next_release: see ``MachineTarget``. New in 0.9.
     """
 
     name = "replica"
 
-    def __init__(self, machine: str, engine: str = "native", checking: bool = True) -> None:
-        super().__init__(machine, engine)
+    def __init__(
+        self,
+        machine: str,
+        engine: str = "native",
+        checking: bool = True,
+        *,
+        next_release: str | Path = "",
+    ) -> None:
+        super().__init__(machine, engine, next_release=next_release)
         self.checking = checking
 
     @property
@@ -187,7 +235,7 @@ class ReplicaTarget(MachineTarget):
 
     @property
     def settings(self) -> dict[str, Any]:
-        return {"replica": True, "checking": self.checking}
+        return {"replica": True, "checking": self.checking, **super().settings}
 
     def launch(self, member: str, layout: Layout) -> Launch:
         own = layout.members[member]
@@ -202,6 +250,13 @@ class ReplicaTarget(MachineTarget):
         }
         command = (sys.executable, "-m", REPLICA_MODULE, self.machine, json.dumps(arguments))
         return Launch(command, self._environment())
+
+
+def next_release_environment(target: Target) -> dict[str, str]:
+    """Return the variables with which a member runs the target's next release, if it has one."""
+    if isinstance(target, MachineTarget) and target._next_release:
+        return release_environment(target._next_release, target.machine, target.engine)
+    return {}
 
 
 def engine_options(member: str, layout: Layout) -> dict[str, Any]:

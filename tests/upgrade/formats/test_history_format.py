@@ -2,6 +2,7 @@
 
 The samples are runs of the oracle's machine ``Room``, and of its service ``BreakerStaysOpen``.
 The sample "unanswered" is of a workload with four methods. Release 0.4.0 wrote version 1.
+The sample "rollout" deploys the next release of the inventory in ``examples/faults``.
 """
 
 import lzma
@@ -12,6 +13,7 @@ import pytest
 from chaos.api import Kind, LoadFloor, Verdict, check_history
 from chaos.checkers.assumptions import check_assumptions
 from chaos.cluster.targets.base import TargetUnavailable
+from chaos.history.format import DEPLOYED
 from chaos.history.reader import parse_history
 from chaos.runner.origin import recorded_target
 
@@ -53,3 +55,16 @@ def test_a_method_that_has_not_recovered_is_stored():
 def test_the_methods_without_an_answer_in_an_isolation_are_stored():
     result = check_assumptions(stored_history("2-unanswered"), LoadFloor(0, 0, 0))
     assert [finding.kind for finding in result.findings] == [Kind.UNANSWERED] * 4
+
+
+def test_a_rollout_passes_only_with_its_outcome():
+    history = stored_history("2-rollout")
+    assert check_history(history).verdict is Verdict.OK
+    history.faults[:] = [event for event in history.faults if event.kind != DEPLOYED]
+    assert check_history(history).verdict is Verdict.UNKNOWN
+
+
+def test_the_restarts_of_a_rollout_do_not_count_as_faults():
+    history = stored_history("2-rollout")
+    history.header["faults_expected"] = True
+    assert check_history(history).counts == {Kind.FAULT_WITHOUT_EFFECT: 1}
