@@ -55,12 +55,13 @@ ROTATING = (
     "tests/statemachines/orm/",
 )
 NOT_ROTATING = (
+    "tests/chaos/rollout/test_example.py",
     "tests/drills/",
     "tests/examples/test_readme.py",
     "tests/examples/test_tutorial.py",
     "tests/upgrade/",
 )
-"""The drills, the guides and the upgrade from the previous release."""
+"""A rollout under faults, the drills, the guides and the upgrade from the previous release."""
 OLDER_RELEASES = set(ALL_COMMITS) - {PREVIOUS_COMMIT}
 
 
