@@ -35,6 +35,7 @@ from consensus.backup.file import (
 from consensus.backup.history import StoredHistory, StoredState, read_history
 from consensus.backup.programs import ProgramCheck, dropped_by_begins
 from consensus.backup.replay_node import ReplayNode
+from consensus.backup.rerun import RerunMigrations
 from consensus.backup.times import LogTimes
 from consensus.backup.untagged import loads_untagged
 from consensus.codec.table.mapping import replaying
@@ -95,6 +96,16 @@ def index_at(history: StoredHistory, time: datetime.datetime | str) -> int:
     return min(history.base_index + count, history.commit_index)
 
 
+def omitted_commands(history: StoredHistory, index: int) -> str:
+    """Return a warning if a replay ends at ``index`` only because the rest may be uncommitted."""
+    if not index == history.commit_index < history.last_index:
+        return ""
+    return (
+        f"the commands after index {index} are left out, because this member does not know that "
+        "they are committed"
+    )
+
+
 def _newest_intact(bases: list[StoredState | None]) -> StoredState | None:
     """Return the last state whose checksum is correct, or else the first state."""
     for each in reversed(bases[1:]):
@@ -132,7 +143,8 @@ class Replay(Generic[M]):
         skip: the indexes of commands to leave out.
         rerun_from: run the commands from this index on with the machine's code, also those that a
             snapshot includes or another program has run. By default the replay begins with the
-            newest suitable snapshot.
+            newest suitable snapshot. Before a command of another label, it applies the machine's
+            pending migrations, unless the replayed log contains them.
         skip_calls: see ``Replica``.
         uncommitted: also use the end of the log that is not known to be committed.
 
@@ -180,10 +192,15 @@ class Replay(Generic[M]):
             history = self._history
             if uncommitted:
                 history.commit_index = history.last_index
+            is_chosen = index is not None
             if time is not None:
                 index = index_at(history, time)
             elif index is None:
                 index = base.position.index if base else history.commit_index
+            if not is_chosen and (omission := omitted_commands(history, index)):
+                log.warning(f"{omission}. Use another member's directory, or uncommitted=True")
+            self._first_target = index
+            self._reruns = rerun_from is not None
             self._describer = Describer(history)
             self._skip = frozenset(skip)
             self._describer.verdicts |= dict.fromkeys(skip, _SKIPPED)
@@ -260,6 +277,7 @@ class Replay(Generic[M]):
         skipped = {key for key in verdicts if verdicts[key].outcome is Outcome.SKIPPED}
         omitted = skipped | self._describer.dropped
         self._programs = ProgramCheck(history, node.program(), omitted)
+        self._migrations = RerunMigrations(node, history, omitted)
         self.first_index = node.visible_index()
         if node.visible_index() > history.commit_index and not base:  # its files are ahead
             history.commit_index = min(node.visible_index(), history.last_index)
@@ -344,9 +362,13 @@ class Replay(Generic[M]):
             self._has_warned = True
             log.warning(warning)
         history = self._history
+        end = self._first_target if index <= self._first_target else self.last_index
         while self.index < index:
             start = self.index - history.base_index
-            self._apply(history.entries[start : start + min(PART_ENTRIES, index - self.index)])
+            entries = history.entries[start : start + min(PART_ENTRIES, index - self.index)]
+            if self._reruns:
+                entries = entries[: self._run(self._migrations.prepare(entries, end))]
+            self._apply(entries)
 
     def apply(self, command: bytes, machine: str = "") -> Any:
         """Apply a new command at the next index, in place of the rest of the log.

@@ -17,7 +17,7 @@ import click
 from consensus.backup.entries import LogFilter, format_time, select_stored, time_of
 from consensus.backup.file import BackupInfo, describe_backup, write_backup
 from consensus.backup.history import StoredHistory, read_history
-from consensus.backup.replay import Replay, base_states, describe_range, index_at
+from consensus.backup.replay import Replay, base_states, describe_range, index_at, omitted_commands
 from consensus.backup.show import write_backup_json
 from consensus.backup.times import LogTimes
 from consensus.cli.changed_results import RecordingReplay, results_without_skip
@@ -159,11 +159,8 @@ def _save(
         history.commit_index = history.last_index
     if index is None:
         index = history.commit_index if time is None else index_at(history, time)
-        if index == history.commit_index < history.last_index:
-            _warn(
-                f"the commands after index {index} are left out, because this member does not know "
-                "that they are committed. Use another member's directory, or --uncommitted"
-            )
+        if omission := omitted_commands(history, index):
+            _warn(f"{omission}. Use another member's directory, or --uncommitted")
     if not machines:
         stored = [each for each in history.snapshots if each.position.index == index]
         if index > history.commit_index:

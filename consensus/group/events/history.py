@@ -115,9 +115,22 @@ class EventHistory:
             return stored
         return current_name(self._router, stored) or stored
 
-    def add(self, machine: str, index: int, texts: Sequence[str], group: str = "") -> None:
-        """Add the events of the command at ``index``; ``group`` is the group's identity there."""
+    def add(
+        self,
+        machine: str,
+        index: int,
+        texts: Sequence[str],
+        group: str = "",
+        *,
+        appends: bool = False,
+    ) -> None:
+        """Add the events of the command at ``index``; ``group`` is the group's identity there.
+
+        With ``appends``, they follow the events that this index already has.
+        """
         history, first = self._machines[machine], index * COMMAND_EVENTS_MAX
+        if appends:
+            first = max(first, (history.events[-1][0] if history.events else history.dropped) + 1)
         if history.groups and history.groups[-1][1] != group:
             history.groups.append((first, group))
         history.extend(enumerate(texts, first))

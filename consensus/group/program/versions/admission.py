@@ -315,6 +315,10 @@ class Admission:
             commands += [router.logged(name, each) for each in pending if each][:1]
         return commands
 
+    def next_migrations(self) -> list[bytes]:
+        """Return the next setup command of each machine, even if it waits for an operator."""
+        return self._setup_commands(on_request=True)
+
     def next_migration(self) -> bytes | None:
         """Return the next setup command of a switch; None after the last, or after a failure."""
         commands = [] if self.has_failed() else self._setup_commands(on_request=True)
