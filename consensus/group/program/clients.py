@@ -45,7 +45,7 @@ class ClientChanges:
         self._emitted = {*emitted, *whole_code_of(table).emitted}
         self._kinds = table.codec.classes.by_name()
         self._dropped = [*former.get("dropped", ()), *present.get("dropped", ())]
-        self._former_calls = _calls_in(former)
+        self._former_calls = _calls_in(former, table.machine)
 
     def __iter__(self) -> Iterator[Change]:
         for text, need in (*self._in_calls(), *self._in_arguments()):
@@ -55,7 +55,7 @@ class ClientChanges:
 
     def _in_calls(self) -> Iterator[tuple[str, str]]:
         """Yield each change, with what the clients need. So do the following methods."""
-        calls = _calls_in(self._present)
+        calls = _calls_in(self._present, self._table.machine)
         for name, before in self._former_calls.items():
             method = f"{self._table.machine.__name__}.{name}"
             if name not in calls:
@@ -124,9 +124,11 @@ def _change(text: str, need: str) -> Change:
     return Change(text, f"First deploy a release of the clients that {need}")
 
 
-def _calls_in(machine: MachineDescription) -> dict[str, CallDescription]:
+def _calls_in(machine: MachineDescription, kind: type) -> dict[str, CallDescription]:
+    """Omit migrations and SQL scripts, which only members propose."""
+    own = PREFIX, getattr(kind, "_raftyard_setup_prefix", PREFIX)
     calls = {**(machine["commands"] or {}), **machine.get("queries", {})}
-    return {name: call for name, call in calls.items() if not name.startswith(PREFIX)}
+    return {name: call for name, call in calls.items() if not name.startswith(own)}
 
 
 def _returned_classes(method: Method, known: set[type]) -> set[type]:

@@ -21,6 +21,7 @@ from consensus.errors import InvalidCommand
 from consensus.machines.calls.contradictions import AnnotatedArguments
 from consensus.machines.calls.encoding import Call, decode_call, encode_call
 from consensus.machines.overrides import MARK
+from consensus.machines.source.code import is_method
 from consensus.runtime.annotations import (
     alternatives_of,
     complete_hints_of,
@@ -279,7 +280,7 @@ class MethodTable:
         self._methods = {
             name: Method.of(machine, name, function, self.codec)
             for name, function in members_of(machine).items()
-            if inspect.isfunction(function) and hasattr(function, MARK)
+            if is_method(function) and hasattr(function, MARK)
         }
         self._by_any_name = dict(self._methods)
         for method in self:

@@ -49,6 +49,11 @@ def _symbols(function: FunctionType) -> list[str]:
     return [name for kind, name, _ in names_in(function.__code__) if kind in _SYMBOL_OPERATIONS]
 
 
+def is_method(member: Any) -> bool:
+    """Return whether a class attribute binds like a function, as a wrapped or compiled one does."""
+    return callable(member) and hasattr(type(member), "__get__")
+
+
 def functions_of(member: Any) -> list[FunctionType]:
     """Return the undecorated functions of a method or property; none for other values."""
     if type(member) is property:
@@ -82,6 +87,8 @@ def own_functions(machine: type, names: Iterable[str] | None = None) -> list[Fun
         return [vars(kind)[name] for name in wanted for kind in classes if name in vars(kind)]
 
     pending = attributes(names or [name for kind in classes for name in vars(kind)])
+    if names:  # the decorator of a command or migration can be a class
+        pending = [inspect.unwrap(value) if is_method(value) else value for value in pending]
     found: dict[FunctionType, None] = {}
     for value in pending:  # grows with the functions that are found
         for function in functions_of(value):
