@@ -23,7 +23,7 @@ from consensus.machines.commands.prepared import PreparedCommand, needs_thread, 
 from consensus.machines.outcomes.exceptions import Origin, origin_of
 from consensus.machines.outcomes.tracebacks import announce_failure, last_own_line
 from consensus.machines.running import RUNNING
-from consensus.machines.source.code import calls_id
+from consensus.machines.source.code import calls_id, is_method
 from consensus.machines.source.fingerprints import fingerprint, has_changed
 from consensus.problems import Code, Problem, advised
 from consensus.runtime.logs import get_logger
@@ -37,6 +37,7 @@ F = TypeVar("F", bound=Callable[..., Any])
 PREFIX: Final = "activate_version_"
 _NEW: Final = "new"
 """Replaces the fingerprint of a migration in the first command of a new machine."""
+_NO_MIGRATION: Final = "source:none"
 _MIGRATION: Final = "_raftyard_migration"
 _ACTIVATION: Final = re.compile(rb'"method":"activate_version_\d+"\}\Z')
 
@@ -81,7 +82,7 @@ def migrations_of(kind: Any) -> dict[int, str]:
         )
     members = {name: each for base in reversed(kind.__mro__) for name, each in vars(base).items()}
     for name, member in members.items():
-        if inspect.isfunction(member) and (version := getattr(member, _MIGRATION, 0)):
+        if is_method(member) and (version := getattr(member, _MIGRATION, 0)):
             if version > options.version:
                 raise TypeError(
                     f"{name} migrates to version {version}: declare that version, as in "
@@ -221,7 +222,7 @@ class Versions:
     def code(self, version: int) -> str:
         """Return the fingerprint of the migration to ``version``."""
         name = self._migrations.get(version)
-        return fingerprint(self._kind, name) if name else "source:none"
+        return fingerprint(self._kind, name) if name else _NO_MIGRATION
 
     def begin(self, first: Entry) -> None:
         """Note the first command of the machine; raise ``StorageError`` if it is too old."""
@@ -288,12 +289,19 @@ class Versions:
             reset()  # a snapshot may have held the initial state of an earlier release
             self.active = max(self.active, version)
             self.attempted()
+        elif version == self.active + 1 and code == _NO_MIGRATION and self._is_wrapped(version):
+            self.active = version  # release 0.8.0 overlooked it, and its log keeps that meaning
+            self.attempted()
         elif version == self.active + 1 and code != _NEW:
             if has_changed(code, self.code(version)):
                 # Whether it has succeeded is known only to the members that have run that code.
                 raise MigrationChanged(f"the migration to version {version} has changed")
             self._migrate(machine, version, prepared)
         return self.active
+
+    def _is_wrapped(self, version: int) -> bool:
+        name = self._migrations.get(version)
+        return name is not None and not inspect.isfunction(inspect.getattr_static(self._kind, name))
 
     def _migrate(self, machine: Any, version: int, prepared: PreparedCommand | None) -> None:
         self.active, self.is_migrating = version, True
@@ -339,6 +347,6 @@ def missing_version(machine: str, version: int | str) -> str:
     """Return why a release of a machine cannot use the data of its group."""
     return (
         f"the group has activated version {version} of {machine}, which this release does not "
-        "have. The data are intact: use the newer release. To return to this code, declare a "
-        f"version above {version}, and oldest_version={version}"
+        "have. The data are intact: use the newer release. To roll back, keep its version and "
+        "migrations, and revert only its behaviour. To convert values, append a new migration"
     )
