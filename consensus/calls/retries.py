@@ -17,6 +17,12 @@ RETRY_S_MAX: Final = 0.25
 ATTEMPT_S_MAX: Final = 3600.0
 
 
+def without_retry(error: Exception) -> Exception:
+    """Return ``error``, marked so that ``Retry`` makes no further attempt after it."""
+    vars(error)["is_final"] = True
+    return error
+
+
 class Retry:
     """The attempts of one call, or of one batch of calls, within ``timeout_s`` seconds."""
 

@@ -8,6 +8,7 @@ from typing import Final
 UNCONVERTED_DICT: Final = "unconverted-dict"
 NOT_HANDLED: Final = "not-handled"
 UNKNOWN_REQUEST: Final = "unknown-request"
+ANSWER_TOO_LARGE: Final = "answer-too-large"
 UNSUPPORTED_RESULT: Final = "unsupported-result"
 UNKNOWN_METHOD: Final = "unknown-method"
 INVALID_ARGUMENTS: Final = "invalid-arguments"
@@ -18,6 +19,7 @@ _PERMANENT_TEXTS: Final = {
     # An engine passes on only the text of the leader's refusal, so these texts never change.
     NOT_HANDLED: "the leader's node has no `answer` handler",
     UNKNOWN_REQUEST: "^the leader does not know this request",
+    ANSWER_TOO_LARGE: r"^the leader's answer has \d+ bytes",
     # These are results. Sessions store them, and callers compare their keys, so they get no field.
     UNSUPPORTED_RESULT: "^TypeError: the method ran, but its result is not supported",
     UNKNOWN_METHOD: r"^\w+ has no method '|^'{method}' is a command, not",

@@ -11,6 +11,7 @@ from typing import Any
 from consensus.calls.links import Link, Outcome, Poll, PollResult
 from consensus.calls.member.polls import Polls
 from consensus.calls.member.queries import REBUILDING, MemberQueries, Read
+from consensus.calls.retries import without_retry
 from consensus.errors import Halted, ProposalDropped, ReadFailed, Stopped, SwitchUnderWay
 from consensus.group.events.requests import prepare_command
 from consensus.group.node import Node
@@ -30,15 +31,6 @@ def _prepare(node: Node, commands: list[bytes]) -> tuple[list[bytes], dict[int, 
         except Exception as error:
             refused[place] = error
     return accepted, refused
-
-
-class _CommandNotServed(SwitchUnderWay):
-    is_final = True
-    """``Retry`` makes no further attempt."""
-
-
-class _QueryNotServed(ReadFailed):
-    is_final = True
 
 
 class NodeLink(Link):
@@ -99,7 +91,7 @@ class NodeLink(Link):
         """End a call of the member's own proxies at once during a rollout, which can take days."""
         group = self.node.group
         if not group.gate.is_settled and (reason := group.rollout.refusal()):
-            raise (_CommandNotServed if writes else _QueryNotServed)(reason)
+            raise without_retry(SwitchUnderWay(reason) if writes else ReadFailed(reason))
 
     def member_queries(self, portal: Portal, read: Read) -> MemberQueries:
         return MemberQueries(self, portal, read)

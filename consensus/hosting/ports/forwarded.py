@@ -19,6 +19,7 @@ from consensus.calls.member.link import NodeLink
 from consensus.errors import ConsensusError, ProposalDropped, ReadFailed, SwitchUnderWay
 from consensus.hosting.ports.call_routes import PROPOSE_PATH, CallRoutes
 from consensus.hosting.ports.routing import Attempt, HttpRouter, Response
+from consensus.hosting.ports.shared_machines import SharedMachines
 from consensus.remote import wire
 from consensus.remote.server import CallServer, encode_any_error
 from consensus.runtime.security.rights import Right, needed_by, require
@@ -38,6 +39,7 @@ class ForwardedCall(NamedTuple):
         timeout_s: the time that the caller has left.
         right: the caller's ``Right``.
         machines: the names from which the caller of an operation has chosen its prefix.
+        default: the ``default_names`` of the forwarding member. Release 0.8 does not send them.
     """
 
     operation: str
@@ -45,6 +47,7 @@ class ForwardedCall(NamedTuple):
     timeout_s: float
     right: int
     machines: Sequence[str] = ()
+    default: Sequence[str] = ()
 
     @property
     def is_write(self) -> bool:
@@ -131,9 +134,12 @@ class ForwardedCalls:
             raise call.refusal(self._link.node.group.gate.problem().text)
         if (handler := self._operations.get(call.operation)) is None:
             return await self.respond(call, data)
-        if set(call.machines) != set(self._link.machines()):
+        if not self._has_machine_for(call, data):
             refusal = ProposalDropped if call.is_write else ReadFailed
-            raise refusal("this member's program has other machines than the group's program")
+            raise refusal(
+                "this member's program has other machines than the group's program, and the call "
+                "names none of the group's machines. Name one, or retry after the deployment"
+            )
         right = Right(call.right)
         require(needed_by(handler), right, call.operation)
         if call.operation != "poll":
@@ -142,6 +148,15 @@ class ForwardedCalls:
             async with asyncio.timeout(call.leader_timeout_s):
                 return await handler(list(call.fields), data, call.timeout_s, right)
         return None
+
+    def _has_machine_for(self, call: ForwardedCall, data: bytes) -> bool:
+        if set(call.machines) == set(self._link.machines()):
+            return True
+        group = self._link.node.group
+        if not group.deduplicates:  # a plain machine would receive the name as a part of the call
+            return False
+        shared = SharedMachines(group.router, call.machines, call.default)
+        return shared.can_serve(group.router.adapters, call.operation, call.fields, data)
 
     async def respond(self, call: ForwardedCall, body: bytes) -> Response:
         """Return this member's response to one attempt of an HTTP request."""

@@ -5,6 +5,7 @@ import collections
 import contextlib
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from unittest import mock
 
 import httpx
 import pytest
@@ -29,6 +30,7 @@ from consensus import (
     with_options,
 )
 from consensus.engines.native import NativeEngine
+from consensus.errors import SwitchUnderWay
 from consensus.hosting.ports import forwarded
 from consensus.testing import ReplicaGroup
 from statemachines import Locks, Queue, hold, subscribe
@@ -225,8 +227,9 @@ def test_with_auto_switch_the_own_proxies_fail_at_once_and_wait_only_for_a_switc
         (health,) = group.client("c").health().values()
         assert (health.ready, health.serving) == (True, False)
         own = with_options(group.callers["c"][0], timeout_s=3600)
-        with pytest.raises(ProposalDropped, match="prepared for the program 'two'"):
+        with pytest.raises(ProposalDropped, match="prepared for the program 'two'") as raised:
             own.sell("own")
+        assert raised.type is SwitchUnderWay
         serializable = with_options(own, consistency=Consistency.SERIALIZABLE)
         for read in own.counts, serializable.counts, own.counts.watch().get:
             with pytest.raises(ReadFailed, match="prepared for the program 'two'"):
@@ -236,7 +239,7 @@ def test_with_auto_switch_the_own_proxies_fail_at_once_and_wait_only_for_a_switc
             reads = [own.counts.aio() for _ in range(20)]
             return await asyncio.gather(*reads, return_exceptions=True)
 
-        assert all(isinstance(each, ReadFailed) for each in asyncio.run(read_together()))
+        assert all(type(each) is ReadFailed for each in asyncio.run(read_together()))
 
         group.replicas["a"].begin_switch("two", WAIT_S)
         rollout = runner_of(group, "c").node.group.rollout
@@ -246,13 +249,37 @@ def test_with_auto_switch_the_own_proxies_fail_at_once_and_wait_only_for_a_switc
         assert sale.result(WAIT_S) == 2
 
 
-def test_a_client_leaves_a_member_whose_machines_have_other_names():
+def test_a_new_machine_leaves_the_other_machines_available():
     with mixed(NEW, Locks, Queue) as group:
-        with pytest.raises(ProposalDropped, match="other machines"):
-            till_at(group, "c", timeout_s=0.5).sell("cup")
-        locks = proxy(group.client("c", "a"), Locks, timeout_s=WAIT_S)
-        with hold(locks, "door", ttl_s=WAIT_S):
-            assert sell(group, "c", "tea")[1]["result"] == 1
+        till = till_at(group, "c")
+        with till.counts.watch() as counts:
+            assert counts.get(WAIT_S) == {"first": 1}
+        assert (till.sell("cup"), till.prices("cup")) == (1, [1])
+        assert next(iter(subscribe(till, name="mail", ttl_s=WAIT_S))).value == "first"
+        raw = b'{"method":"Till.sell","args":{"item":"raw"}}'
+        assert group.client("c").propose(raw, WAIT_S).result == 1
+        one_attempt = mock.patch("consensus.calls.retries.Retry.allows", return_value=False)
+        with one_attempt, pytest.raises(ProposalDropped, match="other machines"):
+            group.client("c").propose(b"Queue " + Queue.encode("pop"), WAIT_S)
+
+
+def test_an_answer_above_the_limit_is_requested_once(group, monkeypatch):
+    attempts, respond = [], forwarded.ForwardedCalls.respond
+
+    async def pad(calls, call, body):
+        attempts.append(call.operation)
+        response = await respond(calls, call, body)
+        return type(response)(response.body + b" " * 2**20)
+
+    monkeypatch.setattr(forwarded.ForwardedCalls, "respond", pad)
+    monkeypatch.setattr("consensus.engines.native.reads.COMMAND_BYTES_LIMIT", 2**20)
+    status, response = sell(group, "c", "large")
+    assert (status, response["committed"]) == (504, True)
+    prices = {"method": "Till.prices", "args": {"item": "large"}}
+    status, response = post(group, "c", "/query", **prices)
+    assert status == 503 and "Call the leader directly" in response["message"]
+    assert attempts == ["/propose", "/query"]
+    assert post(group, leader_of(group), "/query", **prices)[1]["result"] == [1]
 
 
 @pytest.mark.slow
