@@ -139,6 +139,20 @@ class GroupMachine(StateMachine):
         return self._gate.needs_take(entries)
 
     def _apply_parts(self, entries: Sequence[Entry]) -> Steps[list[Any]]:
+        """Apply a batch in parts, with the work that is due between them; return all results.
+
+        Members receive the same log in different batches. So whatever they compare must happen at
+        a place that the entries determine, never at the end of a batch. A part ends:
+
+        - before the first entry whose clock makes a hash or a capture due. Otherwise the members
+          would hash different indexes, and could not detect a divergence;
+        - after the index that the previous run has hashed, where a replay is verified;
+        - where an activation or a step of a switch changes the rules for the following entries;
+        - after ``part_entries``, so that the event loop can send heartbeats.
+
+        Each entry has exactly one result, even if it is dropped. So ``len(results)`` is the place
+        of the next entry, and each iteration must add a result, or the loop would never end.
+        """
         results: list[Any] = []
         while part := entries[len(results) : len(results) + self.part_entries]:
             if results:
@@ -214,6 +228,21 @@ class GroupMachine(StateMachine):
         return self._gate.is_current
 
     def _apply_part(self, entries: Sequence[Entry]) -> Steps[list[Any]]:
+        """Apply consecutive entries that the gate has admitted; return their results in order.
+
+        1. ``RunBuilder.divide`` groups the commands into runs for one machine each, and sets the
+           duplicates of earlier calls aside.
+        2. Each run is applied, and its results go into the deduplication records. An on-disk
+           machine has one transaction for its run, which can thus overtake the commands of other
+           machines. Results are therefore placed by index.
+        3. If a command fails in a way that may differ between members, the rest of its run goes
+           back into ``pending``, and ``_settle`` takes the command after all earlier commands.
+           Otherwise members with different batches could wait for votes on different commands.
+        4. Duplicates get their results last, because the original may be in this part.
+
+        ``applied_index`` advances only at the end. Until then the deduplication records have
+        calls without results, so a snapshot between the steps would be inconsistent.
+        """
         first = entries[0].index
         records = self._calls.state
         results: list[Any] = [None] * len(entries)

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
+from dataclasses import dataclass
 from functools import partial
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Final
@@ -19,7 +20,6 @@ from consensus.calls.retries import Retry
 from consensus.errors import ConsensusError, Halted, ReadFailed, Stopped
 from consensus.group.node import Node
 from consensus.machines.memory_queries import Answer, can_leave_loop
-from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.queries.threads import CHECK_S
 from consensus.runtime.concurrency.portal import Job, Portal, TaskJob
 from consensus.statemachine import PendingAnswer
@@ -76,6 +76,15 @@ class _Iteration(Job):
         self._portal.finish([self])
 
 
+@dataclass(slots=True)
+class _DirectQuery:
+    """A query that its caller's thread can run while the event loop continues."""
+
+    run: Callable[[], Answer]
+    in_memory: bool
+    """Whether ``run`` needs the guard's lock. A machine on disk isolates its readers itself."""
+
+
 class MemberQueries:
     """The queries to the node of ``link``, whose event loop is that of ``portal``."""
 
@@ -105,61 +114,63 @@ class MemberQueries:
             return ()
         node = self._link.node
         lent_s_max = 0 if node.has_proposals or self._portal.has_jobs else LENT_S_MAX
-        queries = node.group.queries
-        lock = queries.guard.lock
+        lock = node.group.queries.guard.lock
         if lock._is_owned():  # a query calls a proxy
             return ()
         if turns.lent_s > lent_s_max > 0:
             self._portal.wait(_Iteration(self._portal))
             began_s = monotonic()
-        answer: Answer = ()
+
+        def begin() -> _DirectQuery | None:
+            # Commands do not take the lock, so it must be acquired while the loop pauses.
+            query = self._direct_query(node, request, began_s, timeout_s)
+            return query if query and (not query.in_memory or lock.acquire(False)) else None
+
         try:  # a KeyboardInterrupt can follow any call, also that of ``acquire``
-            if (begun := turns.borrow(lent_s_max, self._begin_here, node, request)) is None:
+            if (query := turns.borrow(lent_s_max, begin)) is None:
                 return ()
-            if isinstance(begun, tuple):
-                answer = queries.answer_here(begun[0], begun[1], began_s, timeout_s)
+            answer = query.run()
+            if query.in_memory:
                 lock.release()
-            elif (result := begun()) is not None:
-                answer = (result,)
         except BaseException:
             if lock._is_owned():
                 lock.release()
             raise
         took_s = monotonic() - began_s
-        if isinstance(begun, tuple):
+        if query.in_memory:
             turns.lent_s += took_s
         else:  # such a query does not delay commands, and SQLite gives up the GIL
             turns.lent_s += SHORTCUT_LENT_S
-        if took_s > timeout_s and callable(begun):
-            raise ReadFailed(f"the query did not end within {timeout_s:g} s")
+            if took_s > timeout_s:
+                raise ReadFailed(f"the query did not end within {timeout_s:g} s")
         if answer:
             self._link.stats.queries.observe(took_s)
         else:
             self._next_attempt_s = began_s + took_s / WASTED_SHARE
         return answer
 
-    def _begin_here(
-        self, node: Node, request: bytes
-    ) -> tuple[MethodAdapter, bytes] | Callable[[], Any] | None:
-        """Prepare a query while the event loop pauses; return None if it must run as usual.
-
-        For a machine in memory, take the guard's lock and return the machine with its request. For
-        one on disk, return its ``quick_query``. Either runs while the loop continues.
-        """
+    def _direct_query(
+        self, node: Node, request: bytes, began_s: float, timeout_s: float
+    ) -> _DirectQuery | None:
+        """Route a query while the event loop pauses; return None if it must run as usual."""
         try:
             if self._link.restarting or node is not self._link.node:
                 return None
             node.check_serializable()
             adapter, request = node.group.machine.route_query(request)
             if not can_leave_loop(adapter):
-                return adapter.shortcut(request)
+                if (shortcut := adapter.shortcut(request)) is None:
+                    return None
+                return _DirectQuery(partial(_answer_from_disk, shortcut), False)
         except ConsensusError:
             return None
+        queries = node.group.queries
         # After an interrupt, nobody would remove the keys that a query has added to a defaultdict.
-        if adapter.table.codec.classes.has_defaults:
+        if adapter.table.codec.classes.has_defaults or not queries.guard.is_open:
             return None
-        guard = node.group.queries.guard
-        return (adapter, request) if guard.is_open and guard.lock.acquire(False) else None
+        return _DirectQuery(
+            partial(queries.answer_here, adapter, request, began_s, timeout_s), True
+        )
 
     def add(self, query: PendingQuery) -> None:
         """Add a query to the batch that runs in the next iteration of the event loop."""
@@ -256,6 +267,10 @@ class MemberQueries:
             if isinstance(answer, PendingAnswer):
                 answer.cancel()
             query.end(task)
+
+
+def _answer_from_disk(shortcut: Callable[[], Any]) -> Answer:
+    return () if (result := shortcut()) is None else (result,)
 
 
 def _is_repeated(error: Exception, retry: Retry) -> bool:
