@@ -34,6 +34,7 @@ from consensus.group.machine import GroupMachine, PlainGroupMachine
 from consensus.group.plain import plain_files, storage_directory
 from consensus.group.service import Service
 from consensus.machines.adapter import Adapter
+from consensus.machines.labels import has_auto_switch
 from consensus.machines.machine_set import MachineSet
 from consensus.machines.state.machine_record import MachineRecord
 from consensus.runtime.logs import get_logger
@@ -124,6 +125,19 @@ class Attachment:
         group.failures.gate = group.gate
         group.large_checks.is_allowed = not any(each.own.prepare_command for each in adapters)
         group.time.has_timers = group.failures.expects_votes = True
+        if has_auto_switch(adapters):
+            self._warn_if_engine_cannot_switch()
+
+    def _warn_if_engine_cannot_switch(self) -> None:
+        """Tests in memory and replays run the same classes, but deploy nothing."""
+        engine = self._engine
+        is_deployed = engine.data_directory is not None and not self._group.is_replay
+        if is_deployed and not engine.capabilities.state_transfer:
+            log.warning(
+                "this engine ignores auto_switch and the program's label, so members with "
+                "different releases can diverge. Use the native engine, or remove auto_switch",
+                engine=type(engine).__name__,
+            )
 
     def attach(self) -> None:
         """Give each machine its context; raise ``ConfigError`` if it has a running member."""
@@ -186,7 +200,7 @@ class Attachment:
     async def save_state(self) -> None:
         """Let the next start apply none of the commands that were applied so far."""
         machine = self._group.machine
-        if self._group.monitor.needs_log(machine.applied_index):
+        if self.needs_log(machine.applied_index):
             log.warning("the state was not saved because of a problem; the log is kept")
         elif machine.applied_index > machine.restored_index:
             for adapter in self._router.adapters.values():
@@ -195,6 +209,7 @@ class Attachment:
 
     async def save_up_to(self, index: int) -> None:
         """Like ``save_state``, but raise ``SnapshotFailed`` if ``index`` is not on disk then."""
+        await self._group.parts.applier.between_batches()  # no query delays the check
         if self.needs_log(index):
             raise SnapshotFailed("it needs its log because of a problem; see its status")
         await self.save_state()
@@ -202,6 +217,9 @@ class Attachment:
     def needs_log(self, index: int) -> bool:
         """Return whether a snapshot at ``index`` would lose data, or keep a doubtful state."""
         monitor = self._group.monitor
+        # The snapshot would notice a changed class attribute too late, when it replaces the log.
+        if not self._group.parts.applier.guard.reading():  # a query may change one temporarily
+            monitor.check_outside_variables()
         return monitor.replayed_changes or monitor.needs_log(index)
 
     def resolve(self, name: str) -> str:

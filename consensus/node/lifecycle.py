@@ -11,7 +11,7 @@ from typing import Final, Self
 from consensus.engine import Engine
 from consensus.errors import ConsensusError, OutcomeUnknown, ReadFailed, Stopped
 from consensus.node.applier import Applier
-from consensus.node.layer import NO_HANDLER, Layer
+from consensus.node.layer import NEEDS_SAME_RELEASE, NO_HANDLER, Layer
 from consensus.node.leadership import LeaderRetry
 from consensus.node.parts import NodeParts
 from consensus.node.proposals import ProposalQueue
@@ -36,6 +36,8 @@ CANCEL_GRACE_S: Final = 30.0
 """How long a cancellation waits for a stop, which has to unlock the data directory."""
 STOP_WAIT_S: Final = 1.0
 """A stopping node waits this long for a running query, and then for its pending proposals."""
+SAVE_WAIT_S: Final = 30.0
+"""The whole wait for a running query, if the next release could not start without a saved state."""
 
 _STOPPED: Final = "the node was stopped before the proposal was applied"
 
@@ -122,20 +124,38 @@ class NodeLifecycle:
         """Stop the engine, fail all pending calls and close the machine. Safe to call twice.
 
         The state is saved first, so that the next start, perhaps of a new release, applies no
-        command again. That of a plain ``StateMachine`` is saved only with ``compare=True``. No
-        state is saved if a running query does not end soon.
+        command again. That of a plain ``StateMachine`` is saved only with ``compare=True``.
+
+        A running query prevents saving. If a program with a label has unsaved commands, the node
+        waits up to 30 seconds for the query, and otherwise one second. If the query is still
+        running then, the node stops without saving.
         """
         try:
-            if self._state.is_running and (reading := self._applier.guard.reading()):
-                with contextlib.suppress(TimeoutError):
-                    await asyncio.wait_for(wait_step(reading), STOP_WAIT_S)
-                if not reading.done():
-                    self._layer.fail(Stopped("the node was stopped"))
+            if self._state.is_running:
+                await self._wait_for_query()
         finally:
             if not self._state.is_stopped:
                 self._refuse_calls()
                 with _warning_if_slow():
                     await run_to_end(self._stop_components(), CANCEL_GRACE_S)
+
+    async def _wait_for_query(self) -> None:
+        """Wait for a running query. If it does not end, make the layer stop without saving."""
+        if await self._query_ends_within(STOP_WAIT_S):
+            return
+        if self._layer.needs_same_program():
+            log.info("waiting for a running query before saving the state", timeout_s=SAVE_WAIT_S)
+            if await self._query_ends_within(SAVE_WAIT_S - STOP_WAIT_S):
+                return
+            log.warning(NEEDS_SAME_RELEASE, reason="a query is still running")
+        self._layer.fail(Stopped("the node was stopped"))
+
+    async def _query_ends_within(self, timeout_s: float) -> bool:
+        if (reading := self._applier.guard.reading()) is None:
+            return True
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(wait_step(reading), timeout_s)
+        return reading.done()
 
     def _refuse_calls(self) -> None:
         self._state.is_stopped, self._state.is_running = True, False

@@ -174,6 +174,11 @@ class Monitor(Service):
                 changed_commands(self.previous, self._table.own["program"])
             )
 
+    def check_outside_variables(self) -> None:
+        """Find the changes that snapshots would lose. Only a sample of the commands checks this."""
+        for observer in self._observers.values():
+            observer.check_outside_variables()
+
     def needs_log(self, applied_index: int) -> bool:
         """Return whether a snapshot would lose data, or would keep a state that may be wrong."""
         return self.replay.can_be_undone(applied_index) or any(

@@ -88,7 +88,7 @@ class MachineObserver(AdapterObserver):
             self.run_query = partial(checking.run_query, adapter, report)
 
     def command(self, method: Method, call: Call) -> ErrorResult | None:
-        self._check_outside_variables()
+        self.check_outside_variables()
         stats = self._adapter.stats[method.name]
         told = "" if self._untold else self._unstorable
         reason, self._untold = self._check_sample(stats.observe_at <= 1) or self._untold, ""
@@ -128,7 +128,7 @@ class MachineObserver(AdapterObserver):
                 stats.observe_at = 0
 
     def snapshot(self, take: Callable[[], StateSnapshot]) -> StateSnapshot:
-        self._check_outside_variables()
+        self.check_outside_variables()
         try:
             return _WatchedSnapshot(take(), self._snapshot_failed)
         except Exception as error:
@@ -146,7 +146,7 @@ class MachineObserver(AdapterObserver):
 
     def hash_steps(self) -> Steps[Hashes]:
         """Return the machine's hashes; raise if its last snapshot failed and would fail again."""
-        self._check_outside_variables()
+        self.check_outside_variables()
         if self.snapshot_has_failed:  # a state may have a hash although it has no snapshot
             try:
                 yield from digest_steps(self._adapter.trial_snapshot())
@@ -196,7 +196,7 @@ class MachineObserver(AdapterObserver):
         )
         self._report("renamed attributes", problem if unused and new else "")
 
-    def _check_outside_variables(self) -> None:
+    def check_outside_variables(self) -> None:
         """Warn about changed variables that commands use, and that a snapshot does not contain."""
         for variable in self._outside.newly_changed():
             if variable.place == "class":
