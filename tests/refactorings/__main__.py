@@ -7,7 +7,7 @@ from collections import Counter
 
 import click
 
-from tests.refactorings.matrix import CELLS, run
+from tests.refactorings import matrix, verdicts
 
 
 @click.command()
@@ -17,7 +17,7 @@ def main(pattern, verbose):
     """Run the cells whose names match a regular expression, such as "field.*restart"."""
     logging.disable()
     outcomes = Counter(kept=0, refused=0, warned=0, split=0, failed=0)
-    for cell in CELLS:
+    for run, cell in [(part.run, cell) for part in (matrix, verdicts) for cell in part.CELLS]:
         if not re.search(pattern, str(cell)):
             continue
         try:
