@@ -97,7 +97,10 @@ class ProgramRecord:
 
     def write(self, directory: Path | None) -> None:
         """Replace the file. It blocks, and raises ``OSError`` if the disk fails."""
-        FILE.write(directory, {"format": 1, **attrs.asdict(self, recurse=False)})
+        fields = attrs.asdict(self, recurse=False)
+        if not self.computed_labels:
+            del fields["computed_labels"]
+        FILE.write(directory, {"format": 1, **fields})
 
     def with_program(self, program: Digests, after_index: int) -> ProgramRecord:
         """Return the record of a member that applies the log after an index with a program."""

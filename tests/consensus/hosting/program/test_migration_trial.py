@@ -6,7 +6,7 @@ from functools import partial
 
 import pytest
 
-from consensus import MachineSet, MethodMachine, command, context, migration
+from consensus import MachineSet, MethodMachine, command, context, migration, query
 from consensus.errors import IncompatibleProgram
 from consensus.testing import ReplicaGroup, check_release
 from statemachines import SqliteMachine
@@ -26,6 +26,10 @@ def mails(*scripts, **options):
         @command
         def add(self, address):
             self.db.execute("INSERT INTO mails VALUES (?)", [address])
+
+        @query
+        def addresses(self):
+            return self.db.execute("SELECT address FROM mails").fetchall()
 
     return Mails
 

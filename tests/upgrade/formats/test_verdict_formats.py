@@ -1,0 +1,26 @@
+"""The digests of SQL scripts in a description, and the computed labels in ``programs.json``."""
+
+import json
+import shutil
+from pathlib import Path
+
+from consensus.group.descriptions.programs import describe_program
+from consensus.machines.adapter import adapter_of
+from consensus.machines.router import SingleRouter
+from consensus.storage.program_record import ProgramRecord
+from tests.consensus.hosting.program.test_migration_trial import mails
+
+STORED = Path(__file__).parents[1] / "stored"
+
+
+def test_scripts_keep_their_digests():
+    digests = json.loads((STORED / "script-digests-1.json").read_text())
+    (description,) = describe_program(SingleRouter(adapter_of(mails(*digests)()))).values()
+    assert description["scripts"] == list(digests.values())
+
+
+def test_computed_labels_are_optional(tmp_path):
+    for sample, labels in ("programs-1", ()), ("programs-computed-labels-1", ("v1",)):
+        shutil.copyfile(STORED / f"{sample}.json", tmp_path / "programs.json")
+        record = ProgramRecord.read(tmp_path)
+        assert (len(record.periods), record.computed_labels) == (2, labels)
