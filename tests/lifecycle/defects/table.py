@@ -10,6 +10,7 @@ from consensus.codec.table.rows import Rows
 from consensus.group.calls.records import CallRecords
 from consensus.group.events.history import EventHistory
 from consensus.group.machine import GroupMachine
+from consensus.group.program import verdict
 from consensus.group.program.rollout import rules as rollout_rules
 from consensus.group.program.switch import rules
 from consensus.group.program.switch.handover import Handover
@@ -230,6 +231,12 @@ DEFECTS = [
         ),
         "rollouts",
         history=histories.CRASH_IN_PAUSE,
+    ),
+    Defect(
+        "rollout",
+        Mutant("the check ignores a missing SQL script", verdict.judge, "scripts.run()", "pass"),
+        "rollouts",
+        history=histories.ROLLBACK_PAST_SCRIPT,
     ),
     Defect(
         "switch",

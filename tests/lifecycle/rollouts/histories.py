@@ -30,3 +30,15 @@ CRASH_IN_PAUSE = History(
     ],
 )
 """No saved state has the last sale of the pause. Only the first member has never applied it."""
+
+ROLLBACK_PAST_SCRIPT = History(
+    Setup(("Receipts",)),
+    [
+        Step("publish", change="migration"),
+        Step("roll"),
+        Step("upgrade", member=0, release=0, elections=6),
+        Step("upgrade", member=1, release=0, elections=6),
+        Step("end_rollout", goes_back=False),
+    ],
+)
+"""A majority restarts with a program that is missing a SQL script, which has converted prices."""

@@ -127,9 +127,7 @@ class Installer(Operator):
         if named := FIRST_NAMED.search(text):
             return [Advice(Remedy.CONTINUE, named["member"], named["label"])]
         named = ANY_NAMED.search(text)
-        # A machine on disk accepts a program that lacks one of its scripts, but the model does not.
-        is_outdated = former and own.migrations < self._run.program(former["label"]).migrations
-        if named and not (self.goes_back or is_outdated or own in self._run.refused):
+        if named and not (self.goes_back or own in self._run.refused):
             return [Advice(Remedy.CONTINUE, named["member"], own.label)]
         return [Advice(Remedy.CONTINUE, name, former["label"])] if former else []
 

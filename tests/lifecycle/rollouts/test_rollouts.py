@@ -16,8 +16,9 @@ from tests.lifecycle.rollouts.search import Rollouts
         (histories.SOURCE_NEEDS_LOG, "blocked member kept its log"),
         (histories.THREE_LABELS, "rollout paused"),
         (histories.CRASH_IN_PAUSE, "former program started"),
+        (histories.ROLLBACK_PAST_SCRIPT, "rollout ended"),
     ],
-    ids=["source needs its log", "three labels", "crash in a pause"],
+    ids=["source needs its log", "three labels", "crash in a pause", "rollback past a script"],
 )
 def test_the_rules_prevent_a_loss_and_an_outage(history: History, event: str) -> None:
     result = Rollouts().replay(history)
