@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from consensus.testing.lifecycle import check_lifecycle
-from tests.lifecycle.defects.search import SEEDS, findings
+from consensus.testing.lifecycle import History, check_lifecycle
+from tests.lifecycle.defects import histories
+from tests.lifecycle.defects.search import SEEDS, TESTS, findings
 from tests.lifecycle.defects.table import DEFECTS, DOUBLED_CALL, LOST_TIMERS, Defect
 from tests.lifecycle.shop import Shop
 from tests.mutation import Mutant, applied
@@ -27,6 +28,20 @@ def test_each_defect_fits_the_code() -> None:
 def test_a_fixed_seed_finds_the_defect(defect: Defect) -> None:
     seeds = [*SEEDS[defect.seed :], *SEEDS[: defect.seed]]
     assert next(findings(defect.mutant, defect.test, seeds, defect.history), None)
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize(
+    ("test", "history"),
+    [
+        ("ledger", histories.UNSTORABLE_ROW),
+        ("shop", histories.OLD_READ_INDEX),
+        ("switches", histories.SLOW_FAILING_TRIAL),
+    ],
+)
+def test_a_fixed_history_passes_without_its_defect(test: str, history: History) -> None:
+    assert TESTS[test]().replay(history).violation is None
 
 
 @pytest.mark.slow
