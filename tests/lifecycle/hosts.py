@@ -11,6 +11,7 @@ from __future__ import annotations
 import errno
 import importlib
 import itertools
+import math
 import threading
 import time
 from dataclasses import dataclass
@@ -19,13 +20,15 @@ from zoneinfo import ZoneInfoNotFoundError
 
 from consensus import NodeStatus
 from consensus.codec.current import active_release
+from consensus.group.failures.notes import Notes
+from consensus.group.failures.votes import Verdict
 from consensus.machines.running import RUNNING, RunningCommand
 from consensus.problems import Code, Problem
 from consensus.runtime.releases import RELEASE_0_4, RELEASE_0_5
 from consensus.testing.lifecycle import calls, faults
 from consensus.testing.lifecycle.arguments import Arguments
+from consensus.testing.lifecycle.history import Violation
 from consensus.testing.lifecycle.reading import keep_reading
-from consensus.testing.lifecycle.records import CallOutcome
 from consensus.testing.lifecycle.registry import Choices, operation
 from consensus.testing.lifecycle.run import TIMEOUT_S, Extension, MemberState, Run, Skip
 
@@ -80,6 +83,8 @@ class Hosts(Extension):
         self._restarted_at: set[tuple[int, str]] = set()
         self._orphaned: set[int] = set()
         """The failed commands that were skipped, because no member could reach their effect."""
+        self._revived: dict[int, set[int]] = {}
+        """For each skipped vote, the skipped commands that its member may have applied."""
         self._lock = threading.Lock()
         self._working_s = time.monotonic()
 
@@ -148,7 +153,7 @@ class Hosts(Extension):
         if (index, member.name) in self._restarted_at and needs_skip:
             self._orphaned.add(index)
             if has_applied_skipped:
-                run.records.skipped_again |= run.records.skipped
+                self._revived[index] = set(run.records.skipped)
             run.skip(run.replica(member), index)
         else:
             self._restarted_at.add((index, member.name))
@@ -170,13 +175,30 @@ class Hosts(Extension):
         for machine in machines_of(run):
             run.until(4, "group does not recover", lambda name=machine: self._read_marks(name))
         self._failed |= run.records.skipped
+        verdicts = self._skip_verdicts()
         for index in run.records.skipped & run.records.log.keys():
             machine, last = run.records.log[index][0], (index, 1)
+            is_replaced = index in verdicts and verdicts[index].skips > 1
+            if is_replaced and index not in self._orphaned | run.records.replaceable_skips:
+                details = f"a voter had the state that the first skip of index {index} chose"
+                raise Violation(1, "skip replaced", details)
+            votes = [at for at, each in self._revived.items() if index in each and at in verdicts]
             was_applied = last in self._passed or index <= self._earlier_index
-            was_replaced = index in self._orphaned | run.records.skipped_again
-            is_lost = was_replaced or (was_applied and last not in self._final)
+            was_undone = was_applied and last not in self._final
+            is_lost = is_replaced or votes or index in self._orphaned or was_undone
             if is_lost and machine in machines_of(run):
-                self._forget_answers(machine)
+                ends = [verdicts[each].decided_at for each in (index, *votes) if each in verdicts]
+                self._exempt_answers(machine, index, max(ends, default=math.inf))
+
+    def _skip_verdicts(self) -> dict[int, Verdict]:
+        """Return the last verdict about each skipped index that a remaining member has noted."""
+        noted = [
+            (index, note.verdict)
+            for replica in list(self.run.group.replicas.values())
+            for index, note in Notes.read(replica.directory).by_index.items()
+            if note.verdict and note.verdict.skips
+        ]
+        return dict(sorted(noted, key=lambda each: each[1].skips))
 
     def _repeat_migrations(self) -> str:
         for replica in list(self.run.group.replicas.values()):
@@ -191,14 +213,20 @@ class Hosts(Extension):
         marks = calls.target_of(self.run, machine, self.run.member(0)).own_proxy().read_marks()
         self._final.update(map(tuple, marks))
 
-    def _forget_answers(self, machine: str) -> None:
-        """The operator has skipped a command that a member had applied, and may have shown."""
-        records = self.run.records
+    def _exempt_answers(self, machine: str, index: int, decided_at: float) -> None:
+        """Accept any answer that can come from the states that a skip has discarded.
+
+        These states begin at the skipped command and end at the deciding vote, which no member
+        passes with such a state. A member that lags can still show one to a serializable query or
+        a stream. Acknowledged commands must be in the log in any case.
+        """
         self.run.counts.update(["outcome applied and then skipped"])
         self.run.close_streams()
-        for call in records.calls:
-            if call.machine == machine and call.answers:
-                call.answers, call.outcome, call.ended = [], CallOutcome.UNKNOWN, None
+        for call in self.run.records.calls:
+            if call.machine == machine and call.ended and call.ended.last_index >= index:
+                may_lag = not (call.is_command or call.is_linearizable)
+                if may_lag or call.began.last_index < decided_at:
+                    call.answers = [each._replace(exact=None, json=None) for each in call.answers]
 
 
 class _Current:

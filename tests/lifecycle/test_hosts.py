@@ -3,17 +3,23 @@
 from __future__ import annotations
 
 import itertools
+from unittest.mock import patch
 
 import pytest
 
 from consensus import Replica, SnapshotFailed, context
+from consensus.engines.native.driver import Driver
+from consensus.group.failures.repeated_skips import RepeatedSkips
 from consensus.group.program.versions.activation import Activation
 from consensus.machines.commands import runner
 from consensus.machines.outcomes.exceptions import Origin
-from consensus.testing.lifecycle import History, Lifecycle, Result, Setup, Step
+from consensus.problems import Code
+from consensus.testing.lifecycle import History, Lifecycle, Result, Setup, Step, calls
+from consensus.testing.lifecycle.registry import operation
 from consensus.testing.lifecycle.run import Run
 from tests.lifecycle.hosts import Hosts
 from tests.lifecycle.machines import subjects
+from tests.waiting import wait_until_sync
 
 pytestmark = pytest.mark.slow
 
@@ -86,6 +92,45 @@ def test_a_voter_keeps_its_effect_against_two_learners() -> None:
     assert result.violation is None, f"{result.violation}\n{result.history}"
     assert result.counts["error memory in a command"]
     assert not result.counts["outcome no voter has the state"]
+
+
+@operation(0)
+def skip_on_both_members(run: Run) -> None:
+    """Skip a command on a, and after a further command on b, which has no state yet."""
+    a, b = (run.group.replicas[name] for name in "ab")
+
+    def transfer(timeout_s: float) -> None:
+        calls.command(run, "Vault", "transfer", {"amount": 1}, timeout_s=timeout_s)()
+
+    def is_decided() -> bool:
+        return all(each.code is not Code.SKIP_PENDING for each in b.status().problems)
+
+    with patch.object(Driver, "_send_state"):
+        while not run.extensions["hosts"].has_raised.is_set():
+            transfer(1)
+        wait_until_sync(lambda: a.status().paused_index and b.status().paused_index, 60)
+        run.skip(a, index := a.status().paused_index)
+        wait_until_sync(lambda: "needs the state" in str(b.status().problems), 60)
+        transfer(30)
+        run.skip(b, index)
+        wait_until_sync(is_decided, 60)
+
+
+@pytest.mark.parametrize("verdict", ["correct", "skip replaced", "state lost"])
+def test_only_a_lost_state_excuses_a_replaced_skip(
+    verdict: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("consensus.testing.lifecycle.run.TIMEOUT_S", 30)
+    if verdict != "correct":
+        monkeypatch.setattr(RepeatedSkips, "_has_chosen_state", lambda *_: False)
+    if verdict == "state lost":
+        monkeypatch.setattr(Run, "_can_supply_state", lambda *_: False)
+    steps = [TRANSFER, SETTLE, Step("stop", member=2, stay_down=True)]
+    steps += [Step("break_hosts", members=(0, 1), step=None), Step("skip_on_both_members")]
+    result = Lifecycle(SUBJECTS["Vault"]).replay(History(Setup(), [*steps, SETTLE, TRANSFER]))
+    expected = verdict if verdict == "skip replaced" else None
+    assert (result.violation and result.violation.kind) == expected, result.violation
+    assert result.counts["outcome applied and then skipped"] == (verdict == "state lost")
 
 
 def begin(every: int) -> Step:

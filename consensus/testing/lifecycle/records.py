@@ -127,8 +127,8 @@ class Records:
     """When the test first saw a member that was paused at an index."""
     skipped: set[int] = attrs.Factory(set)
     """The indexes of failed commands that the members could not decide about."""
-    skipped_again: set[int] = attrs.Factory(set)
-    """Those whose skip was replaced, so that the group may have left a state that it had shown."""
+    replaceable_skips: set[int] = attrs.Factory(set)
+    """Those that were skipped again while no voter with the chosen state may have answered."""
     calls: list[RecordedCall] = attrs.Factory(list)
     subscriptions: list[Subscription] = attrs.Factory(list)
     backups: list[Backup] = attrs.Factory(list)

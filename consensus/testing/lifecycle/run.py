@@ -487,12 +487,30 @@ class Run:
                 self.skip(replica, index)
 
     def skip(self, replica: Replica, index: int) -> None:
-        """Ask a member to skip a command. A member that already knows a skip replaces it."""
+        """Ask a member to skip a command, and record whether that may replace an earlier skip."""
+
+        def is_repeating() -> bool:
+            return Notes.read(replica.directory).by_index.get(index, Note()).skips > 1
+
         self.records.skipped.add(index)
+        others = set(self.group.majority()) - {replica.name}
+        is_connected = "" not in self.faults  # the key of a fault of the network
+        has_state = is_connected and any(map(self._can_supply_state, others))
         with contextlib.suppress(ConsensusError):
             replica.skip_entry(index)
-        if Notes.read(replica.directory).by_index.get(index, Note()).skips > 1:
-            self.records.skipped_again.add(index)
+        # A request that stays pending can take effect if a later step stops that voter.
+        ends_s = time.monotonic() + TIMEOUT_S
+        while has_state and is_repeating() and replica.status().paused_index == index:
+            has_state = time.monotonic() < ends_s
+            time.sleep(RETRY_S)
+        if is_repeating() and not has_state:
+            self.records.replaceable_skips.add(index)
+
+    def _can_supply_state(self, name: str) -> bool:
+        member, replica = self.members.get(name), self.group.replicas.get(name)
+        if not (member and replica and member.is_voter) or member.is_leaving or member.was_rebuilt:
+            return False
+        return not replica.status().paused_index
 
     def settle(self) -> None:
         """End all faults, and wait until the operations have ended and all members are ready."""
