@@ -273,7 +273,11 @@ def run(cell):
             reported = [problem for problem in problems if problem.code in DIFFERENCES]
             assert not differences + reported, f"the members differ: {differences + reported}"
         group.stop()
-        group.problems()  # members of different releases may report that until they stop
+        # Members of different releases may report their differences until they stop.
+        expected = {Code.CODE_DIFFERS, Code.PROGRAM_CHANGED, *(each.code for each in problems)}
+        if deployment != "switch" and obstacles:
+            expected.update(DIFFERENCES)
+        assert {problem.code for problem in group.problems()} <= expected
     if trial.refusal:
         return Outcome("refused", trial.refusal)
     if obstacles:

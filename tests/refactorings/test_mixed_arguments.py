@@ -5,6 +5,7 @@ import pytest
 from consensus import InvalidCommand
 from consensus.codec import ClassTable
 from consensus.errors import IncompatibleProgram
+from consensus.problems import Code
 from consensus.testing import ReplicaGroup, check_release
 from tests.refactorings.matrix import TIMEOUT_S, Trial
 from tests.refactorings.programs import MISREAD, REFACTORINGS, load, source_of
@@ -68,7 +69,7 @@ def test_the_only_member_misses_no_calls():
         group.stop("a")
         group.start("a", machines=later.MACHINES)
         group.stop()
-        group.problems()  # the member may have warned about the changed class
+        assert {problem.code for problem in group.problems()} <= {Code.PROGRAM_CHANGED}
 
 
 @pytest.mark.slow
@@ -92,4 +93,5 @@ def test_without_an_annotation_the_call_waits_for_the_upgrade(change):
         assert trial.numbers == [1]
         trial.verify()
         group.stop()
-        group.problems()  # the members have warned about the changed class
+        expected = {Code.CODE_DIFFERS, Code.PROGRAM_CHANGED}
+        assert {problem.code for problem in group.problems()} <= expected

@@ -10,6 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from consensus import MethodMachine, Removed, command, context, with_options
+from consensus.problems import Code
 from statemachines import Locks, Queue, Semaphores, consume, hold, singleton, subscribe
 from statemachines.recipes import outages, singletons, subscribers
 from tests.waiting import wait_until_sync
@@ -47,7 +48,7 @@ def outage(request, replica_group, monkeypatch):
     member = group.replicas["a"]
     yield group, lambda: member.begin_switch("two") if is_switch else group.stop("b", crash=True)
     group.stop(crash=True)
-    group.problems()
+    assert group.problems() == []
 
 
 def test_holders_and_singletons_leave_without_their_release(outage, monkeypatch):
@@ -131,7 +132,7 @@ def test_recipes_end_with_one_message_on_a_removed_member(replica_group, caplog,
     (message,) = messages(caplog)
     assert "a singleton cannot run" in message and "removed" in message
     group.forget("c")
-    group.problems()
+    assert group.problems() == []
 
 
 def test_an_outage_is_logged_once(monkeypatch):
@@ -187,4 +188,4 @@ def test_recipes_wait_quietly_on_a_prepared_member_and_continue_after_the_switch
             assert ran.wait(PATIENCE_S)
         finally:
             group.stop()
-            group.problems()
+            assert {problem.code for problem in group.problems()} <= {Code.LABEL_DIFFERS}

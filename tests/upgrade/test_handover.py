@@ -28,6 +28,11 @@ class Shop(MethodMachine, label=label):
 replica = Replica(own, members, directory, timeout_s=90)
 shop = replica.replicate(Shop())
 replica.start()
+
+def lead_and_begin_switch(label):
+    replica.transfer_leadership(replica.name)
+    return replica.status().engine.leader == replica.name and replica.begin_switch(label) > 0
+
 print("started", flush=True)
 for line in sys.stdin:
     print(eval(line), flush=True)
@@ -67,6 +72,6 @@ def test_a_leader_of_the_previous_release_supplies_the_state(tmp_path):
             others[number - 1].communicate(timeout=60)
             others[number - 1] = start(number, PRESENT, "v2")
         assert ask(old, "shop.sell()") == "v1 v1"
-        assert ask(old, "replica.begin_switch('v2') > 0") == "True"
+        assert ask(old, "lead_and_begin_switch('v2')") == "True"
         assert ask(others[0], "shop.sell()") == "v1 v1 v2"
         assert ask(others[1], "shop.sell()") == "v1 v1 v2 v2"

@@ -97,7 +97,8 @@ def test_members_are_compared_at_one_index_under_load(replica_group):
         finally:
             ended.set()
     assert "likely cause is a changed program" in differences()[0]
-    group.problems()
+    expected = {Code.STATE_DIFFERS, Code.CODE_DIFFERS}
+    assert {problem.code for problem in group.problems()} <= expected
     assert code == 1
     assert "Shop.orders[217].total\n  a: 5\n  b: 5\n  c: 6\n" in output, output
     assert "Shop.customers['ann']" in output

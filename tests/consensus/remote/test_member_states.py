@@ -7,6 +7,7 @@ import pytest
 
 from consensus import Client, ConsensusError, proxy
 from consensus.launcher.ports import free_addresses
+from consensus.problems import Code
 from consensus.testing import ReplicaGroup
 from tests.balancers import Relays
 from tests.consensus.calls.ledger import Ledger
@@ -108,4 +109,5 @@ def test_calls_and_watches_go_to_another_member(state, monkeypatch):
         proxy(group.client("a"), Ledger, timeout_s=WAIT_S).book("earlier")
         asyncio.run(use(group.client_address(bad), group.client_address("a")))
         group.stop(bad, crash=True)
-        group.problems()
+        expected = {halted: Code.OTHER, joining: Code.NOT_JOINED, learner: Code.NOT_JOINED}
+        assert {problem.code for problem in group.problems()} <= {expected.get(state)}

@@ -64,7 +64,7 @@ def test_one_warning_for_a_member_advises_a_switch():
         group.proxy(Labelled).buy()
         assert group.proxy(Labelled).read() == 3
         wait_until_sync(lambda: not group.replicas["a"].report().problems, 60)
-        group.problems()  # forgets the warning
+        assert {problem.code for problem in group.problems()} <= {Code.CODE_DIFFERS}
 
 
 @pytest.mark.drill("refusal: result with an unknown class")

@@ -11,6 +11,7 @@ from consensus.codec.kinds import registry
 from consensus.errors import IncompatibleProgram
 from consensus.launcher.ports import free_addresses
 from consensus.machines.adapter import Adapter
+from consensus.problems import Code
 from consensus.testing import ReplicaGroup, check_release
 from statemachines import SqliteMachine, subscribe
 from tests.consensus.hosting.shop import NEW_ARGUMENT, RENAMED_FIELD, assert_refused, declare
@@ -238,7 +239,8 @@ def test_a_mixed_group_reports_a_timer_that_one_program_cannot_run(release, tmp_
         text = f"member {a} requires the argument 'language'"
         wait_until_sync(lambda: text in "".join(group.replicas[b].status().problems))
         group.stop()  # so that no member reports a further problem
-        group.problems()  # the changed code is reported too
+        expected = {Code.CODE_DIFFERS, Code.PROGRAM_CHANGED}
+        assert {problem.code for problem in group.problems()} <= expected
 
 
 def test_unchanged_rows_are_not_decoded_at_a_start(member, release, monkeypatch):

@@ -396,7 +396,7 @@ def test_a_switch_is_aborted_if_the_state_cannot_be_saved(replica_group):
         group.replicas["a"].begin_switch("v2")
     group.proxy(Leaky).set(True)
     group.stop()
-    group.problems()
+    assert {problem.code for problem in group.problems()} <= {Code.STATE_UNSTORABLE}
 
 
 def test_a_restarted_member_learns_the_unchanged_progress_of_the_others():

@@ -17,6 +17,7 @@ from consensus import (
     query,
 )
 from consensus.backup.migrations import THREAD_NAME
+from consensus.problems import Code
 from consensus.testing import check_release
 from statemachines import Database
 from tests.consensus.group.program.switch.groups import advice, assert_recovered, redeploy, shop_of
@@ -235,7 +236,8 @@ def test_a_backup_is_not_kept_through_a_finish_that_the_member_has_missed(replic
     redeploy(group, in_memory("v3", 3, convert="mistake"))
     wait_until_sync(lambda: not path.exists(), WAIT_S)
     group.stop()
-    group.problems()
+    expected = {Code.MIGRATION_FAILED, Code.LABEL_DIFFERS}
+    assert {problem.code for problem in group.problems()} <= expected
 
 
 @pytest.mark.parametrize("place", ["argument", "class"])
@@ -267,7 +269,7 @@ def test_a_trial_changes_no_object_of_the_member(replica_group, place):
     redeploy(group, create)
     assert shop_of(group).prices() == [1, 500]
     group.stop()
-    group.problems()
+    assert group.problems() == []
 
 
 def test_the_copy_of_a_database_has_the_attributes_of_the_instance(replica_group):

@@ -125,7 +125,8 @@ def test_a_member_without_a_state_reports_no_release(replica_group, monkeypatch)
     assert Code.RELEASE_WAITS not in codes()
     assert group.replicas["c"].report().active_release == ""
     group.stop("c")
-    group.problems()
+    expected = {Code.STATE_DISCARDED, Code.RELEASE_WAITS}
+    assert {problem.code for problem in group.problems()} <= expected
 
 
 def test_a_later_release_is_refused_with_a_remedy():
@@ -140,7 +141,7 @@ def test_a_plain_machine_receives_no_header_after_a_rebuild(replica_group):
     with pytest.raises(Halted):
         group.replicas["b"].rebuild()
     group.stop("b")
-    group.problems()
+    assert {problem.code for problem in group.problems()} <= {Code.OTHER}
     machine = RecordingMachine()
     group.start("b", machines=[lambda: machine])
     group.callers["b"][0].propose(b"after")
