@@ -79,20 +79,19 @@ class Ledger(MethodMachine):
 
     @command
     def book(self, is_storable: bool) -> None:
-        number = len(self.debits)
-        self.debits[number], self.credits[number] = [1], []
-        self.credits[number].append(1 if is_storable else object())
+        self.debits.setdefault(0, []).append(1)
+        self.credits.setdefault(0, []).append(1 if is_storable else object())
 
     @query
     def count(self) -> int:
-        return len(self.debits)
+        return len(self.debits.get(0, ()))
 
 
 @invariant
 def each_debit_has_a_credit(run: Run, replay: ModelReplay) -> None:
     """The model has the same ``Table`` as the members, so a comparison with it finds nothing."""
     ledger = model.machine if (model := replay.models.get("Ledger")) else None
-    if isinstance(ledger, Ledger) and len(ledger.debits) != len(ledger.credits):
+    if isinstance(ledger, Ledger) and ledger.debits.get(0) != ledger.credits.get(0):
         raise Violation(1, "wrong table", "a failed command has left a debit without a credit")
 
 
