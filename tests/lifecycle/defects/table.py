@@ -19,6 +19,7 @@ from consensus.machines.commands.runner import CommandRunner
 from consensus.machines.timers.pending import Timers
 from consensus.node.reads import LinearizableReads
 from consensus.testing.lifecycle import History, Setup, Step
+from tests.lifecycle.defects.histories import OLD_READ_INDEX, SLOW_FAILING_TRIAL, UNSTORABLE_ROW
 from tests.lifecycle.rollouts import histories
 from tests.mutation import Mutant
 
@@ -247,7 +248,7 @@ DEFECTS = [
             "True",
         ),
         "switches",
-        gap="the trial of a small state usually ends before the leader could propose Migrate",
+        history=SLOW_FAILING_TRIAL,
     ),
     Defect(
         "reads",
@@ -257,16 +258,17 @@ DEFECTS = [
             "self._finish()",
             "self._finish(); self._current, self._next = self._next, {}; self._finish()",
         ),
-        gap="another member must acknowledge a command between the ReadIndex and the query",
+        history=OLD_READ_INDEX,
     ),
     Defect(
         "tables",
         Mutant(
-            "an atomic command that fails keeps its rows",
+            "a command with an unstorable row keeps its other rows",
             UsedTables.undo,
             "for table in self.tables:",
             "for table in ():",
         ),
-        gap="few histories have an atomic command that fails after it has changed a row",
+        "ledger",
+        history=UNSTORABLE_ROW,
     ),
 ]
