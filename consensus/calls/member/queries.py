@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
-from dataclasses import dataclass
 from functools import partial
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Final
@@ -42,6 +41,9 @@ WASTED_SHARE: Final = 0.05
 
 Read = Callable[[bytes, CallOptions, Retry | None], Coroutine[Any, Any, Any]]
 """Makes the attempts of one query."""
+_DirectQuery = tuple[Callable[[], Answer], bool]
+"""A query that its caller's thread can run while the event loop continues, and whether its machine
+is in memory, so that it needs the guard's lock. A class would slow each such query measurably."""
 _Kind = tuple[bool, float]
 """What the queries of a batch share: whether they are linearizable, and their timeout."""
 _Batch = dict["PendingQuery", Any]
@@ -74,15 +76,6 @@ class _Iteration(Job):
 
     def start(self) -> None:
         self._portal.finish([self])
-
-
-@dataclass(slots=True)
-class _DirectQuery:
-    """A query that its caller's thread can run while the event loop continues."""
-
-    run: Callable[[], Answer]
-    in_memory: bool
-    """Whether ``run`` needs the guard's lock. A machine on disk isolates its readers itself."""
 
 
 class MemberQueries:
@@ -123,21 +116,24 @@ class MemberQueries:
 
         def begin() -> _DirectQuery | None:
             # Commands do not take the lock, so it must be acquired while the loop pauses.
-            query = self._direct_query(node, request, began_s, timeout_s)
-            return query if query and (not query.in_memory or lock.acquire(False)) else None
+            if (query := self._direct_query(node, request, began_s, timeout_s)) is None:
+                return None
+            _, in_memory = query
+            return query if not in_memory or lock.acquire(False) else None
 
         try:  # a KeyboardInterrupt can follow any call, also that of ``acquire``
             if (query := turns.borrow(lent_s_max, begin)) is None:
                 return ()
-            answer = query.run()
-            if query.in_memory:
+            run, in_memory = query
+            answer = run()
+            if in_memory:
                 lock.release()
         except BaseException:
             if lock._is_owned():
                 lock.release()
             raise
         took_s = monotonic() - began_s
-        if query.in_memory:
+        if in_memory:
             turns.lent_s += took_s
         else:  # such a query does not delay commands, and SQLite gives up the GIL
             turns.lent_s += SHORTCUT_LENT_S
@@ -161,16 +157,14 @@ class MemberQueries:
             if not can_leave_loop(adapter):
                 if (shortcut := adapter.shortcut(request)) is None:
                     return None
-                return _DirectQuery(partial(_answer_from_disk, shortcut), False)
+                return partial(_answer_from_disk, shortcut), False
         except ConsensusError:
             return None
         queries = node.group.queries
         # After an interrupt, nobody would remove the keys that a query has added to a defaultdict.
         if adapter.table.codec.classes.has_defaults or not queries.guard.is_open:
             return None
-        return _DirectQuery(
-            partial(queries.answer_here, adapter, request, began_s, timeout_s), True
-        )
+        return partial(queries.answer_here, adapter, request, began_s, timeout_s), True
 
     def add(self, query: PendingQuery) -> None:
         """Add a query to the batch that runs in the next iteration of the event loop."""
