@@ -17,11 +17,13 @@ from typing import Any, Final
 
 from consensus.codec.kinds import models, records
 from consensus.codec.kinds.forms import standard_form
-from consensus.codec.pieces import LARGE_BYTES, no_garbage_collection
+from consensus.codec.pieces import no_garbage_collection
 from consensus.codec.reading.decoding import class_of_tag
 from consensus.codec.values import ValueCodec
+from consensus.runtime import fast_paths
 
-CHARACTERS_MIN: Final = 2000
+CHARACTERS_MIN: Final = fast_paths.limit(2000, off=fast_paths.NEVER, large=0)
+CHARACTERS_MAX: Final = 512 * 1024
 
 _COLLECTIONS: Final = ('[{"$":"', '{"$":"dict"', '{"$":"tuple"')
 _TAG: Final = "\x7f"
@@ -37,7 +39,7 @@ Column = list[Any]
 def loads_columnwise(codec: ValueCodec, text: str) -> Any:
     """Return the same as ``codec.loads`` for a text of ``dumps``."""
     # Without a hook, ``json`` keeps the interpreter lock.
-    is_suitable = CHARACTERS_MIN <= len(text) < LARGE_BYTES and text.startswith(_COLLECTIONS)
+    is_suitable = CHARACTERS_MIN <= len(text) < CHARACTERS_MAX and text.startswith(_COLLECTIONS)
     if is_suitable and "NaN" not in text and not ("\\" in text and _ESCAPED_TAG in text):
         # An infinity fails here, and so does a dictionary whose first key is "$".
         with contextlib.suppress(Exception), no_garbage_collection():

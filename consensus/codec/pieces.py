@@ -15,20 +15,21 @@ from collections.abc import Callable, Iterator
 from itertools import accumulate, islice
 from typing import Any, Final
 
+from consensus.runtime import fast_paths
 from consensus.runtime.system.forksafety import call_in_children
 
-LARGE_OBJECTS: Final = 20_000
+LARGE_OBJECTS: Final = fast_paths.limit(20_000, off=fast_paths.NEVER, large=3)
 """Copying or encoding so many objects takes up to 50 ms."""
-LARGE_BYTES: Final = 512 * 1024
+LARGE_BYTES: Final = fast_paths.limit(512 * 1024, off=fast_paths.NEVER, large=200)
 """Decoding a call of this size takes up to 50 ms."""
 
-_PIECES: Final = 64
+_PIECES: Final = fast_paths.limit(64, large=6)
 _LEAVES: Final = frozenset({bool, int, float, str, bytes, type(None)})
 _SIZED: Final = frozenset({list, tuple, dict, set, frozenset})
 _CODE: Final = (type, types.ModuleType, types.FunctionType, types.GeneratorType)
 _NO_STRUCTURE: Final = bytes(set(range(256)) - set(b'"[]{}'))
 _DEPTH_CHANGES: Final = bytes.maketrans(b"[{]}", b"\x01\x01\xff\xff")
-_STRUCTURE_BYTES: Final = 256 * 1024
+_STRUCTURE_BYTES: Final = fast_paths.limit(256 * 1024, large=16)
 _suspensions: Final[list[None]] = []
 
 

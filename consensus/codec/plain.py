@@ -9,9 +9,10 @@ import math
 from typing import Any, Final
 
 from consensus.codec.pieces import is_large, joined_text, no_garbage_collection
+from consensus.runtime import fast_paths
 
 SCALARS: Final = frozenset({bool, int, float, str, type(None)})
-LARGE_CHARACTERS: Final = 64 * 1024
+LARGE_CHARACTERS: Final = fast_paths.limit(64 * 1024, off=fast_paths.NEVER, large=100)
 """From this length on, a text is worth preparations that make its parsing faster."""
 
 ENCODER: Final = json.JSONEncoder(separators=(",", ":"))

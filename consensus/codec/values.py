@@ -48,6 +48,7 @@ from consensus.codec.table.rows import Rows
 from consensus.codec.writing.deep import DeepWalk, write_deep
 from consensus.codec.writing.selection import Writers
 from consensus.codec.writing.walk import CyclicRow, quote
+from consensus.runtime import fast_paths
 from consensus.runtime.behaviours import COMPLETE_OBJECT_CONTENT
 from consensus.runtime.releases import Release
 
@@ -167,7 +168,7 @@ class ValueCodec:
         """
         if type(value) in SCALARS:
             return self.text(value)
-        may_be_plain = isinstance(value, list | dict | str | int | float)
+        may_be_plain = fast_paths.ENABLED and isinstance(value, list | dict | str | int | float)
         return (may_be_plain and plain_text(value, self.exact)) or self.tagged_text(value)
 
     def row_texts(self, row: Any) -> tuple[str, str, Sequence[str] | None]:
@@ -179,16 +180,17 @@ class ValueCodec:
         kind = type(row)
         if kind in SCALARS:
             return self.text(row), "", ()
-        walk = self._writers.walk(self)
-        walk.row = row
-        walk.seen = {}
-        try:
-            text = walk.writers[kind](row, walk)
-            return text, walk.graph, None if walk.seen is None else walk.unproven
-        except CyclicRow:
-            return walk.graph, walk.graph, None
-        except (TypeError, RecursionError):
-            pass  # separate passes report the error, with the same text in all releases
+        if fast_paths.ENABLED:
+            walk = self._writers.walk(self)
+            walk.row = row
+            walk.seen = {}
+            try:
+                text = walk.writers[kind](row, walk)
+                return text, walk.graph, None if walk.seen is None else walk.unproven
+            except CyclicRow:
+                return walk.graph, walk.graph, None
+            except (TypeError, RecursionError):
+                pass  # separate passes report the error, with the same text in all releases
         graph, is_cyclic = self.graph_text(row)
         return graph if is_cyclic else self.dumps(row), graph, None
 

@@ -23,6 +23,7 @@ from consensus.machines.queries.runner import QueryRunner
 from consensus.machines.queries.threads import QueryThreads
 from consensus.machines.short_calls import BYTES_MAX, NeedsThread, ShortCalls
 from consensus.machines.state.attribute_state import AttributeState
+from consensus.runtime import fast_paths
 from consensus.runtime.concurrency.threadpool import ThreadPool
 from consensus.statemachine import NodeContext, PendingAnswer, Step, Steps, note_failed_entry
 from consensus.types import Entry, Position
@@ -297,6 +298,8 @@ class DurableAdapter(MethodAdapter):
     def shortcut(self, request: Any) -> Callable[[], Any] | None:
         """Return what ``quick_query`` returns for a request, with the result as it is sent."""
         if self.own.query or self.observer.run_query or "quick_query" not in self.owners:
+            return None
+        if not fast_paths.ENABLED:
             return None
         try:
             method, call, arguments = self.queries.resolve(request)

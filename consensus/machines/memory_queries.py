@@ -27,6 +27,7 @@ from consensus.machines.calls.slow_calls import SLOW_CALL_S
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.outcomes.results import copy_result, encoded_result
 from consensus.problems import Code, Problem, advised
+from consensus.runtime import fast_paths
 from consensus.runtime.concurrency.state_guard import PATIENCE_S, StateGuard
 from consensus.runtime.logs import get_logger
 from consensus.statemachine import PendingAnswer
@@ -272,7 +273,8 @@ class MemoryQueries:
         The usual case avoids ``QueryRunner.answer``, which is measurably slower.
         """
         codec = adapter.table.codec
-        if self._loop_methods or codec.classes.has_defaults or adapter.observer.run_query:
+        is_unusual = self._loop_methods or codec.classes.has_defaults or adapter.observer.run_query
+        if is_unusual or not fast_paths.ENABLED:
             return adapter.queries.answer(request, self._run_outside_loop)
         try:
             method, call, arguments = adapter.queries.resolve(request)

@@ -15,10 +15,11 @@ from time import monotonic
 from typing import Any, Final, TypeVar
 
 from consensus.errors import StorageError
+from consensus.runtime import fast_paths
 
 T = TypeVar("T")
 
-BYTES_MAX: Final = 64 * 1024
+BYTES_MAX: Final = fast_paths.limit(64 * 1024, off=0)
 """The longest query, or batch of commands, that is attempted."""
 ITERATION_S_MAX: Final = 0.02
 """After attempts have used so much of one iteration of the loop, threads take the other calls."""

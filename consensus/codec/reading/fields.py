@@ -45,6 +45,7 @@ from consensus.codec.table.probes import Access, access_of, value_in
 from consensus.codec.table.ranks import Rank
 from consensus.codec.table.rows import GRAPH_START, SEPARATOR
 from consensus.codec.table.rowtree import Order
+from consensus.runtime import fast_paths
 from consensus.runtime.behaviours import CHECKED_LOOKUPS
 
 SHARED_PARTS_MAX: Final = 4096
@@ -180,7 +181,7 @@ class FieldReader:
     def class_of(self, text: str) -> type:
         """Return the class of a row, usually without decoding the row."""
         at = text.index(SEPARATOR) + 1
-        start = _ROW_START.match(text, at)
+        start = _ROW_START.match(text, at) if fast_paths.ENABLED else None
         if start and start[0] in self._classes:
             return self._classes[start[0]]
         kind = type(Context().run(self._codec.loads, text[at:]))
@@ -227,7 +228,7 @@ class FieldReader:
 
     def _node(self, node: Any, path: FieldPath) -> Any:
         """Return the node of a field; ``_UNKNOWN`` if only the decoded row can tell its value."""
-        if not follows(path, CHECKED_LOOKUPS):
+        if not (fast_paths.ENABLED and follows(path, CHECKED_LOOKUPS)):
             return _UNKNOWN
         for step, name in enumerate(path):
             if type(node) is not tuple:
@@ -299,7 +300,7 @@ class FieldReader:
         return _StoredField(layout.stored_names.get(name, name), if_absent, is_in_each)
 
     def _is_plain_field(self, kind: type, name: str) -> bool:
-        is_plain = self._codec.is_record(kind) and records.is_plain(kind)
+        is_plain = fast_paths.ENABLED and self._codec.is_record(kind) and records.is_plain(kind)
         return is_plain and name in records.layout_of(kind).fields
 
     def _has_exact_text(self, kind: type) -> bool:

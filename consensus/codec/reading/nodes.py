@@ -16,6 +16,7 @@ from typing import Any, Final
 from consensus.codec.kinds.levels import unescaped
 from consensus.codec.kinds.records import UNSET
 from consensus.codec.table.rows import SEPARATOR
+from consensus.runtime import fast_paths
 
 UTC_TEXT: Final = '{"$":"timezone","$":{"$":"timedelta","$":[0,0,0]}}'
 _RECORD_START: Final = re.compile(SEPARATOR + r'\{"\$":"((?:class|record) [^"]*)","\$":\{')
@@ -40,9 +41,13 @@ def is_tagged(pairs: tuple[tuple[str, Any], ...]) -> bool:
     return len(pairs) == 2 and pairs[0][0] == pairs[1][0] == "$"
 
 
+def _start_of(text: str) -> re.Match[str] | None:
+    return _RECORD_START.search(text) if fast_paths.ENABLED else None
+
+
 def record_start(texts: Sequence[str]) -> str:
     """Return the text that names the class of all rows; "" unless they are records of one class."""
-    start = _RECORD_START.search(texts[0])
+    start = _start_of(texts[0])
     return start[0] if start and all(map(contains, texts, repeat(start[0]))) else ""
 
 
@@ -57,7 +62,7 @@ class RecordBatch:
     def __init__(self, texts: Sequence[str]) -> None:
         self._texts = texts
         self._whole = "".join(texts)
-        start = _RECORD_START.search(texts[0])
+        start = _start_of(texts[0])
         is_uniform = start and self._whole.count(start[0]) == len(texts)
         self.tag = unescaped(start[1]) if start and is_uniform and UNSET not in self._whole else ""
         """The tag of all rows; "" if their fields cannot be found by labels."""

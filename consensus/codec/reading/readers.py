@@ -12,6 +12,7 @@ from typing import Any, Final
 from consensus.codec.corrections import release_of_values
 from consensus.codec.kinds import models, records
 from consensus.codec.kinds.forms import Form
+from consensus.runtime import fast_paths
 from consensus.runtime.behaviours import FIELDS_IN_DECLARED_ORDER
 
 Reader = Callable[[Any], Any]
@@ -22,6 +23,8 @@ _assign: Final = object.__setattr__
 
 def reader_of(kind: type, form: Form, *, is_sorted: bool) -> Reader | None:
     """Return the reader of a value class, if it has one. The content of a row ``is_sorted``."""
+    if not fast_paths.ENABLED:
+        return None
     if form.is_record and (records.is_simple(kind) or records.is_plain(kind)):
         return _record_reader(kind, is_sorted)
     if type(kind) is enum.EnumType:  # another metaclass may look members up in its own way

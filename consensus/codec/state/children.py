@@ -16,6 +16,7 @@ from typing import Any, Final, NamedTuple
 from consensus.codec.errors import ITEM
 from consensus.codec.kinds.records import layout_of
 from consensus.codec.values import SETS, ValueCodec
+from consensus.runtime import fast_paths
 
 MAPPINGS: Final = frozenset({dict, OrderedDict, Counter, defaultdict})
 BASE_CONTAINERS: Final = (dict, list, tuple, deque, *SETS)
@@ -42,7 +43,7 @@ def has_children(kind: type, codec: ValueCodec) -> bool:
 
 def grouped(objects: list[Any], types: list[type]) -> list[Siblings]:
     """Return the objects by type, in the order in which the types first occur."""
-    if pattern := _repeated_types(types):
+    if fast_paths.ENABLED and (pattern := _repeated_types(types)):
         kinds = dict.fromkeys(pattern)
         return [Siblings(kind, _select(objects, pattern, kind), []) for kind in kinds]
     groups: dict[type, list[Any]] = {kind: [] for kind in dict.fromkeys(types)}

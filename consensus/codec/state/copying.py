@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import copy
+import copyreg
 import enum
 import marshal
 import pickle
@@ -29,6 +30,7 @@ from consensus.codec.state.children import (
 )
 from consensus.codec.table.mapping import Table, current_rows
 from consensus.codec.values import SETS, ValueCodec
+from consensus.runtime import fast_paths
 
 CLASSLESS_CODEC: Final = ValueCodec(level=Level.TAGGED_2)
 """Knows the types that are copied and compared here. Ordinary objects are left to the caller."""
@@ -39,6 +41,12 @@ _are_constants: Final = _CONSTANTS.issuperset
 _MARSHALLED: Final = SCALARS | {bytes, tuple, list, dict, *SETS}
 _MARSHAL_VERSION: Final = 2
 """Later versions spend most of their time on finding repeated objects."""
+_HOOKS: Final = (
+    *("__deepcopy__", "__reduce__", "__reduce_ex__", "__getstate__", "__setstate__"),
+    *("__getnewargs__", "__getnewargs_ex__"),
+)
+_EXACT_HOOKS: Final = frozenset({"", "attr", "collections", "dataclasses", "enum", "pydantic"})
+"""The packages whose hooks keep all attributes. A hook in compiled code has no package."""
 
 
 def is_constant(kind: type) -> bool:
@@ -55,14 +63,35 @@ def frozen_copy(items: Any, types: Set[type], codec: ValueCodec) -> Callable[[],
         types: the types of all objects in its values.
         codec: knows the classes.
     """
+    if not fast_paths.ENABLED:
+        return None
     if all(map(is_constant, types)):
         return lambda: items
     with contextlib.suppress(Exception):  # such as an instance of a local class
         if types <= _MARSHALLED:
             return partial(marshal.loads, marshal.dumps(items, _MARSHAL_VERSION))
-        if all(survives_pickle(kind, codec) for kind in types):
+        if all(_can_freeze(kind, codec) for kind in types):
             return partial(pickle.loads, pickle.dumps(items, pickle.HIGHEST_PROTOCOL))
     return None
+
+
+def _can_freeze(kind: type, codec: ValueCodec) -> bool:
+    if not survives_pickle(kind, codec):
+        return False
+    if codec.is_record(kind) and not issubclass(kind, tuple):
+        layout = records.layout_of(kind)
+        if not (layout.managed - layout.deprecated).isdisjoint(layout.fields):
+            return False  # a descriptor may keep its value outside the instance
+    return kind in FIRST_CONVERSIONS or not has_own_hooks(kind)
+
+
+def has_own_hooks(kind: Any) -> bool:
+    """Return whether ``pickle`` or ``copy.deepcopy`` runs code of the program for an instance."""
+    hooks = [getattr(kind, name, None) for name in _HOOKS]
+    if records.slots_of(kind) and not hasattr(kind, "__setstate__"):
+        hooks.append(kind.__setattr__)
+    packages = {(getattr(hook, "__module__", "") or "").partition(".")[0] for hook in hooks}
+    return kind in copyreg.dispatch_table or not packages <= _EXACT_HOOKS
 
 
 def survives_pickle(kind: Any, codec: ValueCodec) -> bool:

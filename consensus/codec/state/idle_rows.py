@@ -24,9 +24,10 @@ from consensus.codec.table.mapping import Table
 from consensus.codec.table.rows import SEPARATOR, Rows
 from consensus.codec.table.rowtree import Order
 from consensus.codec.values import ValueCodec
+from consensus.runtime import fast_paths
 from consensus.runtime.behaviours import SHARED_OBJECTS_IN_ROWS
 
-OPENED_MAX: Final = 250
+OPENED_MAX: Final = fast_paths.limit(250, large=2)
 """The idle rows are closed whenever the migration has opened so many further rows."""
 PATHS_MAX: Final = 4096
 

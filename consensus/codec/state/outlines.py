@@ -22,6 +22,7 @@ from uuid import UUID
 from consensus.codec.kinds import models, records
 from consensus.codec.kinds.conversions import CONVERSIONS
 from consensus.codec.state.children import CONTAINERS, MAPPINGS
+from consensus.codec.state.copying import has_own_hooks
 from consensus.codec.table.ownership import are_private, each_is_private
 from consensus.codec.values import SETS, ValueCodec
 
@@ -92,7 +93,7 @@ class Outline:
             self._add_containers(self._without_shared(column), kind)
         elif (slots := _slots_of_record(kind, self._codec)) is not None:
             self._add_records(self._without_shared(column), kind, slots)
-        elif issubclass(kind, enum.Enum):
+        elif issubclass(kind, enum.Enum) and not has_own_hooks(kind):
             self._add_leaves(_split(column, map(id, objects)))
         elif kind in CONVERSIONS and kind is not bytearray:
             self._add_leaves(_split(column, map(repr, objects)))
@@ -217,9 +218,10 @@ def _slots_of_record(kind: type, codec: ValueCodec) -> list[Any] | None:
     """Return the descriptors of all slots of a class.
 
     The result is None unless the class is stored by attributes, and restored without a setter or a
-    constructor, which might change some values and not others.
+    constructor, which might change some values and not others. It is also None for a class with
+    copy hooks, because ``Table.copy`` runs them only for loaded rows.
     """
-    if not codec.is_record(kind):
+    if not codec.is_record(kind) or has_own_hooks(kind):
         return None
     layout = records.layout_of(kind)
     has_setters = not layout.managed.isdisjoint(layout.fields)

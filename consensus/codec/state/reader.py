@@ -18,8 +18,9 @@ from consensus.codec.pieces import no_garbage_collection
 from consensus.codec.references import tag_start
 from consensus.codec.table.rows import RowGroup
 from consensus.codec.values import ValueCodec
+from consensus.runtime import fast_paths
 
-READ_CHARACTERS: Final = 64 * 1024
+READ_CHARACTERS: Final = fast_paths.limit(64 * 1024, large=64)
 """A container that is longer than this is parsed item by item."""
 _SHARED: Final = '{"$":"shared '
 _KEPT: Final = "kept"

@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterator
 from itertools import islice
-from sys import getrefcount
 from typing import Any, Final
 
 from consensus.codec.kinds.records import layout_of
@@ -13,19 +12,12 @@ from consensus.codec.plain import SCALARS
 from consensus.codec.state.batches import ValueBatch
 from consensus.codec.state.children import Siblings, grouped, has_children, known_children
 from consensus.codec.table.mapping import Table
+from consensus.codec.table.ownership import ONE_PLACE, reference_counts
 from consensus.codec.values import ValueCodec
+from consensus.runtime import fast_paths
 
-_STEP_OBJECTS: Final = 2_000
+_STEP_OBJECTS: Final = fast_paths.limit(2_000, large=5)
 _MUTABLE_LEAVES: Final = (bytearray, Table)
-
-
-def _reference_counts(objects: list[Any]) -> list[int]:
-    return list(map(getrefcount, objects))
-
-
-_ONE_PLACE: Final = _reference_counts([[]])[0] + 1
-"""The count of an object that only one container refers to. Such objects, which are the majority,
-need not be remembered."""
 
 
 def is_mutable(value: Any, codec: ValueCodec) -> bool:
@@ -52,12 +44,33 @@ def may_be_shared(holder: dict[str, Any], name: str, codec: ValueCodec) -> bool:
     """Return whether anything else refers to ``holder[name]`` or to a mutable object in it."""
     objects = [holder[name]]
     while objects:
-        pairs = zip(_reference_counts(objects), objects, strict=True)
-        if any(count > _ONE_PLACE and is_mutable(each, codec) for count, each in pairs):
+        pairs = zip(reference_counts(objects), objects, strict=True)
+        if any(count > ONE_PLACE and is_mutable(each, codec) for count, each in pairs):
             return True
         groups = grouped(objects, list(map(type, objects)))
         objects = [child for group in groups for child in known_children(group, codec)]
     return False
+
+
+def shared_parts(parts: dict[str, Any], state: Any, codec: ValueCodec) -> list[str]:
+    """Return the names of the parts with a mutable object that is in a second place.
+
+    Unlike ``may_be_shared``, it does not need reference counts, but visits the whole state.
+    """
+    shared = SharedObjects(codec)
+    for _ in shared.search([parts, state]):
+        pass
+
+    def has_shared(value: Any) -> bool:
+        pending = [value]
+        for each in pending:  # grows with the objects inside. Each cycle has a shared object
+            if id(each) in shared.found:
+                return True
+            if id(each) not in codec.owner:
+                pending += known_children(Siblings(type(each), [each], []), codec)
+        return False
+
+    return [name for name, value in parts.items() if has_shared(value)]
 
 
 class SharedObjects:
@@ -109,7 +122,8 @@ class SharedObjects:
         kind, objects, _ = group
         if kind in SCALARS or not (kind in _MUTABLE_LEAVES or has_children(kind, self._codec)):
             return []
-        counts, one_place = _reference_counts(objects), _ONE_PLACE + (objects is not layer)
+        # Most objects are in only one container, and need not be remembered.
+        counts, one_place = reference_counts(objects), ONE_PLACE + (objects is not layer)
         if max(counts, default=0) <= one_place:
             return objects
         pairs = zip(counts, objects, strict=True)

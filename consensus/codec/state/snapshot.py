@@ -46,26 +46,28 @@ from consensus.codec.table.mapping import Table, mark_replicated
 from consensus.codec.table.rows import Rows
 from consensus.codec.tags import split
 from consensus.codec.values import SETS, ValueCodec
+from consensus.runtime import fast_paths
 from consensus.runtime.logs import get_logger
 from consensus.statemachine import StateSnapshot, snapshot_error
 
 log = get_logger("consensus.methods")
 
-BATCH_BYTES: Final = 32 * 1024
+BATCH_BYTES: Final = fast_paths.limit(32 * 1024, large=64)
 """Approximate size of the text that one step produces."""
 OBJECT_BYTES: Final = 8
 """Approximate size of the text for each unit of a batch's weight."""
 STEP_BYTES_MIN: Final = 512
 """A step of freezing continues while it has produced less, such as only brackets."""
-SORTED_ITEMS_MAX: Final = 1_000
+SORTED_ITEMS_MAX: Final = fast_paths.limit(1_000, off=fast_paths.NEVER, large=2)
 CHUNK_CHARACTERS: Final = 128 * 1024
 DEPTH_MAX: Final = 350
 """Deepest nesting of the text. The reader needs two frames of the stack for each level."""
 DEFERRED_DEPTH: Final = 100
 """A record below this depth is written after the state, where that is possible."""
-JOINED_ITEMS_MIN: Final = 256
+JOINED_ITEMS_MIN: Final = fast_paths.limit(256, off=fast_paths.NEVER, large=2)
 """A list or dictionary of so many records is written as columns."""
-JOINED_WEIGHT_MAX: Final = 2 * WEIGHT_MAX
+BATCH_WEIGHT_MAX: Final = fast_paths.limit(WEIGHT_MAX, large=60)
+JOINED_WEIGHT_MAX: Final = 2 * BATCH_WEIGHT_MAX
 """Columns take less time than other batches of the same weight."""
 SLOW_FREEZE_S: Final = 0.1
 TABLE_ROWS_MIN: Final = 10_000
@@ -187,7 +189,7 @@ class _Encoder:
             yield from self._freeze_object(self._references.deferred.popleft(), (), ITEM)
 
     def _batches(
-        self, values: Collection[Any], weight_max: int = WEIGHT_MAX
+        self, values: Collection[Any], weight_max: int = BATCH_WEIGHT_MAX
     ) -> Iterator[tuple[list[Any], ValueBatch | None]]:
         """Divide values into batches, and note the objects and types in each batch."""
         for items, batch in batches_of(values, self._codec, self._references.numbers, weight_max):
@@ -407,6 +409,8 @@ class JsonSnapshot(StateSnapshot):
 
     def freeze_if_small(self) -> bool:
         """Freeze as much of the state as fits into one step; return whether that was all."""
+        if not fast_paths.ENABLED:
+            self.freeze()
         while self._work_bytes <= BATCH_BYTES and self._freeze_next():
             pass
         return self.is_frozen

@@ -8,6 +8,7 @@ subclasses, and it ignores ``register_type``. Each of these can alter an object.
 from __future__ import annotations
 
 import copy
+import functools
 from typing import Any, Final
 
 from consensus.codec.cycles import is_filled
@@ -22,13 +23,19 @@ _CREATION: Final = ("new", "call", "keywords")
 """The keys of a ``protocol`` content that are needed before the object exists."""
 
 
+@functools.lru_cache(maxsize=256)
+def _keeping_order(codec: ValueCodec) -> ValueCodec:
+    codec = copy.copy(codec)
+    codec.keeps_order = True
+    return codec
+
+
 class SnapshotCopier(Copier):
     """Copies each object through the form in which a machine's codec stores it."""
 
     def __init__(self, codec: ValueCodec) -> None:
         super().__init__(deep_copy)
-        self._codec = copy.copy(codec)
-        self._codec.keeps_order = True
+        self._codec = _keeping_order(codec)
         self._empty: set[int] = set()
         """The ``id`` of each record whose copy exists, but has no attributes yet."""
 

@@ -19,12 +19,13 @@ from consensus.codec.table.present import find_index, indexed_fields, note_use, 
 from consensus.codec.table.rowtree import Order, Tree
 from consensus.codec.table.selection import Found, LookupPurpose, Selection
 from consensus.codec.table.source import Source, entry_of, reader_of, usage_of
+from consensus.runtime import fast_paths
 from consensus.runtime.logs import get_logger
 from consensus.statemachine import Steps
 
 log = get_logger("consensus.methods")
 
-FEW_ROWS: Final = 100
+FEW_ROWS: Final = fast_paths.limit(100, large=1)
 """A lookup that filters no more rows never causes the build of its exact index."""
 _MISSED_INDEXES_MAX: Final = 256
 
@@ -54,7 +55,7 @@ def find(table: Source, selection: Selection, purpose: str) -> Found:
     indexed = indexed_fields(table, selection.fields[0])
     fields = find_index(indexed, equal, ordered, only_counts=only_counts)
     if fields is None:
-        narrowed = _narrowest(table, selection, indexed)
+        narrowed = _narrowest(table, selection, indexed) if fast_paths.ENABLED else None
         if narrowed and not _deserves_index(table, selection.fields, narrowed.size()):
             return _filtered(table, selection, narrowed, check)
         fields = selection.fields

@@ -13,13 +13,14 @@ from typing import Final
 from consensus.codec.table import rowtree
 from consensus.codec.table.parts import Entry
 from consensus.codec.table.rowtree import Tree
+from consensus.runtime import fast_paths
 from consensus.statemachine import Steps
 
 Run = Sequence[Entry]
 """Entries in ascending order. The garbage collector stops scanning a run that is a tuple."""
 
-RUNS_MAX: Final = 32
-SLICE_ENTRIES: Final = 128
+RUNS_MAX: Final = fast_paths.limit(32, large=2)
+SLICE_ENTRIES: Final = fast_paths.limit(128, large=4)
 """A step sorts at most so many entries of each of ``RUNS_MAX`` runs."""
 
 

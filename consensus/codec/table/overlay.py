@@ -34,6 +34,7 @@ from consensus.codec.table.probes import (
     value_in,
 )
 from consensus.codec.table.rowtree import Order, Tree
+from consensus.runtime import fast_paths
 from consensus.runtime.behaviours import CHECKED_LOOKUPS
 from consensus.runtime.logs import get_logger
 
@@ -42,7 +43,7 @@ log = get_logger("consensus.methods")
 SLOW_PROBES: Final = 5_000_000
 """So many probes take about half a second."""
 _SPARE_PROBES: Final = 8
-_LOOKUPS_PER_SWEEP: Final = 500
+_LOOKUPS_PER_SWEEP: Final = fast_paths.limit(500, large=2)
 
 
 class _Watches:

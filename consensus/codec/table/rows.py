@@ -32,6 +32,7 @@ from consensus.codec.pieces import nests_deeper
 from consensus.codec.table import rowtree
 from consensus.codec.table.keys import order_of
 from consensus.codec.table.rowtree import Order, Tree
+from consensus.runtime import fast_paths
 from consensus.statemachine import run_steps
 
 if TYPE_CHECKING:
@@ -165,7 +166,7 @@ class Rows:
             if text != old:
                 _check_pair(text, unproven, codec)
                 changes[order] = old, text
-        if len(changes) == rows.size > 1:
+        if len(changes) == rows.size > 1 and fast_paths.ENABLED:
             orders = sorted(changes)
             rows = Rows.of_texts(orders, [changes[order][1] for order in orders])
             if self.indexes:

@@ -11,13 +11,15 @@ from itertools import chain
 from operator import itemgetter
 from typing import Any, Final
 
+from consensus.runtime import fast_paths
+
 Order = tuple[Any, ...]
 Tree = tuple[int, tuple[Order, ...], tuple[Any, ...]]
 """The height, the highest key in each child, and the children. Those at height 0 are the texts.
 The garbage collector stops scanning plain tuples that contain only immutable values."""
 
 EMPTY: Final[Tree] = (0, (), ())
-CHILDREN_MAX: Final = 64
+CHILDREN_MAX: Final = fast_paths.limit(64, large=4)
 
 
 def find(tree: Tree, key: Order) -> str | None:

@@ -19,6 +19,7 @@ from consensus.codec.writing.general import write_tagged
 from consensus.codec.writing.templates import record_writer
 from consensus.codec.writing.views import VIEW_WRITERS
 from consensus.codec.writing.walk import Walk, Writer, quote
+from consensus.runtime import fast_paths
 
 _BY_EXACT_TYPE: Final[dict[type, Writer]] = {
     str: lambda value, walk: quote(value),
@@ -80,6 +81,8 @@ class Writers:
         form = codec.form_of(kind)
         if form is None:
             return write_tagged  # it raises the error
+        if not fast_paths.ENABLED and kind not in (set, frozenset):  # sets must be sorted
+            return write_tagged
         if kind in _WITH_FORM:
             return _WITH_FORM[kind]
         if form.is_record:

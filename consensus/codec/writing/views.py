@@ -19,6 +19,7 @@ from consensus.codec.table.view import (
 )
 from consensus.codec.writing.general import write_tagged
 from consensus.codec.writing.walk import Walk, Writer
+from consensus.runtime import fast_paths
 
 
 def write_view(value: Any, walk: Walk) -> str:
@@ -31,7 +32,8 @@ def write_view(value: Any, walk: Walk) -> str:
         return write_tagged(value, walk)  # it raises the error of earlier releases
     if codec.canonical or codec.owner or not codec.exact:
         raise TypeError(NOT_STORABLE)
-    if is_in_query() and codec.level is Level.NEWEST and (texts := stored_texts(view)):
+    may_use_texts = fast_paths.ENABLED and is_in_query() and codec.level is Level.NEWEST
+    if may_use_texts and (texts := stored_texts(view)):
         pairs = SEPARATOR.join(texts)
         # Only the codec for rows reads a graph. The search for the word is several times as fast.
         if "graph" not in pairs or GRAPH_START not in pairs:

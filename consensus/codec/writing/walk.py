@@ -11,12 +11,13 @@ from consensus.codec.errors import add_step
 from consensus.codec.interface import Codec
 from consensus.codec.plain import SCALARS, dumps_json
 from consensus.codec.references import References
+from consensus.runtime import fast_paths
 
 Writer = Callable[[Any, "Walk"], str]
 
 quote: Final = json.encoder.encode_basestring_ascii
 
-_LOOP_ITEMS_MAX: Final = 12
+_LOOP_ITEMS_MAX: Final = fast_paths.limit(12, off=fast_paths.NEVER, large=0)
 """For more scalars than this, ``json`` is faster than a loop."""
 
 

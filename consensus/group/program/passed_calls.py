@@ -12,8 +12,9 @@ from collections.abc import Mapping
 from typing import Final
 
 from consensus.group.descriptions.shapes import Shape
+from consensus.runtime import fast_paths
 
-FORMS_MAX: Final = 16
+FORMS_MAX: Final = fast_paths.limit(16, off=0)
 """For each command, because a call is compared with one form after the other."""
 CALL_CHARACTERS_MAX: Final = 4096
 

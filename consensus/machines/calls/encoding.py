@@ -31,12 +31,13 @@ from consensus.codec.pieces import (
 from consensus.codec.plain import ENCODER, LARGE_CHARACTERS, plain_text
 from consensus.errors import InvalidCommand
 from consensus.machines.calls.prefixes import prefix_of as prefix_of
+from consensus.runtime import fast_paths
 
 CALL_DEPTH_MAX: Final = 100
 """Deepest nesting of lists and objects in a call. Python's own limit depends on the stack of the
 caller, which differs between members; this one is far below it."""
 
-FORMS_MAX: Final = 1000
+FORMS_MAX: Final = fast_paths.limit(1000, off=0)
 """So many results of ``split_call`` are cached for the commands or the queries of one machine."""
 
 CHECKED: Final = "checked"

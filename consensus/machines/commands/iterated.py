@@ -25,8 +25,9 @@ from typing import Any, Final, NamedTuple
 from consensus.codec.table.ownership import are_private
 from consensus.machines.calls.encoding import Call
 from consensus.machines.source.code import calls_id
+from consensus.runtime import fast_paths
 
-ITEMS_MIN: Final = 200
+ITEMS_MIN: Final = fast_paths.limit(200, large=2)
 COMMAND_BYTES_MIN: Final = 2 * ITEMS_MIN
 """A shorter command has no argument with ``ITEMS_MIN`` items."""
 
@@ -60,6 +61,8 @@ def release_items(
     machine: type, function: Callable[..., Any], arguments: dict[str, Any], call: Call
 ) -> None:
     """Replace those of the decoded ``arguments`` of a call that the function only iterates."""
+    if not fast_paths.USES_INTERNALS:
+        return
     for name in arguments:
         kind = type(arguments[name])
         if kind not in (list, dict) or len(arguments[name]) < ITEMS_MIN:

@@ -26,6 +26,7 @@ from consensus.machines.running import RUNNING
 from consensus.machines.source.code import calls_id, is_method
 from consensus.machines.source.fingerprints import fingerprint, has_changed
 from consensus.problems import Code, Problem, advised
+from consensus.runtime import fast_paths
 from consensus.runtime.logs import get_logger
 from consensus.statemachine import Steps
 from consensus.types import Entry, MachineVersion
@@ -195,7 +196,8 @@ class Versions:
     def closing_idle_rows(self) -> Iterator[None]:
         """Let the migration in the block keep only those rows open that it refers to."""
         running = RUNNING.get()
-        self._idle_rows = IdleRows(running) if running and not calls_id(self._kind) else None
+        may_close = fast_paths.USES_INTERNALS and not calls_id(self._kind)
+        self._idle_rows = IdleRows(running) if running and may_close else None
         try:
             with self._idle_rows.closing() if self._idle_rows else contextlib.nullcontext():
                 yield

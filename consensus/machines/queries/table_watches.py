@@ -24,6 +24,7 @@ from consensus.codec.table.reads import Read, ViewRead
 from consensus.codec.table.rows import Rows
 from consensus.errors import ConsensusError
 from consensus.machines.state.attributes import attributes_of, changed_class_attributes
+from consensus.runtime import fast_paths
 
 OTHER_OBJECTS_MAX: Final = 500
 """Attributes outside the tables that are larger are not compared, and count as changed."""
@@ -59,7 +60,7 @@ class WatchedQuery:
         if len(self._queries) != 1 or not (query := self._queries[0]).reads or query.reads_clock:
             return
         adapter, key = query.machine._raftyard_adapter, id(query.machine)
-        if not adapter.is_running or adapter.own.query:
+        if not adapter.is_running or adapter.own.query or not fast_paths.ENABLED:
             return
         watches = _by_machine.get(key) or _by_machine.setdefault(key, _Watches(query.machine))
         try:

@@ -34,9 +34,10 @@ from consensus.codec.kinds.records import (
     with_stored_names,
 )
 from consensus.codec.state.copying import CLASSLESS_CODEC, Copier, deep_copy, is_same
-from consensus.codec.state.sharing import is_mutable, may_be_shared
+from consensus.codec.state.sharing import is_mutable, may_be_shared, shared_parts
 from consensus.codec.state.snapshot_copies import SnapshotCopier
 from consensus.machines.source.code import usage_of
+from consensus.runtime import fast_paths
 
 _CLASS_PREFIX: Final = "class."
 _NOT_STATE: Final = ("__", "_raftyard", "_abc_")
@@ -121,13 +122,27 @@ def get_state(machine: Any) -> dict[str, Any]:
         state[UNSET] = sorted(unset)
     for name in changed_class_attributes(machine):
         state[_CLASS_PREFIX + name] = getattr(type(machine), name)
-    for name in places.copied:
-        codec, own = type(machine)._raftyard_methods.codec.at_level(Level.TAGGED_2), vars(machine)
-        if name in own and name not in state and may_be_shared(own, name, codec):
-            with contextlib.suppress(TypeError):  # a constant need not be storable
-                codec.dumps(own[name])
-                state.setdefault(UNCHANGED, {})[name] = own[name]
+    if places.copied and (shared := _shared_constants(machine, state)):
+        state[UNCHANGED] = shared
     return with_stored_names(type(machine), {**places.iterators, **state})
+
+
+def _shared_constants(machine: Any, state: dict[str, Any]) -> dict[str, Any]:
+    """Return the unchanged copies of class attributes to which the state may refer."""
+    own, codec = vars(machine), type(machine)._raftyard_methods.codec
+    older_codec = codec.at_level(Level.TAGGED_2)
+    names = [name for name in _places_of(type(machine)).copied if name in own and name not in state]
+    if fast_paths.USES_INTERNALS:
+        names = [name for name in names if may_be_shared(own, name, older_codec)]
+    elif names:
+        constants = {name: own[name] for name in names}
+        names = shared_parts(constants, state, codec.for_state_of(machine))
+    found = {}
+    for name in names:
+        with contextlib.suppress(TypeError):  # a constant need not be storable
+            older_codec.dumps(own[name])
+            found[name] = own[name]
+    return found
 
 
 def set_state(machine: Any, state: Mapping[str, Any], fresh_machine: Any) -> None:

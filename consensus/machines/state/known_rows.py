@@ -20,11 +20,12 @@ from consensus.codec.table import index, rowtree
 from consensus.codec.table.rows import RowGroup, Rows, digest_of
 from consensus.codec.table.rowtree import Order, Tree
 from consensus.codec.table.source import reader_of
+from consensus.runtime import fast_paths
 from consensus.statemachine import Steps
 
 STEP_ROWS: Final = 2048
 STEP_CHANGES: Final = 32
-ROWS_PER_CHANGE: Final = 12
+ROWS_PER_CHANGE: Final = fast_paths.limit(12, large=0)
 """Building an index for so many rows takes as long as changing it for one row."""
 
 
@@ -72,7 +73,7 @@ class KnownRows:
         """Give the kept indexes to each table in which few rows differ, and empty the cache."""
         kept, self._tables = self._tables or {}, {}
         for name, table in _tables_in(state):
-            if name in kept and kept[name].indexes:
+            if fast_paths.ENABLED and name in kept and kept[name].indexes:
                 yield from _derive_indexes(kept[name], table)
         while self.by_pair:  # freeing a million rows in one step would cause an election
             for _ in range(min(STEP_ROWS, len(self.by_pair))):

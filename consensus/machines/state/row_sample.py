@@ -7,8 +7,9 @@ from time import monotonic
 from typing import Final
 
 from consensus.machines.state.stored_rows import BETWEEN_GROUPS, GROUP_START
+from consensus.runtime import fast_paths
 
-FIRST_GROUPS: Final = 100
+FIRST_GROUPS: Final = fast_paths.limit(100, off=fast_paths.NEVER)
 """These groups of each table stay. They have the rows in which the fields of indexes are sought."""
 SAMPLE_INTERVAL: Final = 16
 _PIECE_BYTES_MAX: Final = 128 * 1024

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from consensus.codec.references import tag_start
 from consensus.codec.state.reader import KeptGroup
 from consensus.codec.table.rows import GROUP_CHARACTERS, RowGroup
+from consensus.runtime import fast_paths
 from consensus.runtime.behaviours import CURRENT_ROW_FORMAT, NON_ASCII_CLASS_CHANGES
 from consensus.runtime.releases import parse_release
 
@@ -126,6 +127,8 @@ def replace_groups(
     Without ``classes`` no group is kept. No chunk ends inside a group, so each row is decoded once.
     With ``known``, each group without references is read through that cache.
     """
+    if not fast_paths.ENABLED:
+        classes = known = None
     needs_decoding = _decoding_test(classes)
 
     def convert(pairs: list[bytes]) -> list[str] | None:
