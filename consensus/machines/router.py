@@ -25,6 +25,7 @@ from consensus.machines.state.frames import FORMAT, FramedSnapshot, read_section
 from consensus.machines.state.progress import with_progress
 from consensus.machines.state.stored_rows import classes_to_decode, replace_groups
 from consensus.machines.storage import ReplaceState
+from consensus.runtime import fast_paths
 from consensus.statemachine import BytesSnapshot, MachineIdentity, StateSnapshot, Steps
 from consensus.types import Entry, Position
 
@@ -34,7 +35,7 @@ if TYPE_CHECKING:
 PROGRAM: Final = "$program"
 """The section of a snapshot that describes its writer's machines. Release 0.3.0 ignores it."""
 
-_LARGE_CALL_BYTES: Final = 100_000
+_LARGE_CALL_BYTES: Final = fast_paths.limit(100_000, off=fast_paths.NEVER, large=0)
 _PLAIN_METHOD_AT_END: Final = re.compile(rb',"method":"\w+"\}\Z')
 """The end of a call whose method names no machine. A large call is not parsed to find that out."""
 
