@@ -469,6 +469,22 @@ class TransferControl:
                 would then only lengthen the pause.
         """
 
+    def control_learners(self, accepts: Callable[[Iterable[bytes]], bool]) -> None:
+        """Register a callback for the commands that learners forward. The default ignores it.
+
+        Args:
+            accepts: a leader calls it just before it appends such commands, and drops them if it
+                returns False. Otherwise a learner can become the only member that has applied a
+                command, and a rollout then needs the old program on a voter again.
+        """
+
+    async def wait_log_delivered(self) -> None:
+        """Wait until the entries that are now in the log have been delivered or replaced.
+
+        In a group with learners, a voter awaits this briefly at shutdown, so that its saved state
+        includes the commands that it has accepted. The default returns immediately.
+        """
+
     def received_bytes(self) -> int:
         """Return how many bytes of the incoming snapshot have arrived. The default is 0.
 

@@ -362,8 +362,8 @@ class Code(enum.StrEnum):
     If the switch waits for you, the status names the members to restart, and the way back.
     """
     LABEL_DIFFERS = "label-differs", _ERROR, "Start the member with the group's program."
-    """The member's program has another label than the group, so the member answers no calls, and
-    its log grows in memory.
+    """The member's program has another label than the group, so the member applies no commands. It
+    forwards clients' calls to the leader; its own proxies do not work.
 
     If the group should run the member's program next,
     [deploy that program](PRODUCTION.md#deploy-a-release).

@@ -111,6 +111,7 @@ class Attachment:
             group.version_service,
             group.handover,
             group.drops,
+            group.learner_commands,
             group.coordinator,
             group.switch_requests,
             group.rollout,

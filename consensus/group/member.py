@@ -35,6 +35,7 @@ from consensus.group.program.switch.entries import has_step
 from consensus.group.program.switch.gate import ProgramGate
 from consensus.group.program.switch.handover import Handover
 from consensus.group.program.switch.kept_backup import KeptBackup
+from consensus.group.program.switch.learners import LearnerCommands
 from consensus.group.program.switch.reports import SwitchReports
 from consensus.group.program.switch.requests import SwitchRequests
 from consensus.group.program.versions.activation import Activation
@@ -192,6 +193,7 @@ class GroupMember(Layer):
             check=partial(check_received, router),
         )
         self.drops = Drops(parts, self.gate, switches, exchange, self.failures.resolver, tasks)
+        self.learner_commands = LearnerCommands(parts, self.gate, switches)
         self.coordinator = Coordinator(
             parts,
             self.gate,
@@ -420,6 +422,7 @@ class GroupMember(Layer):
         try:
             if saves:
                 async with idle_timeout(SAVE_TIMEOUT_S):
+                    await self.learner_commands.drain()
                     await finish_commands()
                     self.monitor.stopped_cleanly(self.machine.applied_index)
                     await self.attachment.save_state()

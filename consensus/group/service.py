@@ -1,10 +1,11 @@
 """The interface of a group's services, and the way in which a service asks the leader.
 
 A service is a feature of the framework around the user's machines, with a folder of its own:
-``calls``, ``events``, ``time``, ``versions``, ``failures``, ``checks`` and ``switch``.
+``calls``, ``events``, ``time``, ``versions``, ``failures``, ``checks``, ``switch`` and ``rollout``.
 ``GroupMember`` and ``GroupMachine`` loop over the services that ``attachment`` lists. A
-folder has two ``Service`` classes if a member can run one without the other (``time``), or if
-snapshots have two sections for it (``versions``).
+folder has several ``Service`` classes if a member can run one without the other (``time``), if
+snapshots have two sections for it (``versions``), or if it has separate jobs (``switch``,
+``rollout``).
 
 A service names what it needs in its arguments, and does not know its ``GroupMember``.
 

@@ -23,6 +23,7 @@ from consensus.group.expiries import propose_due_commands
 from consensus.group.failures import messages
 from consensus.group.node import Node
 from consensus.group.program.pending_calls import PendingCallWatch
+from consensus.group.program.rollout.messages import doubted
 from consensus.hosting.backups import BackupSchedule
 from consensus.hosting.leader import POLL_S, LeaderService, transfer_before_stop
 from consensus.hosting.program.compatibility import check_backup, check_start, check_without_data
@@ -392,8 +393,9 @@ class Runner:
         if self._supervising is None:  # otherwise callers see the halted node until this one runs
             self.link.node = node
         gate = node.group.gate
+        blockers = first_few(self._findings.blockers())
         if (data := node.engine.data_directory) is not None:
-            gate.trials.expect()
+            gate.trials.expect(doubted(blockers) if blockers else "")
         try:
             await node.start()
             report_findings(self._findings, node.group.reported)
@@ -401,7 +403,6 @@ class Runner:
                 await self._provider.started(node, self._node_tasks)
                 self._node_tasks.start("timers", partial(propose_due_commands, node))
                 if data is not None:
-                    blockers = first_few(self._findings.blockers())
                     trials = TrialRunner(
                         node, data, gate, node.group.router, self._trial_timeout_s, blockers
                     )

@@ -102,7 +102,7 @@ class MethodMachine(StateMachine, adapter=_new_adapter):
     argument for the whole program, which needs a label. New in 0.8.
 
     A program that converts the stored state declares a higher ``version``; see ``migration``. A
-    switch activates that version. After a rolling restart, the group activates the version when all
+    switch activates that version. Without a new label, the group activates the version when all
     members have it, or with ``auto_activate=False`` on an operator's command; see
     ``context.version``. ``oldest_version`` is the oldest version whose commands and state the class
     can still handle.

@@ -61,6 +61,10 @@ def handle_propose(state: RaftState, message: Propose) -> None:
     try:
         if too_large or message.sender not in state.configuration.members:
             raise ProposalDropped("a command is too large, or its sender is not a member")
+        accepts = state.accepts_from_learner
+        is_learner = message.sender in state.configuration.learners
+        if is_learner and accepts and not accepts(message.commands):
+            raise ProposalDropped("the leader accepts no commands from learners at the moment")
         propose(state, message.commands)
     except ProposalDropped:
         state.send(ProposeRejected(state.node_id, message.sender, state.term, message.request))

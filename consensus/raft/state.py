@@ -6,6 +6,7 @@ The rules are functions on this state. Each group of fields names the modules th
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
 import attrs
@@ -85,6 +86,7 @@ class RaftState:
         self.now_ticks = 0
         self.persist_elapsed = 0
         self.machine_stalled = False  # set by the driver
+        self.accepts_from_learner: Callable[[Sequence[bytes]], bool] | None = None  # likewise
         self.wants_state = False  # likewise: the machine waits for the state of a leader
         self.sends_state = False  # likewise: a member with an empty log is sent a snapshot
         self.offered_priority = 0  # likewise: the leader priority while the machine keeps up

@@ -35,7 +35,13 @@ from consensus.engines.native.snapshots.incoming import IncomingSnapshots
 from consensus.engines.native.snapshots.outgoing import KEPT_SHARE, OutgoingSnapshots
 from consensus.engines.native.snapshots.request import StateRequest
 from consensus.engines.native.startup.startup import REPLACING, StartUp, base_of
-from consensus.errors import DataDamaged, NotLeader, ReadFailed, SnapshotFailed, StorageError
+from consensus.errors import (
+    DataDamaged,
+    NotLeader,
+    ReadFailed,
+    StateUnavailable,
+    StorageError,
+)
 from consensus.raft.configuration import InvalidConfiguration
 from consensus.raft.invariants import check
 from consensus.raft.messages import (
@@ -405,8 +411,8 @@ class Driver:
         """Write a snapshot of the state machine to disk in steps, then compact the log."""
         if self.restoring:
             return  # from a snapshot that is on disk
-        if self.core.wants_state:
-            raise SnapshotFailed("this member waits for the state of the leader")
+        if self.core.wants_state:  # the leader's snapshot will replace the log
+            raise StateUnavailable("this member waits for the state of the leader")
         position, frozen = self._host.snapshot()
         try:
             if position.index <= self.command_index_at(self.core.log.snapshot.index):

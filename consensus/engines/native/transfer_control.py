@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 
 from consensus.engine import Engine, TransferControl
 from consensus.engines.native.member import RunningMember
+from consensus.engines.native.proposals.batches import decode_batch
 from consensus.raft.changes import answering_peers
 from consensus.types import NodeId
 
@@ -34,6 +35,19 @@ class NativeTransferControl(TransferControl):
         outgoing = self._member().driver.outgoing
         outgoing.may_send = may_send
         outgoing.commands_wait = commands_wait
+
+    def control_learners(self, accepts: Callable[[Iterable[bytes]], bool]) -> None:
+        def accepts_batches(batches: Iterable[bytes]) -> bool:
+            return accepts(each for data in batches for each in decode_batch(data, 0, 0).commands)
+
+        self._member().driver.core.accepts_from_learner = accepts_batches
+
+    async def wait_log_delivered(self) -> None:
+        core = self._member().driver.core
+        last_index = core.log.last_index
+        await self._member().changes.until(
+            lambda: core.applied_index >= min(last_index, core.log.last_index)
+        )
 
     def received_bytes(self) -> int:
         return self._member().driver.incoming.received_bytes

@@ -1,6 +1,7 @@
 """Finds the changes with which two programs could give one entry of the log different effects.
 
-Both programs apply the entries that are logged during a rolling restart. No comparison can tell
+Under the same label, both programs apply the entries that are logged during the restarts.
+No comparison can tell
 whether their effects are equal, so an obstacle is a warning, and no member refuses to start for it.
 """
 

@@ -107,7 +107,11 @@ class DeploymentReadiness:
         rollout = self._rollout
         if wait is Wait.NO_SOURCE:  # a member that answers may still be applying its log
             return not rollout.reports.group().silent_members
-        return not rollout.knows_group or wait in (Wait.PREPARING, Wait.HANDOVER)
+        return not rollout.knows_group or wait in (
+            Wait.PREPARING,
+            Wait.SOURCE_PREPARING,
+            Wait.HANDOVER,
+        )
 
     async def _awaits_other_members(self, timeout_s: float) -> bool:
         """Wait until the member can answer queries (False), or only others must restart (True).
@@ -143,7 +147,9 @@ class DeploymentReadiness:
         members = self._reports.members()
         label = self._gate.label
         is_next = latest_state(members).next_label == label
-        return is_next and leading_label(members, self._reports.voters()) != label
+        # A leader that has only just been elected has not listed the members that answer it.
+        answering = self._reports.answering() if self._reports.heard_by_leader(members) else members
+        return is_next and leading_label(members, self._reports.voters(), answering) != label
 
     # -- the health check ----------------------------------------------------------------------
 

@@ -125,6 +125,7 @@ class Reporter:
         progress = node.group.switch_reports.members()
         switch = latest_state(progress)
         answering = {member.name for member in members if member.reachable is not False}
+        learners = {member.id for member in status.members if member.learner}
         return GroupReport(
             status.node_id,
             status.leader,
@@ -145,7 +146,7 @@ class Reporter:
             switch_index=switch.step_index,
             is_migrating=switch.is_migrating,
             switch_open_s=node.group.switch_reports.open_s(),
-            needed_label=needed_label(progress, {status.node_id, *answering}),
+            needed_label=needed_label(progress, {status.node_id, *answering} - learners),
         )
 
     def has_told_state(self, name: NodeId) -> bool:

@@ -14,7 +14,6 @@ from consensus.group.program.switch.messages import (
     program,
     without_program,
 )
-from consensus.group.program.switch.rules import state_holders
 from consensus.problems import Code, Problem, advised
 
 _WAIT: Final = "Wait before you restart the next member"
@@ -30,6 +29,10 @@ def problem(name: str, group: Group, wait: Wait | None, cause: str) -> Problem |
         return _failure(name, group, wait, cause)
     if wait is Wait.HANDOVER:
         return handover(name, group)
+    if wait is Wait.NO_SOURCE and (holders := group.holders(label)):
+        text = f"commands wait, because {holders[0]} has the latest commands, but is not prepared"
+        remedy = f"Start {holders[0]} with {_former(group)}, and follow its status"
+        return advised(Code.SWITCH_OPEN, text, holders[:1], remedy=remedy)
     if wait is Wait.NO_SOURCE or (wait is Wait.SILENT_VOTERS and not group.has_state):
         return _no_source(group)
     if wait is Wait.PREPARING:
@@ -57,7 +60,7 @@ def _prepared(label: str, group: Group, wait: Wait | None) -> Problem:
         members = group.silent_voters
         text += f", and waits for an answer of {_names(members)}"
         remedy = "Start or replace each member that is down, before you restart a further one"
-    elif wait is Wait.OTHERS_PREPARING:
+    elif wait in (Wait.OTHERS_PREPARING, Wait.SOURCE_PREPARING):
         members = rules.preparing_voters(group)
         text += f", and waits for the preparation of {_names(members)}"
         remedy = _WAIT
@@ -118,6 +121,7 @@ def aborted(cause: AbortCause, limit_s: float) -> str:
         AbortCause.TRIALS_FAILED: "all trials have failed",
         AbortCause.NOT_SAVED: "the former program could not save its state",
         AbortCause.NO_MAJORITY: "too few voters still had the new program",
+        AbortCause.NO_ANSWER: f"too few voters with the new program answered for {limit_s:g} s",
         AbortCause.NO_PROGRESS: f"the handover has made no progress for {limit_s:g} s",
     }[cause]
 
@@ -130,13 +134,17 @@ def handover(name: str, group: Group) -> Problem | None:
     state = group.state
     own = group.switches[name]
     is_blocked_leader = own.is_blocked and bool(own.answering)
-    if is_blocked_leader and group.rollouts.keys() & state_holders(group.switches):
+    if is_blocked_leader and group.has_state:
         return None
     label = rules.due_label(group)
     if label is None:
         label = state.next_label or ""
         if not (group.holders(state.label) or group.holders(label)):
             return _no_source(group)
+        if not (
+            group.holders(state.label) or group.silent_voters or rules.has_next_majority(group)
+        ):
+            return None  # neither Abort nor Migrate can follow without a further restart
     text = f"commands wait while the group hands its state over to {program(label)}"
     remedy = f"Start {_names(group.silent_voters)}" if group.silent_voters else _WAIT
     return advised(Code.SWITCH_OPEN, text, group.silent_voters, remedy=remedy)

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import time
 from typing import Final
 
 from consensus.engine import Engine
 from consensus.errors import ConsensusError
 from consensus.group.program.rollout import messages, rules
 from consensus.group.program.rollout.reports import RolloutReports
-from consensus.group.program.rollout.rules import AbortCause
+from consensus.group.program.rollout.rules import AbortCause, Group
 from consensus.group.program.switch import handover as handovers
 from consensus.group.program.switch.coordinator import Coordinator
 from consensus.group.program.switch.gate import ProgramGate
@@ -54,6 +55,9 @@ class RolloutProposer(Service):
         self._handover = handover
         self._requests = requests
         self._tasks = tasks
+        self._timed = (0, 0)
+        """The term and the step to which ``_had_majority_s`` belongs."""
+        self._had_majority_s = 0.0
 
     def start(self) -> None:
         if self._gate.is_enforced:
@@ -67,19 +71,30 @@ class RolloutProposer(Service):
         while self._engine.status().leader == self._engine.node_id:
             group = self._reports.group()
             is_stalled = group.state.is_automatic and bool(self._handover.stalled_receivers())
+            is_overdue = self._without_majority_s(group) > handovers.STALL_S
             with contextlib.suppress(ConsensusError):  # the next round tries again
                 if (label := rules.due_label(group)) is not None:
                     await self._begin(label, group.state)
-                elif cause := rules.abort_cause(group, is_stalled=is_stalled):
+                elif cause := rules.abort_cause(
+                    group, is_stalled=is_stalled, is_overdue=is_overdue
+                ):
                     await self._abort(cause, group.state)
                 else:
                     return
             await asyncio.sleep(RETRY_S)
 
+    def _without_majority_s(self, group: Group) -> float:
+        """Return for how long this leader has seen no answering majority with the next label."""
+        now_s = time.monotonic()
+        timed = self._engine.status().term, group.state.step_index
+        if timed != self._timed or rules.has_next_majority(group):
+            self._timed, self._had_majority_s = timed, now_s
+        return now_s - self._had_majority_s
+
     async def _begin(self, label: str, state: SwitchState) -> None:
         gate = self._gate
         can_activate = ROLLOUTS.applies_in(self._activation.next_release())
-        if gate.is_settled and can_activate and not gate.has_release_0_8:
+        if gate.is_settled and can_activate and not gate.supports_rollouts:
             # No command has run since the last member's upgrade. Keep only activates the release.
             await self._coordinator.propose_step(Action.KEEP, state.label)
         else:

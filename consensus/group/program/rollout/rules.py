@@ -1,24 +1,6 @@
 """The rules of a rollout, as pure functions.
 
-A member *takes part* if its program has ``auto_switch``, and a label that is new to the member and
-to its group. It is *prepared* when its check and its early trial have passed. A voter *serves* if
-it answers, has the group's label and state, and is not paused. Invariants:
-
-1. A member that has only kept its program takes no part. So one wrong restart changes no label.
-2. No voter counts as prepared before the activation of release 0.8, or while a serving voter is
-   *obstructed*: it cannot save its state, or that state may be wrong.
-3. Begin needs a majority of voters that answer and are prepared with one label, and a *source*: an
-   answering voter with all commands that any member has applied.
-4. One voter of that majority has begun its preparation after the last Abort. A crash does not renew
-   a preparation. So each Begin that follows an Abort needs a clean stop or a changed program.
-5. The group aborts or replaces only an automatic Begin. It aborts only while a voter with the
-   group's label answers, because otherwise commands would wait after the Abort too.
-6. A member that takes part is ready only if any other member may stop: all voters answer, none is
-   preparing, no Begin is due, open or aborted, and the last serving voter is not needed for the
-   next restart.
-
-A step names the step before it, so a decision from reports that are out of date can delay commands,
-but loses none. A Begin that drops commands also needs the promises of the switch's invariant 8.
+``docs/project/DEPLOYMENT_PROTOCOL.md`` explains the terms and the numbered invariants.
 """
 
 from __future__ import annotations
@@ -34,6 +16,7 @@ from consensus.group.program.switch.rules import (
     backup_holders,
     droppable_after,
     latest_state,
+    leading_label,
 )
 from consensus.problems import NEEDS_LOG_CODES, Code
 from consensus.quorum import is_quorum
@@ -113,8 +96,8 @@ class Group(NamedTuple):
 
     @property
     def has_state(self) -> bool:
-        """Whether an answering member has the states of the latest step."""
-        return any(self.switches[name].has_reached(self.state) for name in self.rollouts)
+        """Whether an answering voter has the latest state. A learner could not send that state."""
+        return any(self.switches[name].has_reached(self.state) for name in self.answering_voters)
 
     def is_majority(self, voters: Collection[str]) -> bool:
         return is_quorum(len(voters), len(self.voters))
@@ -133,7 +116,7 @@ class Group(NamedTuple):
 
 
 def has_new_label(label: str, note: PreparationNote | None, *, was_current: bool) -> bool:
-    """Return whether a member with ``auto_switch`` may take part (invariant 1).
+    """Return whether a member with ``auto_switch`` may take part (invariant 11).
 
     ``was_current`` says that it was last current under this label. The note of an earlier run takes
     precedence, because a replay of the log can make a member current for a moment.
@@ -161,7 +144,7 @@ def is_operators_switch(state: SwitchState) -> bool:
 
 
 def stop_renews(preparation: Preparation, state: SwitchState) -> bool:
-    """Return whether the member prepares anew after a clean stop (invariant 4).
+    """Return whether the member prepares anew after a clean stop (invariant 14).
 
     A supervisor's limit for a start can end a slow preparation or handover, again and again.
     """
@@ -178,12 +161,12 @@ def serving_voters(group: Group) -> list[str]:
 
 
 def has_release(group: Group) -> bool:
-    """Return whether the log may have an automatic Begin (invariant 2)."""
+    """Return whether the log may have an automatic Begin (invariant 12)."""
     return any(progress.has_release for progress in group.rollouts.values())
 
 
 def obstructed_voters(group: Group) -> list[str]:
-    """Return the voters because of which no voter is prepared (invariant 2)."""
+    """Return the voters because of which no voter is prepared (invariant 12)."""
     return [
         name
         for name in serving_voters(group)
@@ -207,7 +190,7 @@ def prepared_voters(label: str, group: Group) -> list[str]:
 
 
 def is_anew(progress: RolloutProgress, state: SwitchState) -> bool:
-    """Return whether a preparation has begun after the last Abort (invariant 4)."""
+    """Return whether a preparation has begun after the last Abort (invariant 14)."""
     return progress.began_index >= state.abort_index
 
 
@@ -219,7 +202,7 @@ def needs_restore(label: str, group: Group) -> bool:
 
 
 def wanted_label(group: Group) -> str | None:
-    """Return the label for which Begin needs only a source (invariants 3 to 5)."""
+    """Return the label for which Begin needs only a source (invariants 13 to 15)."""
     state = group.state
     labels = {group.switches[name].label for name in group.answering_voters}
     for label in () if is_operators_switch(state) else labels - {state.label, state.next_label}:
@@ -232,12 +215,22 @@ def wanted_label(group: Group) -> str | None:
 
 
 def due_label(group: Group) -> str | None:
-    """Return the label for which the leader proposes Begin (invariant 3)."""
+    """Return the label for which the leader proposes Begin (invariant 13)."""
     label = wanted_label(group)
     if label is None:
         return None
-    has_holder = serving_voters(group) or group.holders(label)
-    return label if has_holder or droppable_after(label, group.everyone, group.voters) else None
+    return label if has_source(label, group, prepared_voters(label, group)) else None
+
+
+def has_source(label: str, group: Group, prepared: Collection[str]) -> bool:
+    """Return whether a serving or ``prepared`` voter has every command that a member has applied.
+
+    Any other voter with the new label may have rejected exactly the values that only it has. Such
+    a voter has no veto, though, or one full disk could block a release.
+    """
+    if serving_voters(group) or any(name in prepared for name in group.holders(label)):
+        return True
+    return droppable_after(label, group.everyone, prepared) > 0
 
 
 # -- Abort -------------------------------------------------------------------------------------
@@ -250,13 +243,21 @@ class AbortCause(enum.Enum):
     NOT_SAVED = enum.auto()
     NO_MAJORITY = enum.auto()
     """So many voters have restarted with other programs that the label cannot have a majority."""
+    NO_ANSWER = enum.auto()
+    """The label has a majority only with voters that have not answered for the time limit."""
     NO_PROGRESS = enum.auto()
 
 
-def abort_cause(group: Group, *, is_stalled: bool) -> AbortCause | None:
-    """Return why the leader proposes Abort (invariant 5).
+def has_next_majority(group: Group) -> bool:
+    """Return whether a majority of the voters answers with the label of the open Begin."""
+    return leading_label(group.switches, group.voters, group.rollouts) == group.state.next_label
 
-    ``is_stalled`` says that a receiver has made no progress for the time limit.
+
+def abort_cause(group: Group, *, is_stalled: bool, is_overdue: bool) -> AbortCause | None:
+    """Return why the leader proposes Abort (invariant 15).
+
+    ``is_stalled`` says that a receiver has made no progress for the time limit. ``is_overdue``
+    says that ``has_next_majority`` has been false for that long.
     """
     state = group.state
     sources = [group.switches[name] for name in group.holders(state.label)]
@@ -269,9 +270,11 @@ def abort_cause(group: Group, *, is_stalled: bool) -> AbortCause | None:
     tried = [answering[name] for name in receivers]
     if tried and all(each.state == state and each.trial == Trial.FAILED for each in tried):
         return AbortCause.TRIALS_FAILED
-    has_source = not all(source.error or source.needs_log for source in sources)
-    if not (has_source or group.holders(state.next_label)):
+    can_send = not all(source.error or source.needs_log for source in sources)
+    if not (can_send or group.holders(state.next_label)):
         return AbortCause.NOT_SAVED
+    if is_overdue:
+        return AbortCause.NO_ANSWER
     return AbortCause.NO_PROGRESS if is_stalled else None
 
 
@@ -292,6 +295,8 @@ class Wait(enum.Enum):
     UNCHECKED = enum.auto()
     """The member is new, and no voter has checked its program with the group's data."""
     NO_SOURCE = enum.auto()
+    SOURCE_PREPARING = enum.auto()
+    """A majority is prepared, but the only voters with all commands are still preparing."""
     SILENT_VOTERS = enum.auto()
     OTHERS_PREPARING = enum.auto()
     LAST_SERVING = enum.auto()
@@ -306,7 +311,7 @@ _FAILURES: Final = (Wait.FAILED, Wait.NO_RELEASE, Wait.OBSTACLE, Wait.NEEDS_REST
 
 
 def why_not_ready(name: str, group: Group) -> Wait | None:
-    """Return why the next member must not stop, for a member that takes part (invariant 6)."""
+    """Return why the next member must not stop, for a member that takes part (invariant 16)."""
     return _own_wait(name, group) or _wait_for_others(group.switches[name].label, group)
 
 
@@ -335,7 +340,10 @@ def _own_wait(name: str, group: Group) -> Wait | None:
 
 def _wait_for_others(label: str, group: Group) -> Wait | None:
     if group.is_majority(prepared_voters(label, group)):
-        return Wait.NO_SOURCE if wanted_label(group) == label else Wait.ABORTED
+        if wanted_label(group) != label:
+            return Wait.ABORTED
+        is_coming = has_source(label, group, preparing_voters(group))
+        return Wait.SOURCE_PREPARING if is_coming else Wait.NO_SOURCE
     if group.silent_voters:
         return Wait.SILENT_VOTERS
     if preparing_voters(group):

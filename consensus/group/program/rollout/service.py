@@ -80,7 +80,6 @@ class RolloutService(Service):
         self.is_repeated = False
         """Whether an earlier run has begun this preparation."""
         self._outcome = Preparation.RUNNING
-        self._cause = ""
         self._started_s = time.monotonic()
 
     def open(self) -> None:
@@ -141,7 +140,7 @@ class RolloutService(Service):
     def note_trial(self, failure: str) -> None:
         """Take the outcome of the check and of the early trial; "" if both have passed."""
         self._outcome = Preparation.FAILED if failure else Preparation.PREPARED
-        self._cause = failure
+        self._gate.trials.reject(failure)
         if failure:
             log.error("the program will not be deployed", label=self._gate.label, cause=failure)
         else:
@@ -219,7 +218,8 @@ class RolloutService(Service):
                 self.has_new_label = False
                 self._keep(None)
             elif rules.takes_part(gate.label, state) and not self._is_overtaken(state):
-                preparation = Preparation.FAILED if gate.trials.has_failed else self._outcome
+                has_failed = gate.trials.has_failed or (self.knows_group and gate.trials.rejection)
+                preparation = Preparation.FAILED if has_failed else self._outcome
                 # After a Begin for this label, the trial of that switch takes over.
                 is_early = self.knows_group and state.next_label != gate.label
                 allows_trial = is_early and not gate.trials.has_failed
@@ -227,7 +227,7 @@ class RolloutService(Service):
         codes = {problem.code for problem in self._monitor.reported.texts()}
         progress = self.reports.own._replace(
             preparation=preparation,
-            has_release=gate.has_release_0_8 or can_activate,
+            has_release=gate.supports_rollouts or can_activate,
             is_paused=gate.is_settled and self._parts.applier.paused.is_set(),
             problem_code=min(codes.intersection(rules.OBSTRUCTING_CODES), default=""),
         )
@@ -266,7 +266,7 @@ class RolloutService(Service):
             return messages.handover(name, self.reports.group()) if is_involved else None
         if self.preparation is not Preparation.FAILED and not self.has_reports:
             return None if self.reports.own.is_new else messages.waits_for_leader(gate.label)
-        cause = self._cause or messages.trial_failed(gate.trials.cause)
+        cause = gate.trials.rejection or messages.trial_failed(gate.trials.cause)
         return messages.problem(
             self._engine.node_id, self.reports.group(), self.why_not_ready(), cause
         )
@@ -284,6 +284,6 @@ class RolloutService(Service):
             return ""
         wait = self.why_not_ready()
         is_alone = self._switches.voters() == [self._engine.node_id]
-        if wait is Wait.HANDOVER or (wait is Wait.PREPARING and is_alone):
+        if wait in (Wait.HANDOVER, Wait.SOURCE_PREPARING) or (wait is Wait.PREPARING and is_alone):
             return ""
         return gate.problem().text

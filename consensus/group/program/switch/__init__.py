@@ -1,14 +1,15 @@
 """Changes the program of a group at one log index.
 
-A program has a *label*, and the label of the group is replicated state::
-
-    commands of v1 | Begin | restarts, trials | Migrate | migrations | Finish | commands of v2
+``docs/project/DEPLOYMENT_PROTOCOL.md`` explains the protocol.
 
 | module | role |
 |---|---|
 | ``rules`` | the states, the steps and all decisions, without I/O |
 | ``entries`` | the formats in the log and in snapshots |
 | ``gate`` | applies the rules to the entries, calls and snapshots of one member |
+| ``reports`` | publishes the member's progress, and reads that of the others |
+| ``advisor`` | chooses the problems and remedies for the status |
+| ``learners`` | keeps a learner from being the only member with a command |
 | ``lookahead`` | finds the first entry that the member must not pass |
 | ``coordinator`` | saves the state, proposes the steps, and moves the leadership |
 | ``requests`` | the requests for Begin and Abort |

@@ -54,7 +54,7 @@ class SwitchAdvisor(Service):
 
     def trial_failure(self) -> Problem:
         """Return the problem of a member whose trial has failed."""
-        cause = self._gate.trials.cause
+        cause = self._gate.trials.rejection or self._gate.trials.cause
         return messages.trial_failed(cause, self._reports.members(), self._reports.answering())
 
     def _switch_problem(self) -> Problem | None:

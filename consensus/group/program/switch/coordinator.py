@@ -46,6 +46,8 @@ POLL_S: Final = 0.05
 URGENT_POLL_S: Final = 0.015
 """Applies while commands wait only for the members, and not for an operator."""
 EXCHANGE_S: Final = 0.25
+REPORT_AGE_MAX_S: Final = 2 * EXCHANGE_S
+"""Migrate counts a voter only for this long after its last report."""
 TRANSFER_TIMEOUT_S: Final = 2.0
 CATCH_UP_TIMEOUT_S: Final = 2.0
 STALL_S: Final = 3.0
@@ -116,7 +118,7 @@ class Coordinator(Service):
         layout = self._gate.stored_layout() if action is Action.MIGRATE else ""
         levels = rules.named_levels(action, state, self._gate.levels.current())
         after = self._parts.applier.applied.index if action is Action.ADOPT else state.step_index
-        is_recorded = action is Action.ABORT and self._gate.has_release_0_8
+        is_recorded = action is Action.ABORT and self._gate.supports_rollouts
         step = SwitchStep(
             action, label, after, layout, levels, is_automatic, is_recorded=is_recorded
         )
@@ -151,8 +153,7 @@ class Coordinator(Service):
         if further or self._reports.own.has_other_levels:
             sources = further or rules.state_holders(members)
             return messages.migration_failed_here(cause, sources, down)
-        have_tried = rules.may_adopt(gate.state.value, self._changed_index(), answering, voters)
-        on_all = is_running and have_tried and not down
+        on_all = is_running and not down and self._may_adopt(gate.state.value)
         return messages.migration_failed(cause, members, answering, on_all_voters=on_all)
 
     def _further_voters(self) -> list[str]:
@@ -225,7 +226,7 @@ class Coordinator(Service):
         waits = gate.trials.avoids_migrations and gate.is_blocked and gate.is_current
         has_leader = self._engine.status().leader is not None
         if not (waits and has_leader) or rules.takes_state(
-            self._reports.own, self._reports.answering()
+            self._reports.own, self._reports.answering(), self._reports.voters()
         ):
             self._had_source_s = now_s
         elif now_s > self._had_source_s + self._engine.scaled_timeout_s(STALL_S):
@@ -284,12 +285,14 @@ class Coordinator(Service):
         voters = self._reports.voters()
         reachable = self._engine.match_indexes() or {}
         has_joiner = any(index == 0 and each not in voters for each, index in reachable.items())
-        better = rules.better_leaders(name, members, voters, has_joiner=has_joiner)
+        answering = self._reports.answering()
+        reporting = self._reports.reporting(self._engine.scaled_timeout_s(REPORT_AGE_MAX_S))
+        better = rules.better_leaders(name, members, voters, answering, has_joiner=has_joiner)
         better = better or self._further_voters() or self._handover.needed_sources()
         state = self._gate.state.value
         if target := next(filter(reachable.__contains__, better), None):
             await self._transfer_leadership(target)
-        elif can_commit and rules.may_migrate(name, members, voters):
+        elif can_commit and rules.may_migrate(name, members, voters, reporting):
             await self.propose_step(Action.MIGRATE, self._gate.label)
         elif self._gate.is_current and state.awaits_finish:
             await self._migrate(state, has_reports=reachable.keys() <= members.keys())
@@ -326,8 +329,9 @@ class Coordinator(Service):
             proposed = command
 
     def _may_adopt(self, state: SwitchState) -> bool:
-        others = set(self._reports.voters()) - {self._engine.node_id}
-        have_told = rules.may_adopt(state, self._changed_index(), self._reports.answering(), others)
+        answering, voters = self._reports.answering(), self._reports.voters()
+        name = self._engine.node_id
+        have_told = rules.may_adopt(name, state, self._changed_index(), answering, voters)
         return have_told and not self._further_voters()
 
     async def _finish(self, state: SwitchState) -> None:

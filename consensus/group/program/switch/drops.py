@@ -1,13 +1,7 @@
 """Lets a Begin drop the commands that no member has applied (invariant 8).
 
 Clean stops can leave such commands after every saved state. Only the former program could run them.
-
-1. The blocked leader is asked for an automatic Begin, and stores a promise.
-2. Each blocked member that sees a promise in a report stores its own.
-3. When all members have promised, the leader proposes the Begin.
-
-A member that starts with the former program in between proposes Keep. Like a command during a
-switch, a dropped command leaves no record: its caller can send it again, and a timer stays due.
+``docs/project/DEPLOYMENT_PROTOCOL.md`` explains the exchange of promises.
 """
 
 from __future__ import annotations
@@ -92,7 +86,7 @@ class Drops(Service):
         for promise in self._promises.undecided(gate.state.value):
             if promise.label != gate.label:
                 reported = promise.step_index
-            elif gate.is_blocked:
+            else:  # even if it is not blocked, because it cannot save its state until then
                 self._propose(SwitchStep(Action.KEEP, promise.label, promise.step_index))
         if self._reports.note_promise(self._applied_max(), reported):
             self._exchange.request()

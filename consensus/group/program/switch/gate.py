@@ -161,8 +161,8 @@ class ProgramGate(Service):
         self._changed = asyncio.Event()
 
     @property
-    def has_release_0_8(self) -> bool:
-        """Whether the member has applied the activation that the new steps of 0.8 need."""
+    def supports_rollouts(self) -> bool:
+        """Whether the member has applied the activation that the steps of a rollout need."""
         return ROLLOUTS.applies_in(self._time.release)
 
     @property
@@ -196,6 +196,8 @@ class ProgramGate(Service):
         state = self.state.value
         if self.is_blocked:
             return Trial.FAILED if self.trials.outcome_for(state) is Trial.FAILED else Trial.NONE
+        if rules.fails_trial(self.label, state, is_rejected=bool(self.trials.rejection)):
+            return Trial.FAILED
         is_due = self.trials.are_expected and self.is_enforced and self.label == state.next_label
         return self.trials.outcome_for(state) if is_due and self._needs_migration() else Trial.NONE
 

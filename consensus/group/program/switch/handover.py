@@ -153,11 +153,12 @@ class Handover(Service):
         state = rules.latest_state(members)
         name = self._engine.node_id
         leader = self._engine.status().leader or ""
-        is_receiver = rules.takes_handover(name, leader, members, self._reports.voters())
+        voters = self._reports.voters()
+        is_receiver = rules.takes_handover(name, leader, members, voters)
         if is_receiver:
             self._note_bytes(state)
         is_long = self._is_compacting or self._transfers.has_long_log()
-        if is_receiver or lacks_migration or rules.takes_state(members[name], members):
+        if is_receiver or lacks_migration or rules.takes_state(members[name], members, voters):
             self._tasks.run_once(_TAKE_STATE, partial(self._take_state, state.step_index))
         elif is_long and rules.may_store_unopened(name, leader, members):
             self._tasks.run_once(_TAKE_STATE, self._compact)

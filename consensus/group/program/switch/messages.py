@@ -16,6 +16,7 @@ from consensus.group.program.switch.rules import (
     state_holders,
 )
 from consensus.problems import Code, Problem, advised
+from consensus.quorum import is_quorum
 
 _ANY_DOWN: Final = "the members that are down"
 _CORRECT: Final = (
@@ -49,17 +50,18 @@ def program(label: str) -> str:
 
 
 def needed_label(members: Members, answering: Collection[str]) -> str | None:
-    """Return the label without which none of the ``answering`` members can continue its log."""
+    """Return the label without which none of the ``answering`` voters can continue its log."""
     name = _first_to_start(members, answering)
     return None if name is None or members[name].has_other_levels else members[name].needed_label
 
 
 def _first_to_start(members: Members, answering: Collection[str]) -> str | None:
-    """Return the member with the newest state, if no answering member can apply its log.
+    """Return the voter with the newest state, if none of the ``answering`` voters can continue.
 
-    Other members may need even earlier programs. A member that has not reported may be able to.
+    Other voters may need even earlier programs. A voter that has not reported may be able to
+    continue. A learner's state does not help, because only a leader sends its state.
     """
-    if not members.keys() >= {*answering}:
+    if not answering or not members.keys() >= {*answering}:
         return None
     running = {name: members[name] for name in answering}
     state = latest_state(running)
@@ -76,7 +78,8 @@ def problem(members: Members, view: Standpoint) -> Problem | None:
     silent = sorted({*view.voters} - {view.name, *view.answering})
     down = ", ".join(silent) if view.answering else None
     view = view._replace(answering={view.name, *(view.answering or members)})
-    if own.is_blocked and (name := _first_to_start(members, view.answering)):
+    voters = [name for name in view.answering if name in view.voters or not view.voters]
+    if (own.is_blocked or view.name not in voters) and (name := _first_to_start(members, voters)):
         return _no_state(name, members, view, down)
     if view.leads and own.is_blocked and (own.has_other_levels or own.needed_label != own.label):
         return _hands_over(view.name, own)
@@ -87,12 +90,22 @@ def problem(members: Members, view: Standpoint) -> Problem | None:
     if state.next_label is not None:
         return _begun(state, members, view)
     if state.is_migrating and not own.has_other_levels:
-        text = f"commands wait until a majority has the migrations of {program(state.label)}"
-        return Problem(Code.SWITCH_OPEN, text)
+        return _migrating(state, members, view)
     if not own.has_reached(state):
         text = f"this member waits for the state of {program(state.label)} from the leader"
         return Problem(Code.SWITCH_OPEN, text)
     return None
+
+
+def _migrating(state: SwitchState, members: Members, view: Standpoint) -> Problem:
+    """Return the problem before Finish. A voter that counted for Migrate may have failed since."""
+    text = f"commands wait until a majority has the migrations of {program(state.label)}"
+    others = {name for name, progress in members.items() if progress.label != state.label}
+    missing = sorted(name for name in view.voters if name in others or name not in view.answering)
+    if not missing or is_quorum(len(view.voters) - len(missing), len(view.voters)):
+        return Problem(Code.SWITCH_OPEN, text)
+    remedy = f"Restart {', '.join(missing)} with that program"
+    return advised(Code.SWITCH_OPEN, text, missing, remedy=remedy)
 
 
 def _label_differs(own_label: str, state: SwitchState, view: Standpoint) -> Problem:
@@ -114,9 +127,11 @@ def _no_state(name: str, members: Members, view: Standpoint, down: str | None) -
         return _needs_migrated_state(_ANY_DOWN if down is None else down, way_back)
     start = f"Start {down}, or start" if down and not way_back else "Start"
     otherwise = way_back or f", or its log if it halts{without_program(progress)}"
+    has_learner = any(holder in view.answering for holder in state_holders(members))
+    who = "only a learner has applied" if has_learner else "no member that answers can apply"
     return advised(
         Code.LABEL_DIFFERS,
-        "no member that answers can apply the rest of the log. Nothing is lost",
+        f"{who} the rest of the log. Nothing is lost",
         remedy=f"{start} {name} with {program(progress.needed_label)}, and follow its status"
         + otherwise,
     )
@@ -162,11 +177,12 @@ def _begun(state: SwitchState, members: Members, view: Standpoint) -> Problem:
     if failed and Trial.PASSED not in trials.values():
         text = f"commands wait, because the trial of {target} has failed on {', '.join(failed)}"
         return advised(Code.SWITCH_OPEN, text, failed, remedy="Follow their status")
-    has_majority = leading_label(members, view.voters) == state.next_label
+    has_majority = leading_label(members, view.voters, running) == state.next_label
     if has_majority and Trial.RUNNING in trials.values():
         return Problem(Code.SWITCH_OPEN, f"commands wait for the trial of {target}")
-    has_source = any(each.can_receive and each.is_source(state) for each in running.values())
-    if has_source and leading_label(running, view.voters) == state.next_label:
+    voters = [each for name, each in running.items() if name in view.voters]
+    has_source = any(each.can_receive and each.is_source(state) for each in voters)
+    if has_source and has_majority:
         text = f"commands wait while the group hands its state over to {target}"
         return Problem(Code.SWITCH_OPEN, text)
     restarted = {name for name, each in running.items() if each.label == state.next_label}

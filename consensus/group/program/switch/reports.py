@@ -159,6 +159,16 @@ class SwitchReports:
         names = {self._table.node_id, self._engine.status().leader, *self.heard_by_leader(members)}
         return {name: progress for name, progress in members.items() if name in names}
 
+    def reporting(self, age_max_s: float) -> set[str]:
+        """Return this leader, and the answering members that have reported within ``age_max_s``.
+
+        A restarted member answers heartbeats before it sends its first report. Until then,
+        ``answering`` has the label of its previous run.
+        """
+        table = self._table
+        recent = [it for it in self.answering() if table.told_label(it, age_max_s) is not None]
+        return {table.node_id, *recent}
+
     def heard_by_leader(self, members: Members) -> Collection[str]:
         """Return the members that answer the leader; nothing if the leader has not listed them."""
         leader = self._engine.status().leader or ""

@@ -141,7 +141,7 @@ class SwitchRequests(Service):
         state = self._gate.state.value
         if state.step_index != after:
             raise SwitchRefused("another step has followed")
-        if not self._gate.has_release_0_8:
+        if not self._gate.supports_rollouts:
             raise SwitchRefused("the group has not activated Raftyard 0.8")
         if action == "begin automatically" and label not in (state.label, state.next_label):
             self._check_way_back(label)

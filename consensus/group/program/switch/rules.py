@@ -1,37 +1,10 @@
 """The rules of a switch, as pure functions.
 
-A member is *current* if its program has the label of the state that it has applied. Invariants:
+``docs/project/DEPLOYMENT_PROTOCOL.md`` explains the terms and the numbered invariants.
 
-1. Only a current member runs a command, also in a replay. So one program applies each entry.
-2. A command runs only under the label of the member that has checked it. From Begin to Finish, only
-   migrations run. All members drop every other command, so its caller can send it again.
-3. Only a current member saves or sends its state, because loading a state with another program can
-   lose fields. So the former program finds all its data after an Abort.
-4. Only a member with the next label passes Migrate. So the state of each member has been loaded by
-   the same programs, even if one of these programs has run no command. The member's stored state
-   must also have the leader's layout, because the new program gives initial values to the rest.
-5. A step names the step before it, and has no effect after any other. So of Abort and Migrate the
-   first in the log wins, and a step that was delayed or repeated is harmless.
-6. Members that pass Finish have got each migration from the same entry, although a migration can
-   fail on some hosts. Steps name the leader's *levels*, and a member that does not fit is blocked
-   until it has the leader's state. Finish blocks a member that lacks a migration. A leader that may
-   repeat a migration first logs Adopt, which blocks a member on which an earlier attempt has
-   succeeded. The Migrate of a correction blocks both.
-7. The leader proposes Finish only when a majority of the voters has its migrations on disk. The log
-   does not reproduce that state on every host, so each command would otherwise depend on fewer
-   disks than its own entry. Members whose migration has failed take the leader's state before
-   Finish. A member that has migrated but cannot write a snapshot counts too, because waiting would
-   not end: it keeps its log, and runs the migration again after a restart.
-8. A Begin drops earlier commands only if no member has applied them, and none will. Each member
-   first stores a *promise*: it runs no further command until the log has that Begin or a Keep. The
-   first of these two steps decides.
-
-These rules keep the states equal. The functions that take the members' progress only decide when a
-step is proposed. If the progress is out of date, a switch is delayed but loses nothing: what a
-member has reported as saved or promised stays on its disk.
-
-In a *handover*, a blocked voter with the next label takes the state of Begin from a current leader.
-It stores the leader's bytes, so it then equals a member that has saved that state and restarted.
+The functions of states and steps keep the members' states equal, so they must give the same result
+on each member and in each release. The functions of the members' progress decide when a step is
+proposed. They must stay safe if that progress is out of date.
 """
 
 from __future__ import annotations
@@ -246,30 +219,47 @@ class Trial(enum.StrEnum):
 
 
 class SwitchProgress(NamedTuple):
-    """What a member tells the others. New fields come last, where earlier releases ignore them.
+    """What a member tells the others.
+
+    It is sent by position, so only append fields. Earlier releases ignore further fields, and the
+    fields that they do not send have their defaults here.
 
     Args:
-        label: the label of its program.
-        state: the state that it has applied.
-        is_blocked: it has met an entry or a snapshot of another program.
-        is_saved: a restart runs no command before the Begin of ``state``.
-        error: why the state of that Begin cannot be saved.
-        needed_label: the label of the program with which a blocked member could continue.
-        trial: its ``Trial`` for the Begin of ``state``.
+        label: the label of its program. Any restart can change it, so it proves nothing about a
+            member that does not answer.
+        state: the state that it has applied. It can go back after a crash, until the replay ends.
+        is_blocked: it cannot pass its next entry, or has stored a snapshot without loading it. Its
+            machines may then be missing commands, even if ``state`` is the latest.
+        is_saved: a restart runs no command before the Begin of ``state``. If all members restarted
+            with the next program before that, none could reach Begin.
+        error: why the state of that Begin cannot be saved. It ends the wait for ``is_saved``.
+        needed_label: the label of the program with which a blocked member could continue. It is
+            older than the group's label if the member has missed a switch.
+        trial: its ``Trial`` for the Begin of ``state``. An earlier trial has seen other data.
         has_loaded_begin: it has the next label, and has loaded a state that was saved at a Begin.
-        opened_ms: the earliest time at which it has seen commands wait, or 0.
-        backup_path, backup_label, needs_restore: its kept backup; see ``BackupNote``.
-        levels: after Migrate, those of its state on disk. Releases before 0.7 report none.
-        levels_index: an index at which it had those levels, or 0 if it has loaded them.
-        has_other_levels: it is blocked by invariant 6.
-        can_receive: it takes part in a handover. Releases before 0.8 do not.
+            Such a leader is preferred, because Migrate imposes its layout on the others.
+        opened_ms: the earliest time at which it has seen commands wait, or 0. No rule uses it.
+        backup_path, backup_label, needs_restore: its kept backup; see ``BackupNote``. They are
+            cleared before a command runs, because a restore would lose that command.
+        levels: after Migrate, those of its state on disk. Levels in memory would not survive a
+            crash (invariant 7). Releases before 0.7 report none.
+        levels_index: an index at which it had those levels, or 0 if it has loaded them. Without
+            it, a member that is only behind would conclude that its own migration has failed.
+        has_other_levels: it is blocked by invariant 6, so another program would not help it.
+        can_receive: it takes part in a handover. Releases before 0.8 do not, and a leader would
+            wait for them in vain.
         needs_log: it is current, but a snapshot would lose data or keep a state that may be wrong.
-        handover_bytes: how much it has received and read in a handover; only its growth counts.
-        answering: while it leads, the members that answer it.
+            It is no source then, because a receiver could not recover the data from the log.
+        handover_bytes: how much it has received and read in a handover. Only a new maximum counts
+            as progress, so that a receiver that keeps crashing cannot delay the Abort.
+        answering: while it leads, the members that answer it. Followers cannot observe that.
         tried_index: after Migrate, ``levels`` has the outcome of each migration up to this index.
+            An earlier Adopt could discard the only attempt that has succeeded.
         state_index: it is blocked, and has the machines' states of this index; otherwise 0.
-        applied_max: it is blocked, and has never applied a later command; None if that is unknown.
-        promise: the step after which it has promised to wait for a decision (invariant 8).
+        applied_max: it is blocked, and has never applied a later command. After a crash, this can
+            exceed ``state_index``. None means unknown, and forbids dropping commands.
+        promise: the step after which it has promised to wait for a decision (invariant 8). The
+            promise is on disk first, so that a restart cannot invalidate ``applied_max``.
     """
 
     label: str = ""
@@ -300,6 +290,12 @@ class SwitchProgress(NamedTuple):
     def awaits_trial(self) -> bool:
         """Whether its trial is running or has failed."""
         return self.trial in (Trial.RUNNING, Trial.FAILED)
+
+    @property
+    def has_passed(self) -> bool:
+        """Whether its trial has passed. In a rollout without migrations, its check is enough."""
+        is_checked = self.state.is_automatic and self.label == self.state.next_label
+        return self.trial == Trial.PASSED or (is_checked and self.trial == Trial.NONE)
 
     @property
     def must_save(self) -> bool:
@@ -338,20 +334,35 @@ def state_holders(members: Members) -> list[str]:
     return sorted(name for name, progress in members.items() if progress.has_reached(state))
 
 
-def leading_label(members: Members, voters: Collection[str]) -> str:
-    """Return the label with which the group continues: the next one once a majority has it."""
+def leading_label(members: Members, voters: Collection[str], answering: Collection[str]) -> str:
+    """Return the label with which the group continues: the next one once a majority runs it.
+
+    A voter that is down does not count, because it may come back with the old program.
+    """
     state = latest_state(members)
-    labels = [members[name].label for name in voters if name in members]
+    labels = [members[name].label for name in voters if name in members and name in answering]
     if state.next_label is not None and is_quorum(labels.count(state.next_label), len(voters)):
         return state.next_label
     return state.label
 
 
-def may_migrate(leader: str, members: Members, voters: Collection[str]) -> bool:
-    """Return whether a leader proposes Migrate."""
+def fails_trial(label: str, state: SwitchState, *, is_rejected: bool) -> bool:
+    """Return whether a member's trial counts as failed without being run (invariant 9).
+
+    ``is_rejected`` says that its check or its preparation has failed. A member that restarts with
+    the state of Begin needs no handover, so nothing else would keep it from proposing Migrate. An
+    operator's Begin may have been forced, and overrides the check.
+    """
+    return is_rejected and state.is_automatic and label == state.next_label
+
+
+def may_migrate(
+    leader: str, members: Members, voters: Collection[str], answering: Collection[str]
+) -> bool:
+    """Return whether a leader proposes Migrate, which cannot be undone (invariant 9)."""
     state = latest_state(members)
     own = members[leader]
-    has_majority = leading_label(members, voters) == state.next_label
+    has_majority = leading_label(members, voters, answering) == state.next_label
     is_prepared = own.label == state.next_label and own.has_reached(state)
     return has_majority and is_prepared and not own.awaits_trial
 
@@ -377,14 +388,16 @@ def may_finish(
     return is_quorum(len(holders), len(voters))
 
 
-def may_adopt(state: SwitchState, index: int, answering: Members, others: Collection[str]) -> bool:
+def may_adopt(
+    name: str, state: SwitchState, index: int, answering: Members, voters: Collection[str]
+) -> bool:
     """Return whether the other voters have told the outcome of their migrations up to ``index``.
 
     After a restart, a voter may still have to repeat the only migration that has succeeded. While
     the leadership moves, nobody seems to answer, so the leader must also hear a majority.
     """
-    heard = [progress for name, progress in answering.items() if name in others]
-    has_majority = is_quorum(len(heard) + 1, len(others) + 1)
+    heard = [answering[voter] for voter in voters if voter != name and voter in answering]
+    has_majority = is_quorum(len(heard) + (name in voters), len(voters))
     return has_majority and all(
         progress.state == state and (progress.tried_index is None or progress.tried_index >= index)
         for progress in heard
@@ -411,7 +424,12 @@ def further_voters(
 
 
 def better_leaders(
-    leader: str, members: Members, voters: Collection[str], *, has_joiner: bool = False
+    leader: str,
+    members: Members,
+    voters: Collection[str],
+    answering: Collection[str],
+    *,
+    has_joiner: bool = False,
 ) -> list[str]:
     """Return the voters to which a leader hands over, the best first.
 
@@ -419,7 +437,7 @@ def better_leaders(
     member, so the leader must be able to send its state (invariant 3) until Migrate is due.
     """
     state = latest_state(members)
-    wanted_labels = {leading_label(members, voters), state.next_label}
+    wanted_labels = {leading_label(members, voters, answering), state.next_label}
     is_due = wanted_labels == {state.next_label}
     if has_joiner and not is_due and members[leader].label != state.label:
         wanted_labels = {state.label}
@@ -435,7 +453,7 @@ def better_leaders(
 
     candidates = [name for name in voters if name in members and members[name].has_reached(state)]
     if members[leader].trial == Trial.FAILED:  # a member without a trial would propose Migrate
-        candidates = [name for name in candidates if members[name].trial == Trial.PASSED]
+        candidates = [name for name in candidates if members[name].has_passed]
     better = [name for name in candidates if rank(name) > rank(leader)]
     return sorted(better, key=rank, reverse=True)
 
@@ -462,13 +480,19 @@ def lagging_voters(leader: str, matches: Mapping[str, int], voters: Collection[s
     return [] if has_majority else sorted(lagging)
 
 
-def takes_state(own: SwitchProgress, members: Members) -> bool:
+def takes_state(own: SwitchProgress, members: Members, voters: Collection[str]) -> bool:
     """Return whether a member requests the leader's state, which then has the member's label."""
-    state = latest_state(members)
-    has_source = any(
-        progress.label == own.label and progress.has_reached(state) for progress in members.values()
-    )
-    return own.is_blocked and state.label == own.label and has_source
+    sources = [members[name].label for name in state_holders(members) if name in voters]
+    return own.is_blocked and latest_state(members).label == own.label and own.label in sources
+
+
+def accepts_learner_commands(leader: SwitchProgress, *, is_stopping: bool) -> bool:
+    """Return whether a leader appends the commands that a learner forwards (invariant 10).
+
+    The leader must apply them itself. Reports about other voters may be out of date, and a leader
+    with another program soon transfers its leadership to a voter that serves.
+    """
+    return leader.label == leader.state.label and not leader.is_blocked and not is_stopping
 
 
 def takes_handover(name: str, leader: str, members: Members, voters: Collection[str]) -> bool:
@@ -528,16 +552,17 @@ def may_send(own: SwitchProgress, receiver_label: str | None) -> bool:
     return not own.needs_log
 
 
-def droppable_after(label: str, members: Members, voters: Collection[str]) -> int:
+def droppable_after(label: str, members: Members, sources: Collection[str]) -> int:
     """Return the index after which a Begin for ``label`` can drop all commands, or 0.
 
     ``members`` must have all members, with ``SwitchProgress()`` for each that has not reported.
+    ``sources`` are the voters with whose state the group may continue.
     """
     state = latest_state(members)
     indexes = [
         progress.state_index
         for name, progress in members.items()
-        if name in voters and progress.label == label and progress.state == state
+        if name in sources and progress.label == label and progress.state == state
     ]
     index = max(indexes, default=0)
     return index if not state.is_open and has_never_applied_after(index, members) else 0

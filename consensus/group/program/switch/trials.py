@@ -25,6 +25,8 @@ class LastTrial:
         self._outcome = Trial.NONE
         self.cause = ""
         """Why the last trial has failed or was omitted; empty otherwise."""
+        self.rejection = ""
+        """Why the member's check or preparation has failed; see ``rules.fails_trial``."""
         self.avoids_migrations = False
         """Whether the member takes the migrated state of another member, because its last trial
         has failed. The migration could end its process, also at each later start."""
@@ -33,9 +35,18 @@ class LastTrial:
         """Note whether the member's last run has ended in a trial."""
         self.avoids_migrations = directory is not None and (directory / NOTE.name).exists()
 
-    def expect(self) -> None:
-        """Wait for ``note`` after each Begin. The host calls this before the node starts."""
+    def expect(self, rejection: str) -> None:
+        """Wait for ``note`` after each Begin. The host calls this before the node starts.
+
+        ``rejection`` has the findings of the startup check that stop a rollout, or is empty.
+        """
         self.are_expected = True
+        self.rejection = rejection
+
+    def reject(self, cause: str) -> None:
+        """Take the outcome of the preparation; "" if it has passed."""
+        self.rejection = cause
+        self._on_change()
 
     def note(self, begun: SwitchState, outcome: Trial, cause: str) -> None:
         """Take the outcome of the trial for a Begin."""

@@ -1,7 +1,9 @@
 """Walks at random through the states of a group whose members follow the rules of a rollout.
 
-Members stop, crash, lose their disks and start with any of three programs, between any two steps of
-their work. At the end an operator restarts members as the rules advise, and the group must work.
+Voters and a learner stop, crash, go silent, lose their disks and start with any of three programs,
+between any two steps of their work. Their shutdowns overlap, and migrations fail on some hosts.
+When the faults have ended, commands must resume, or the status must name the next step. An operator
+follows these steps, and the group must then work, with all acknowledged commands.
 There are too many states to search them all, as the model of a switch does.
 
 `python -m tests.consensus.group.program.rollout.model WALKS` runs so many walks.
@@ -13,16 +15,16 @@ from collections import Counter
 from random import Random
 
 from consensus.group.program.rollout import rules as rollouts
-from consensus.group.program.rollout.rules import Preparation, Wait
-from consensus.group.program.switch import rules
+from consensus.group.program.rollout.rules import Preparation
 from consensus.group.program.switch.rules import Action, SwitchStep
 from tests.consensus.group.program.rollout.model_group import ModelGroup
 from tests.consensus.group.program.rollout.model_member import FIRST_LABEL, Command
+from tests.consensus.group.program.rollout.model_operator import next_restart, statuses
 
 LABELS = (FIRST_LABEL, "v2", "v2", "v2", "v3")
 EVENTS = 14
 ROUNDS_MAX = 100
-REMEDIES_MAX = 15
+REMEDIES_MAX = 25
 
 
 class Walk:
@@ -31,12 +33,18 @@ class Walk:
     def __init__(self, seed, counts):
         self.random = random = Random(seed)
         names = "abcde"[: random.choice([3] * 8 + [1, 2, 4, 5])]
-        failing = {"v2": random.choice(["early", "trial", "handover"])}
-        self.group = ModelGroup(names, failing if random.random() < 0.25 else {})
+        failing = {"v2": random.choice(["early", "trial", "handover", "check", "check"])}
+        learners = "l" if random.random() < 0.4 else ""
+        self.group = ModelGroup(names, learners, failing if random.random() < 0.4 else {})
+        if random.random() < 0.3:
+            for member in self.group.members.values():
+                member.has_bad_host = random.random() < 0.6
         self.counts = counts
         self.events = [f"seed {seed}", str(self.group.failing)]
         self.acknowledged = ()
         """The longest history that a member has had after a command."""
+        self.migrations = {}
+        """For each step after which commands run, the entries that have migrated the data."""
         self.lost = None
         self.has_crashed = False
         self.may_need_log = random.random() < 0.15
@@ -46,18 +54,27 @@ class Walk:
     def fail(self, text):
         lines = [f"{name}: {it}" for name, it in self.group.view().switches.items()]
         lines += [f"{at}: {entry}" for at, entry in self.group.log.items()]
+        lines += [f"status of {name}: {text}" for name, text in statuses(self.group)]
         raise AssertionError("\n".join([text, ", ".join(self.events), *lines]))
 
     def run(self):
         random = self.random
         operations = [self.restart] * 5 + [self.command] * 3
         operations += [self.stop, self.stop_all, self.elect, self.lose_disk, self.answer_request]
+        operations += [self.begin_stop, self.freeze, self.roll, self.interrupt]
         operations = [each for each in operations if random.random() < 0.8]
-        for _ in range(random.randint(1, EVENTS)):
+        events = random.randint(1, EVENTS)
+        if random.random() < 0.5:  # most orders of independent events never get far into a rollout
+            random.choice([self.roll, self.roll, self.interrupt])(None)
+            events = random.choice([0, 0, 2])
+        for _ in range(events):
             random.choice([self.restart, *operations])(
                 random.choice([*self.group.members.values()])
             )
             self.work(random.choice([0, 3, 10, 30, 100]))
+        for member in self.group.running():
+            if member.is_stopping:
+                self.stop(member)
         if not (self.has_crashed or self.lost or self.may_need_log):
             self.check_clean_stops()
         self.complete()
@@ -73,6 +90,60 @@ class Walk:
             self.events.append(f"{'stop' if is_clean else 'crash'} {member.name}")
             self.group.stop(member, is_clean=is_clean)
 
+    def begin_stop(self, member):
+        if member.is_up:
+            self.events.append(f"stopping {member.name}")
+            self.group.begin_stop(member)
+
+    def freeze(self, member):
+        """Let a member stop answering, or answer again."""
+        if member.is_frozen or (member.is_up and not member.is_stopping):
+            self.events.append(f"{'freeze' if member.is_up else 'thaw'} {member.name}")
+            self.has_crashed = True
+            member.is_up, member.is_frozen = member.is_frozen, member.is_up
+            if member.is_up:
+                self.group.update_all()
+
+    def roll(self, _):
+        """Restart the members with a new program under load, without waiting for readiness."""
+        random = self.random
+        members = [*self.group.members.values()]
+        random.shuffle(members)
+        if random.random() < 0.7:
+            members.sort(key=lambda it: it.name not in self.group.voters)
+        postponed = []
+        for member in members:
+            self.keep_calling()
+            self.begin_stop(member)
+            self.keep_calling()
+            if member.is_up and not postponed and random.random() < 0.3:
+                self.group.stop(member, is_clean=True)
+                postponed.append(member)
+            else:
+                self.start(member, "v2")
+        for member in postponed:
+            self.start(member, "v2")
+
+    def keep_calling(self):
+        for _ in range(self.random.randrange(3)):
+            settled = [it for it in self.group.running() if it.is_settled and not it.is_stopping]
+            if settled:
+                self.command(self.random.choice(settled))
+            self.work(self.random.choice([1, 10, 20]))
+
+    def interrupt(self, _):
+        """Restart a majority with a new program, and stop one of them soon after Begin."""
+        group = self.group
+        names = self.random.sample(group.voters, len(group.voters) // 2 + 1)
+        members = [group.members[name] for name in names]
+        for member in members:
+            self.keep_calling()
+            self.start(member, "v2")
+        while not any(it.state.is_open for it in members) and self.work(1):
+            pass
+        self.work(self.random.randrange(10))
+        self.stop(self.random.choice(members))
+
     def restart(self, member):
         self.stop(member)
         self.start(member, self.random.choice([member.label, *LABELS]))
@@ -80,8 +151,8 @@ class Walk:
     def start(self, member, label):
         if member is self.lost:
             return
-        if member.is_up:
-            self.group.stop(member, is_clean=True)
+        if member.is_up or member.is_frozen:
+            self.group.stop(member, is_clean=member.is_up)
         if label != member.label:
             self.upgraded.add(member.name)
         self.events.append(f"start {member.name} {label}")
@@ -97,20 +168,22 @@ class Walk:
             self.start(each, "v2")
 
     def command(self, member):
-        if member.is_up and member.is_current and not member.state.is_open:
+        if member.is_up and member.is_settled and not member.is_stopping:
             self.events.append(f"command {member.name}")
             needs_log = self.may_need_log and member.label == FIRST_LABEL
-            self.group.proposals.append(Command(member.label, needs_log))
+            self.group.proposals.append(Command(member.label, member.name, needs_log))
 
     def elect(self, member):
+        if member.name not in self.group.voters:
+            return
         self.events.append(f"elect {member.name}")
         self.group.leader = member.name
         del self.group.proposals[self.random.randrange(3) :]
 
     def lose_disk(self, member):
-        if self.lost is None and len(self.group.voters) > 2:
+        if self.lost is None and len(self.group.voters) > 2 and member.name in self.group.voters:
             self.events.append(f"lose {member.name}")
-            member.is_up = False
+            member.is_up = member.is_frozen = False
             self.lost = member
 
     def answer_request(self, member):
@@ -126,8 +199,8 @@ class Walk:
 
     def elect_if_needed(self):
         group = self.group
-        if not group.has_leader and group.running():
-            group.leader = self.random.choice(group.running()).name
+        if not group.has_leader and group.running_voters():
+            group.leader = self.random.choice(group.running_voters()).name
         may_remove = self.lost and self.lost.name in group.voters and group.has_leader
         if may_remove and self.random.random() < 0.3:
             group.remove(self.lost)
@@ -151,13 +224,13 @@ class Walk:
         self.random.shuffle(tasks)
         if self.random.random() < 0.7:
             self.commit_all()
-        for task, member in tasks:
-            proposals = [*group.proposals]
-            if group.perform(task, member):
-                self.check_state(member)
-                self.check_begin([it for it in group.proposals if it not in proposals])
-                self.check_readiness()
-                return True
+        proposals = [*group.proposals]
+        if member := group.perform_first(tasks):
+            self.check_state(member)
+            for step in group.proposals[len(proposals) :]:
+                self.check_step(step, member)
+            self.check_readiness()
+            return True
         has_proposals = bool(group.proposals and group.has_leader)
         self.commit_all()
         return has_proposals
@@ -168,7 +241,7 @@ class Walk:
         count = ROUNDS_MAX * len(group.voters)
         if self.work(count) == count:
             self.fail("the members never rest")
-        if len(group.running()) < len(group.voters):
+        if len(group.running_voters()) < len(group.voters):
             group.is_stalled = True
             self.work(count)
             group.is_stalled = False
@@ -184,16 +257,39 @@ class Walk:
         history = member.memory.history
         if history != group.expected(member.memory.index).history:
             self.fail(f"wrong state of {member.name}: {history}")
+        if not member.state.is_open:
+            migrations = member.memory.migrations
+            if migrations != self.migrations.setdefault(member.state.step_index, migrations):
+                self.fail(f"{member.name} has other migrations: {migrations}")
         if history and "runs" in history[-1]:
             self.acknowledged = max(self.acknowledged, history, key=len)
 
-    def check_begin(self, proposals):
-        for step in proposals:
-            if step.action is Action.BEGIN:
-                members = [it for it in self.group.running() if it.label == step.label]
-                voters = [it for it in members if it.name in self.upgraded]
-                if 2 * len(voters) <= len(self.group.voters):
-                    self.fail("Begin without a majority of new programs")
+    def check_step(self, step, leader):
+        """Judge a proposal by the members themselves, and not by their reports."""
+        group = self.group
+        running = [it for it in group.running_voters() if it.label == step.label]
+        if step.action is Action.BEGIN:
+            upgraded = [it for it in running if it.name in self.upgraded]
+            self.require_majority(upgraded, "Begin without a majority of new programs")
+            self.check_source(step)
+        elif step.action is Action.MIGRATE:
+            self.require_majority(running, "Migrate without a running majority")
+            if leader.state.label == FIRST_LABEL and group.fails_check(step.label, leader.memory):
+                self.fail("Migrate despite a failed check")
+        elif step.action is Action.FINISH:
+            voters = [group.members[name] for name in group.voters]
+            saved = [it for it in voters if it.disk.version >= leader.memory.version]
+            self.require_majority(saved, "Finish before a majority has saved the migration")
+
+    def require_majority(self, voters, violation):
+        if 2 * len(voters) <= len(self.group.voters):
+            self.fail(violation)
+
+    def check_source(self, begin):
+        voters = self.group.running_voters()
+        holders = [it for it in voters if not it.is_blocked or it.memory.index == begin.drops_after]
+        if not any(it.is_current or it.preparation is Preparation.PREPARED for it in holders):
+            self.fail("Begin from a voter that is not prepared")
 
     def check_readiness(self):
         """After any further stop, a voter must still be able to apply the commands."""
@@ -205,9 +301,9 @@ class Walk:
         if view.state.is_migrating or all(rollouts.why_not_ready(it.name, view) for it in prepared):
             return
         self.counts["ready"] += 1
-        current = [it for it in group.running() if it.is_current and it.state == view.state]
+        current = [it for it in group.running_voters() if it.is_current and it.state == view.state]
         applying = [it for it in current if not it.is_blocked]
-        is_complete = len(group.running()) == len(group.voters)
+        is_complete = len(group.running_voters()) == len(group.voters)
         if not is_complete or (len(applying) == 1 and len(group.voters) > 2):
             self.fail("a member is ready too early")
 
@@ -246,8 +342,11 @@ class Walk:
     def complete(self):
         group = self.group
         self.events.append("END")
+        self.check_silent_members()
         for member in [*group.members.values()]:
-            if not member.is_up:
+            if member.is_frozen:
+                self.freeze(member)
+            elif not member.is_up:
                 self.start(member, member.label)
         if self.lost and self.lost.name in group.voters:
             self.rest()
@@ -258,43 +357,27 @@ class Walk:
             view = group.view()
             if self.is_working(view.state.label):
                 return self.check_end()
-            name, label = self.remedy(view)
-            self.start(group.members[name], label)
+            self.counts["former program"] += not view.has_state
+            member, label = self.remedy()
+            member.has_bad_host = False
+            self.start(member, label)
         return self.fail("the remedies do not end")
 
-    def remedy(self, view):
-        """Return the member that the status names, and the program with which it must start."""
-        state = view.state
-        members = view.switches
-        if not rules.state_holders(members):
-            self.counts["former program"] += 1
-            name = min(name for name in members if members[name].state == state)
-            return name, members[name].needed_label
-        for name in view.voters:
-            if view.rollouts[name].preparation and (remedy := self.remedy_of(name, view)):
-                return remedy
-        wanted = state.next_label or state.label
-        for name in view.voters:
-            if members[name].label not in (state.label, wanted):
-                return name, wanted
-        if state.is_automatic and not view.holders(state.label):
-            return min(members), state.label
-        return self.fail("the switch is stuck")
+    def check_silent_members(self):
+        """While a minority stays silent, commands resume, or the status names a step."""
+        group = self.group
+        self.rest()
+        voters = group.running_voters()
+        if not group.has_leader or any(it.is_settled for it in voters):
+            return
+        state = group.view().state
+        has_old = any(it.is_current and it.state == state and not it.is_blocked for it in voters)
+        if state.is_automatic and has_old:
+            self.fail("the switch is stuck, although the old program could serve")
+        self.remedy()
 
-    def remedy_of(self, name, view):
-        label = view.switches[name].label
-        wait = rollouts.why_not_ready(name, view)
-        self.counts[str(wait)] += 1
-        if wait is Wait.ABORTED and label not in self.group.failing:
-            return name, label
-        if wait is not None and wait.is_failure:
-            return name, view.state.label
-        if wait not in (None, Wait.LAST_SERVING):
-            return None
-        if label in self.group.failing:
-            return name, view.state.label
-        other = (rollouts.idle_voters(label, view) or rollouts.serving_voters(view))[0]
-        return other, view.state.label if view.switches[other].label == label else label
+    def remedy(self):
+        return next_restart(self.group) or self.fail("the switch is stuck without a remedy")
 
 
 def walk(seeds):

@@ -1,7 +1,8 @@
 """The work of the members in the model of a rollout. The product's rules make each decision.
 
 Raft is reduced to one committed log and a leader. Reports arrive at once, but a proposal can be
-delayed or lost, and each member learns of committed entries at its own time.
+delayed or lost, and each member learns of committed entries at its own time. The last report of
+a silent member stays known. Only a leader that has applied the whole log appends a migration.
 """
 
 from consensus.group.program.rollout import rules as rollouts
@@ -9,21 +10,32 @@ from consensus.group.program.rollout.rules import Group, Preparation
 from consensus.group.program.switch import rules
 from consensus.group.program.switch.rules import Action, SwitchProgress, SwitchStep, Trial
 from consensus.storage.program_record import PreparationNote
-from tests.consensus.group.program.rollout.model_member import Data, Member
+from tests.consensus.group.program.rollout.model_member import Command, Data, Member, Migration
 
 
 class ModelGroup:
     """Each of its ``TASKS`` takes a running member, and returns whether it has had an effect.
 
     Args:
-        failing: by label, where the program fails: "early", "trial" or "handover".
+        failing: by label, where the program fails: "early", "trial", "handover", or "check" for
+            a program that rejects the values of the first program's commands.
     """
 
-    TASKS = ("learn", "apply", "prepare", "save", "take_state", "run_trial", "promise", "lead")
+    TASKS = (
+        "learn",
+        "apply",
+        "prepare",
+        "save",
+        "take_state",
+        "run_trial",
+        "promise",
+        "save_levels",
+        "lead",
+    )
 
-    def __init__(self, names, failing):
+    def __init__(self, names, learners, failing):
         self.log = {1: None}
-        self.members = {name: Member(name, self.log) for name in names}
+        self.members = {name: Member(name, self.log) for name in names + learners}
         self.voters = list(names)
         self.removed = {}
         """The index of each removal."""
@@ -31,28 +43,44 @@ class ModelGroup:
         self.proposals = []
         self.failing = failing
         self.is_stalled = False
-        """Whether the time limit of a handover has passed."""
+        """Whether the time limits have passed for the members that are silent."""
         self._reports = {}
+        self._view = None
+        """Kept during a round of tasks, until one of them has an effect."""
 
     # -- what the members know -----------------------------------------------------------------
 
     def running(self):
         return [member for member in self.members.values() if member.is_up]
 
+    def running_voters(self):
+        return [member for member in self.running() if member.name in self.voters]
+
     @property
     def has_leader(self):
         is_up = self.leader in self.members and self.members[self.leader].is_up
-        return is_up and 2 * len(self.running()) > len(self.voters)
+        return is_up and 2 * len(self.running_voters()) > len(self.voters)
 
     def view(self):
         running = self.running()
         self._reports.update({member.name: member.progress() for member in running})
-        switches = {name: self._reports[name] for name in self.voters if name in self._reports}
+        switches = {name: self._reports[name] for name in self.members if name in self._reports}
         index = max(progress.state_index for progress in switches.values())
-        names = [*self.voters, *(name for name, at in self.removed.items() if at >= index)]
-        everyone = {name: switches.get(name, SwitchProgress()) for name in names}
+        names = [*self.members, *(name for name, at in self.removed.items() if at >= index)]
         answering = {member.name: member.rollout_progress() for member in running}
+        everyone = {it: switches[it] if it in answering else SwitchProgress() for it in names}
+        if self.leader in answering:
+            switches[self.leader] = switches[self.leader]._replace(answering=[*answering])
         return Group(switches, answering, self.voters, everyone)
+
+    def further_voters(self, member, members):
+        if not member.is_current:
+            return []
+        data = member.memory
+        return rules.further_voters(data.state, data.levels, data.index, members, self.voters)
+
+    def fails_check(self, label, data):
+        return self.failing.get(label) == "check" and data.has_old_values
 
     def expected(self, index):
         """Return what a single server with the right program at each index has at ``index``."""
@@ -77,40 +105,59 @@ class ModelGroup:
 
     def start(self, member, label):
         member.start(label)
+        member.is_rejected = self.fails_check(label, member.disk)
         if member.note and member.note.label != label:
             member.note = None
         was_current = member.last_label == label
         member.has_new_label = rollouts.has_new_label(label, member.note, was_current=was_current)
-        self.update(member)
+        self.update(member, self.view().state)
+
+    def begin_stop(self, member):
+        if member.is_stopping:
+            return
+        if member.name in self.voters and len(self.members) > len(self.voters):
+            self._drain(member)
+        member.save()
+        member.is_stopping = True
+        preparation = member.preparation or member.outcome
+        if member.note and rollouts.stop_renews(preparation, self.view().state):
+            member.note = member.note._replace(began_index=None)
+
+    def _drain(self, voter):
+        """Wait for the voter's own proposals and for its log. These waits do not time out here."""
+        own = [it for it in self.proposals if isinstance(it, Command) and it.sender == voter.name]
+        for command in own:
+            self.proposals.remove(command)
+            if self.has_leader:
+                self.commit(command)
+        voter.commit_index = len(self.log)
+        while voter.apply_next():
+            pass
 
     def stop(self, member, *, is_clean):
         if is_clean:
-            member.save()
-            preparation = member.preparation or member.outcome
-            if member.note and rollouts.stop_renews(preparation, self.view().state):
-                member.note = member.note._replace(began_index=None)
+            self.begin_stop(member)
         else:
             member.applied_max = len(self.log)
-        member.is_up = False
+        member.is_up = member.is_frozen = False
 
     def remove(self, member):
         self.voters.remove(member.name)
         self.removed[member.name] = len(self.log)
         del self.members[member.name]
 
-    def update(self, member):
+    def update(self, member, state):
         """Draw the conclusions from the reports."""
         if member.is_current and not member.is_blocked:
             member.last_label = member.label
         member.preparation = Preparation.NONE
         if not member.has_new_label:
             return
-        state = self.view().state
         if member.knows_group and state.label == member.label:
             member.has_new_label = False
             member.note = None
         elif rollouts.takes_part(member.label, state) and not self._is_overtaken(member, state):
-            has_failed = Trial.FAILED in member.trials.values()
+            has_failed = member.is_rejected or Trial.FAILED in member.trials.values()
             member.preparation = Preparation.FAILED if has_failed else member.outcome
 
     def _is_overtaken(self, member, state):
@@ -120,13 +167,27 @@ class ModelGroup:
 
     # -- tasks ---------------------------------------------------------------------------------
 
-    def perform(self, task, member):
-        has_effect = (task == "apply" or self.has_leader) and getattr(self, task)(member)
-        for each in self.running() if has_effect else ():
-            self.update(each)
-        return has_effect
+    def perform_first(self, tasks):
+        """Return the member whose task was the first to have an effect, or None."""
+        self._view = self.view() if tasks else None
+        has_leader = self.has_leader
+        for task, member in tasks:
+            may_run = (task == "apply" or has_leader) and not member.is_stopping
+            if may_run and getattr(self, task)(member):
+                self.update_all()
+                return member
+        return None
+
+    def update_all(self):
+        state = self.view().state
+        for member in self.running():
+            self.update(member, state)
 
     def commit(self, entry):
+        leader = self.members[self.leader]
+        accepts = rules.accepts_learner_commands(leader.progress(), is_stopping=leader.is_stopping)
+        if isinstance(entry, Command) and entry.sender not in self.voters and not accepts:
+            return
         self.log[len(self.log) + 1] = entry
 
     def learn(self, member):
@@ -138,32 +199,46 @@ class ModelGroup:
         return member.apply_next()
 
     def prepare(self, member):
-        state = self.view().state
+        state = self._view.state
         has_caught_up = member.is_blocked or member.memory.index == len(self.log)
         if member.has_new_label and not member.knows_group and has_caught_up:
             note = member.note or PreparationNote(member.label, "", state.label, None)
             member.note = note._replace(began_index=note.began_index or len(self.log))
+            member.began_index = member.note.began_index
             member.knows_group = True
             return True
         is_due = member.knows_group and member.preparation is Preparation.RUNNING
         if not is_due or state.next_label == member.label:
             return False
-        has_failed = self.failing.get(member.label) == "early"
-        member.outcome = Preparation.FAILED if has_failed else Preparation.PREPARED
+        member.is_rejected = self.failing.get(member.label) == "early"
+        member.outcome = Preparation.FAILED if member.is_rejected else Preparation.PREPARED
         return True
 
     def save(self, member):
-        if not (member.progress().must_save and member.may_save):
+        if not (self._view.switches[member.name].must_save and member.may_save):
             return False
         member.save()
         return True
 
+    def save_levels(self, member):
+        if not member.state.awaits_finish:
+            return False
+        data = member.memory
+        if member.is_current and not member.is_blocked and data.levels != member.saved_levels[0]:
+            member.save()
+            member.saved_levels = data.levels, data.index
+            return True
+        is_new = member.tried_index != data.index
+        member.tried_index = data.index
+        return is_new
+
     def take_state(self, member):
-        group = self.view()
+        group = self._view
         members = group.switches
         leader = self.members[self.leader]
         is_receiver = rules.takes_handover(member.name, leader.name, members, self.voters)
-        is_behind = rules.takes_state(members[member.name], members)
+        is_behind = rules.takes_state(members[member.name], members, self.voters)
+        is_behind |= leader.name in self.further_voters(member, members)
         has_long_log = len(self.log) > member.disk.index + 2
         compacts = has_long_log and rules.may_store_unopened(member.name, leader.name, members)
         # Members with the group's label get such a state also without a switch.
@@ -181,7 +256,8 @@ class ModelGroup:
         data = leader.memory.saved()
         if data.index < max(member.memory.index, len(self.log)):
             return False
-        is_refused = data.state == begun and self.failing.get(member.label) == "handover"
+        is_unusable = self.failing.get(member.label) == "handover"
+        is_refused = data.state == begun and (is_unusable or self.fails_check(member.label, data))
         if is_refused:
             member.trials[begun] = Trial.FAILED
         is_opened = data.state.label == member.label or (data.state == begun and not is_refused)
@@ -189,21 +265,21 @@ class ModelGroup:
         return True
 
     def run_trial(self, member):
-        if member.progress().trial is not Trial.RUNNING:
+        if self._view.switches[member.name].trial is not Trial.RUNNING:
             return False
-        has_failed = member.label in self.failing
+        has_failed = self.failing.get(member.label, "check") != "check"
         member.trials[member.state] = Trial.FAILED if has_failed else Trial.PASSED
         return True
 
     def promise(self, member):
-        group = self.view()
+        group = self._view
         state = group.state
         count = len(member.promises)
         is_asked = any(each.promise == state.step_index for each in group.switches.values())
         if is_asked and member.is_blocked:
             member.promise(state)
         for each in member.undecided():
-            if each.label == member.label and member.is_blocked:
+            if each.label == member.label:
                 return self.propose(SwitchStep(Action.KEEP, each.label, each.step_index))
         return len(member.promises) > count
 
@@ -217,7 +293,7 @@ class ModelGroup:
     def lead(self, member):
         if member.name != self.leader:
             return False
-        group = self.view()
+        group = self._view
         return self._begin_or_abort(member, group) or self._switch(member, group)
 
     def _begin_or_abort(self, leader, group):
@@ -231,7 +307,11 @@ class ModelGroup:
             return self.propose(
                 SwitchStep(Action.BEGIN, label, state.step_index, is_automatic=True)
             )
-        if rollouts.abort_cause(group, is_stalled=self.is_stalled):
+        silent = [group.switches[name] for name in group.silent_voters if name in group.switches]
+        receivers = [it for it in silent if it.label == state.next_label]
+        is_stalled = self.is_stalled and not all(it.has_reached(state) for it in receivers)
+        is_overdue = self.is_stalled and not rollouts.has_next_majority(group)
+        if rollouts.abort_cause(group, is_stalled=is_stalled, is_overdue=is_overdue):
             abort = SwitchStep(Action.ABORT, state.next_label, state.step_index, is_recorded=True)
             return self.propose(abort)
         return False
@@ -252,18 +332,42 @@ class ModelGroup:
         members = group.switches
         answering = {name: members[name] for name in group.rollouts}
         state = leader.state
-        if leader.is_current and not (state.is_open or leader.is_blocked):
+        if leader.is_settled:
             return False
-        if rules.awaited_receivers(leader.name, answering, self.voters) and not self.is_stalled:
+        if rules.awaited_receivers(leader.name, answering, self.voters):
             return False
-        better = rules.better_leaders(leader.name, members, self.voters)
+        better = rules.better_leaders(leader.name, members, self.voters, answering)
+        better = better or self.further_voters(leader, members)
         better = better or rules.needed_sources(leader.name, answering, self.voters)
         if target := next((name for name in better if name in answering), None):
             self.leader = target
             return True
-        if rules.may_migrate(leader.name, members, self.voters):
-            return self.propose(SwitchStep(Action.MIGRATE, leader.label, state.step_index))
-        is_due = leader.is_current and state.awaits_finish and not leader.is_blocked
-        if is_due and rules.may_finish(state, (), members, self.voters):
-            return self.propose(SwitchStep(Action.FINISH, leader.label, state.step_index))
-        return False
+        if rules.may_migrate(leader.name, members, self.voters, answering):
+            return self._propose_step(Action.MIGRATE, leader)
+        is_due = leader.is_current and state.awaits_finish and leader.memory.index == len(self.log)
+        return is_due and self._migrate(leader, members, answering)
+
+    def _migrate(self, leader, members, answering):
+        state = leader.state
+        if not leader.needs_migration:
+            may_finish = rules.may_finish(state, leader.memory.levels, members, self.voters)
+            return may_finish and self._propose_step(Action.FINISH, leader)
+        if leader.has_proposed_migration and not leader.can_migrate:
+            return False
+        if leader.changed_index > leader.migrate_index:
+            have_told = rules.may_adopt(
+                leader.name, state, leader.changed_index, answering, self.voters
+            )
+            if not have_told or self.further_voters(leader, members):
+                return False
+            leader.save()  # a real member does so right after the failed attempt
+            return self._propose_step(Action.ADOPT, leader)
+        leader.has_proposed_migration = True
+        self.commit(Migration(leader.label))
+        return True
+
+    def _propose_step(self, action, leader):
+        data = leader.memory
+        after = data.index if action is Action.ADOPT else data.state.step_index
+        levels = rules.named_levels(action, data.state, data.levels)
+        return self.propose(SwitchStep(action, leader.label, after, levels=levels))

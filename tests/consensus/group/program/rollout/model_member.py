@@ -10,7 +10,9 @@ from consensus.group.program.rollout.rules import NEVER, Preparation, RolloutPro
 from consensus.group.program.switch import rules
 from consensus.group.program.switch.promises import Promise
 from consensus.group.program.switch.rules import (
+    Action,
     Kind,
+    MigrationLevel,
     SwitchProgress,
     SwitchState,
     SwitchStep,
@@ -25,7 +27,23 @@ class Command(NamedTuple):
     """With ``needs_log``, it changes a variable that snapshots lack."""
 
     label: str
+    sender: str
     needs_log: bool = False
+
+    kind = Kind.COMMAND
+
+
+class Migration(NamedTuple):
+    """Brings the data to the version of the program, on each host on which it succeeds."""
+
+    label: str
+
+    kind = Kind.MIGRATION
+
+
+def version_of(label):
+    """The programs v2 and v3 each add a migration, and v4 adds none."""
+    return {"v2": 2, "v3": 3}.get(label, 1)
 
 
 class Data(NamedTuple):
@@ -35,6 +53,17 @@ class Data(NamedTuple):
     state: SwitchState = SwitchState(FIRST_LABEL, step_index=1)
     history: tuple[str, ...] = ()
     writer: str = FIRST_LABEL
+    version: int = 1
+    migrations: tuple[int, ...] = ()
+    """The indexes of the migrations that have succeeded. Their results depend on the entry."""
+
+    @property
+    def levels(self):
+        return (MigrationLevel("machine", self.version, 0),)
+
+    @property
+    def has_old_values(self):
+        return any(event.startswith(f"{FIRST_LABEL} runs") for event in self.history)
 
     @property
     def needs_log(self):
@@ -47,15 +76,24 @@ class Data(NamedTuple):
         history = self.history if label == self.writer else (*self.history, f"{label} loads")
         return self._replace(history=history, writer=label)
 
-    def after(self, entry):
+    def after(self, entry, *, can_migrate=True):
         """Return the state after the next entry; None stands for an entry that a Begin drops."""
         data = self._replace(index=self.index + 1)
         if isinstance(entry, SwitchStep):
             return data._replace(state=self.state.after(entry, data.index))
-        if entry is None or self.state.drops(Kind.COMMAND, has_label=self.has_label(entry)):
+        if not self.runs(entry):
             return data
+        if isinstance(entry, Migration):
+            version = version_of(entry.label)
+            migrated = data._replace(version=version, migrations=(*self.migrations, data.index))
+            return migrated if can_migrate and self.version < version else data
         event = f"{self.writer} runs {data.index} {UNSTORED * entry.needs_log}"
         return data._replace(history=(*self.history, event))
+
+    def runs(self, entry):
+        if entry is None or isinstance(entry, SwitchStep):
+            return False
+        return not self.state.drops(entry.kind, has_label=self.has_label(entry))
 
     def has_label(self, command):
         return command.label == self.state.label
@@ -73,13 +111,24 @@ class Member:
         self.promises = []
         self.last_label = FIRST_LABEL
         self.note = None
+        self.has_bad_host = False
+        """Whether the migrations of its next run fail after Migrate, despite their trial."""
         self.start(FIRST_LABEL)
 
     def start(self, label):
         self.label = label
         self.is_up = True
-        self.has_new_label = True
+        self.is_frozen = False
+        """Whether it is silent, but has kept its memory, as behind a partition."""
+        self.is_stopping = False
+        """Whether it has saved its state for a clean shutdown. It still votes, and may lead."""
+        self.can_migrate = not self.has_bad_host
+        self.has_proposed_migration = False
+        self.is_rejected = False
+        self.tried_index = 0
+        self.has_new_label = False
         self.knows_group = False
+        self.began_index = NEVER
         self.preparation = Preparation.NONE
         self.outcome = Preparation.RUNNING
         self.trials = {}
@@ -93,7 +142,9 @@ class Member:
         self.disk = self.loaded = data
         self.memory = data.loaded_by(self.label)
         self.has_machines = is_opened
-        self.saved_index = 0
+        self.saved_index = self.migrate_index = 0
+        self.changed_index = data.index
+        self.saved_levels = data.levels if data.state.is_migrating else (), 0
         self.commit_index = max(self.commit_index, data.index)
         self.applied_max = max(self.applied_max, data.index)
 
@@ -108,6 +159,14 @@ class Member:
     @property
     def needs_log(self):
         return self.is_current and self.memory.needs_log
+
+    @property
+    def is_settled(self):
+        return self.is_current and not (self.state.is_open or self.is_blocked)
+
+    @property
+    def needs_migration(self):
+        return self.memory.version < version_of(self.label)
 
     # -- entries -------------------------------------------------------------------------------
 
@@ -140,16 +199,35 @@ class Member:
         if self._is_dropped(index):
             return False
         if isinstance(entry, SwitchStep):
-            return not rules.may_pass_step(self.label, self.state, self.state.after(entry, index))
+            after = self.state.after(entry, index)
+            return not rules.may_pass_step(self.label, self.state, after) or self.has_other_levels
         has_label = self.memory.has_label(entry)
-        return not rules.may_apply(self.label, self.state, Kind.COMMAND, has_label=has_label)
+        return not rules.may_apply(self.label, self.state, entry.kind, has_label=has_label)
+
+    @property
+    def has_other_levels(self):
+        index = self.memory.index + 1
+        step = self._log.get(index)
+        if not (self.has_machines and isinstance(step, SwitchStep) and step.levels):
+            return False
+        after = self.state.after(step, index)
+        may_pass = after != self.state and rules.may_pass_step(self.label, self.state, after)
+        return may_pass and not rules.has_leaders_levels(self.memory.levels, step)
 
     def apply_next(self):
         """Return whether the member has passed an entry."""
         index = self.memory.index + 1
         if index > self.commit_index or self.is_blocked:
             return False
-        self.memory = self.memory.after(None if self._is_dropped(index) else self._log[index])
+        before = self.memory
+        entry = None if self._is_dropped(index) else self._log[index]
+        self.memory = before.after(entry, can_migrate=self.can_migrate)
+        if before.runs(entry):
+            self.changed_index = index
+        if self.state != before.state and entry.action in (Action.MIGRATE, Action.ADOPT):
+            self.migrate_index = index
+        if self.state.is_migrating and not before.state.is_migrating:
+            self.saved_levels = self.memory.levels, index
         self.applied_max = max(self.applied_max, index)
         return True
 
@@ -174,7 +252,11 @@ class Member:
         if self.has_machines and isinstance(next_entry, SwitchStep) and not self.undecided():
             needed_label = state.after(next_entry, self.memory.index + 1).label
         promises = [it.step_index for it in self.undecided() if it.label != self.label]
-        trial = self.trials.get(state, Trial.RUNNING if is_next else Trial.NONE)
+        trial = self.trials.get(
+            state, Trial.RUNNING if is_next and self.needs_migration else Trial.NONE
+        )
+        if not is_blocked and rules.fails_trial(self.label, state, is_rejected=self.is_rejected):
+            trial = Trial.FAILED
         return SwitchProgress(
             self.label,
             state,
@@ -184,6 +266,10 @@ class Member:
             needed_label=needed_label if is_blocked else "",
             trial=Trial.NONE if is_blocked and trial is not Trial.FAILED else trial,
             has_loaded_begin=is_next and self.loaded.state.next_label is not None,
+            levels=self.saved_levels[0],
+            levels_index=self.saved_levels[1],
+            has_other_levels=is_blocked and self.has_other_levels,
+            tried_index=self.tried_index,
             can_receive=True,
             needs_log=self.needs_log,
             state_index=self.memory.index if is_blocked and self.has_machines else 0,
@@ -192,5 +278,4 @@ class Member:
         )
 
     def rollout_progress(self):
-        began_index = self.note.began_index if self.note and self.knows_group else NEVER
-        return RolloutProgress(self.preparation, began_index, has_release=True)
+        return RolloutProgress(self.preparation, self.began_index, has_release=True)

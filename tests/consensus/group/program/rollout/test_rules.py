@@ -36,6 +36,9 @@ MEMBERS = {
     "running": PREPARED | {"preparation": "running"},
     "failed": PREPARED | {"preparation": "failed", "trial": Trial.FAILED},
     "unused": PREPARED | {"state_index": 7, "applied_max": 7},
+    "rejecting": PREPARED | {"is_blocked": False, "preparation": "failed"},
+    "checking": PREPARED | {"is_blocked": False, "preparation": "running"},
+    "ahead": PREPARED | {"preparation": "failed", "state_index": 8, "applied_max": 8},
     "down": PREPARED,
 }
 
@@ -79,6 +82,10 @@ def group_of(words, state=SETTLED, *, has_release=True):
         ("prepared prepared paused", SETTLED, None),
         ("prepared prepared prepared", SETTLED, None),
         ("unused unused down", SETTLED, None),
+        ("prepared prepared rejecting", SETTLED, None),
+        ("prepared prepared checking", SETTLED, None),
+        ("unused unused ahead", SETTLED, None),
+        ("prepared complete rejecting", SETTLED, "v2"),
     ],
 )
 def test_begin(words, state, label):
@@ -115,9 +122,11 @@ def test_no_begin_leads_back_over_a_migration_that_has_changed_values():
     ],
 )
 def test_abort(words, is_stalled, cause):
-    assert rules.abort_cause(group_of(words, BEGUN), is_stalled=is_stalled) is cause
+    assert (
+        rules.abort_cause(group_of(words, BEGUN), is_stalled=is_stalled, is_overdue=False) is cause
+    )
     by_operator = group_of(words, BEGUN._replace(is_automatic=False))
-    assert rules.abort_cause(by_operator, is_stalled=is_stalled) is None
+    assert rules.abort_cause(by_operator, is_stalled=is_stalled, is_overdue=False) is None
 
 
 @pytest.mark.parametrize(
@@ -137,6 +146,8 @@ def test_abort(words, is_stalled, cause):
         ("prepared prepared current", SETTLED, Wait.HANDOVER),
         ("complete complete current", BEGUN, Wait.HANDOVER),
         ("prepared prepared down", SETTLED, Wait.NO_SOURCE),
+        ("prepared prepared rejecting", SETTLED, Wait.NO_SOURCE),
+        ("prepared prepared checking", SETTLED, Wait.SOURCE_PREPARING),
         ("prepared third stale", SETTLED, Wait.NO_SOURCE),
         ("prepared stale current", SETTLED, Wait.LAST_SERVING),
         ("prepared failed current", SETTLED, Wait.LAST_SERVING),

@@ -107,7 +107,7 @@ def may_save(log, member):
 
 
 def received_states(log, members, member, reports):
-    if rules.takes_state(progress_of(log, member), reports):
+    if rules.takes_state(progress_of(log, member), reports, NAMES):
         for source in members:
             if may_save(log, source) and source.memory.index == len(log.entries):
                 yield start(member.label, source.memory)
@@ -115,7 +115,7 @@ def received_states(log, members, member, reports):
 
 def leaders_step(name, reports):
     label, state, is_blocked, *_ = reports[name]
-    if rules.may_migrate(name, reports, NAMES):
+    if rules.may_migrate(name, reports, NAMES, NAMES):
         return SwitchStep(Action.MIGRATE, label, state.step_index)
     if state.target == state.label == label and not is_blocked:
         return SwitchStep(Action.FINISH, label, state.step_index)
@@ -178,7 +178,7 @@ def run_without_faults(log, members, leader):
             for member in members
         )
         if members == before[1]:
-            leader = next(iter(rules.better_leaders(leader, reports, NAMES)), leader)
+            leader = next(iter(rules.better_leaders(leader, reports, NAMES, NAMES)), leader)
             step = leaders_step(leader, reports)
             log = log.append(step) if step else log
     has_caught_up = all(member.memory.index == len(log.entries) for member in members)

@@ -227,6 +227,23 @@ def test_the_leader_waits_for_a_receiver_until_it_stalls(replica_group, monkeypa
 
 
 @pytest.mark.slow
+def test_a_snapshot_that_a_state_request_overtakes_is_no_error(replica_group, caplog):
+    group = replica_group(in_memory("v1", 1))
+    shop_of(group, "c").sell()
+
+    async def compact_and_request(node):
+        member = node.engine.member
+        member.background.compact()
+        member.driver.request_state(0, compacts=True)
+        await member.background.wait_compacted()
+        member.driver.cancel_state_request()
+        return member.background._failure
+
+    assert "waits for the state" in group.replicas["c"]._run(compact_and_request)
+    assert "snapshot failed" not in caplog.text
+
+
+@pytest.mark.slow
 def test_a_stopping_leader_chooses_a_member_with_its_label(replica_group):
     group = replica_group(in_memory("v1", 1))
     for name, successor in ["bc", "cb"]:

@@ -190,9 +190,9 @@ def test_adopt_waits_for_a_voter_that_has_not_told_its_outcome(replica_group, mo
     may_adopt = rules.may_adopt
     answers = []
 
-    def record(state, index, answering, others):
-        if "a" in others:
-            answers.append(may_adopt(state, index, answering, others))
+    def record(name, state, index, answering, voters):
+        if name != "a":
+            answers.append(may_adopt(name, state, index, answering, voters))
         return False
 
     with monkeypatch.context() as patch:

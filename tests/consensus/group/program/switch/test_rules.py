@@ -48,4 +48,11 @@ def test_a_delayed_migrate_has_no_effect_on_a_later_switch():
 def test_adopt_needs_the_outcomes_of_a_majority(heard, others, expected):
     state = rules.SwitchState("v2", is_migrating=True, step_index=5)
     answering = {name: rules.SwitchProgress("v2", state, tried_index=6) for name in "a" + heard}
-    assert rules.may_adopt(state, 6, answering, set(others)) is expected
+    assert rules.may_adopt("a", state, 6, answering, "a" + others) is expected
+
+
+def test_adopt_counts_the_member_itself_once_and_only_as_a_voter():
+    state = rules.SwitchState("v2", is_migrating=True, step_index=5)
+    told = rules.SwitchProgress("v2", state, tried_index=6)
+    assert rules.may_adopt("a", state, 6, {"a": told._replace(tried_index=0), "b": told}, "abc")
+    assert not rules.may_adopt("l", state, 6, {"l": told, "b": told}, "abc")
