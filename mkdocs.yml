@@ -173,6 +173,7 @@ nav:
       - repository/CHANGELOG.md
       - project/GLOSSARY.md
       - project/ARCHITECTURE.md
+      - project/DEPLOYMENT_PROTOCOL.md
       - project/PRIVATE_INTERFACES.md
       - project/decisions/README.md
       - repository/CONTRIBUTING.md
