@@ -91,7 +91,11 @@ class Restrictions:
         return ""
 
     def _revoked(self) -> Revocations:
-        """Return the lists that the file contains now."""
+        """Return the lists that the file contains now.
+
+        An unreadable file rejects every certificate. The lists that this process read last are no
+        substitute: another worker may have enforced newer revocations since.
+        """
         if self.crl is None:
             return Revocations()
         flag = f"--{self.port}-crl-file"
@@ -103,7 +107,9 @@ class Restrictions:
         except OSError as error:
             raise ConfigError(f"{flag}: cannot read {self.crl}: {error.strerror}") from None
         except (ValueError, x509.InvalidVersion):
-            raise ConfigError(f"{flag}: {self.crl} is no revocation list (PEM or DER)") from None
+            raise ConfigError(
+                f"{flag}: {self.crl} is no revocation list (PEM or DER), or a part of it is damaged"
+            ) from None
         raise ConfigError(f"{flag}: {self.crl} has more than {CRL_BYTES_MAX} bytes")
 
 

@@ -17,7 +17,8 @@ import attrs
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 
-PEM_START: Final = b"-----BEGIN X509 CRL-----"
+from kvstore.server.tls.crl_file import read_lists
+
 RANDOM_SERIAL_MIN: Final = 2**56
 ANY_ISSUER: Final = ""
 
@@ -79,14 +80,13 @@ def _is_root(certificate: x509.Certificate) -> bool:
 
 @functools.lru_cache(maxsize=2)
 def read_revocations(data: bytes) -> Revocations:
-    """Read one list in DER format, or any number of lists in PEM format.
+    """Read any number of lists in PEM or DER format.
 
     Raises:
         ValueError, x509.InvalidVersion: the data are no such lists.
     """
     with warnings.catch_warnings(action="ignore"):  # about harmless mistakes in names
-        lists = [x509.load_pem_x509_crl(PEM_START + part) for part in data.split(PEM_START)[1:]]
-        lists = lists or [x509.load_der_x509_crl(data)]
+        lists = read_lists(data)
         entries = frozenset(entry for each in lists for entry in _entries_of(each))
         signers = frozenset(_comparable(each.issuer) for each in lists)
     return Revocations(

@@ -1,0 +1,69 @@
+"""A CRL file is read completely, or rejected."""
+
+import codecs
+import itertools
+
+import pytest
+from cryptography import x509
+
+from consensus.errors import ConfigError
+from consensus.runtime.security.validity import certificates_in
+from kvstore.server.tls.restrictions import Restrictions
+from tests.pki.issuing import PEM, authority, leaf, pem_of, revocation_list
+
+ROOT = authority("root")
+GOOD, *REVOKED = (leaf(ROOT) for _ in range(4))
+LISTS = [revocation_list(ROOT, [each]) for each in REVOKED]
+
+
+def pem(der):
+    return x509.load_der_x509_crl(der).public_bytes(PEM)
+
+
+FORMATS = (
+    bytes,
+    pem,
+    lambda der: der + b"\n",
+    lambda der: "# Zürich\n-----\nCertificate Revocation List (CRL):\n".encode() + pem(der),
+    lambda der: codecs.BOM_UTF8 + pem(der).replace(b"\n", b"\r\n"),
+    lambda der: pem_of(ROOT) + pem(der).rstrip(),
+)
+UNREADABLE = {
+    "truncated DER": LISTS[1][:-1],
+    "DER without its start": LISTS[1][1:],
+    "truncated PEM": pem(LISTS[1])[:100],
+    "PEM without its start": pem(LISTS[1])[30:],
+    "only base64": b"\n".join(pem(LISTS[1]).splitlines()[1:-1]),
+    "another label": pem(LISTS[1]).replace(b"X509 CRL", b"PKCS7"),
+    "UTF-16": pem(LISTS[1]).decode().encode("utf-16"),
+    "zeros": bytes(512),
+}
+
+
+def load(path, *parts):
+    path.write_bytes(b"".join(parts))
+    return Restrictions("client", (), (), path)
+
+
+def admitted(check):
+    return [each for each in (GOOD, *REVOKED) if not check(certificates_in(pem_of(each)))]
+
+
+def test_lists_of_all_formats_can_be_concatenated(tmp_path):
+    for formats in itertools.product(FORMATS, repeat=len(LISTS)):
+        parts = [encode(each) for encode, each in zip(formats, LISTS, strict=True)]
+        assert admitted(load(tmp_path / "crl", *parts)) == [GOOD], parts
+
+
+@pytest.mark.parametrize("damage", UNREADABLE)
+def test_an_unreadable_part_prevents_startup_and_readmits_nobody(tmp_path, damage):
+    path = tmp_path / "crl"
+    running = load(path, *map(pem, LISTS))
+    for parts in itertools.permutations([pem(LISTS[0]), UNREADABLE[damage]]):
+        with pytest.raises(ConfigError, match="is no revocation list"):
+            load(path, *parts)
+        assert admitted(running) == []
+    path.unlink()
+    assert admitted(running) == []
+    load(path, *LISTS)
+    assert admitted(running) == [GOOD]
