@@ -40,3 +40,10 @@ class V2Error(Exception):
         self.code = code
         self.cause = cause
         self.index = index
+
+
+class PermanentDirectory(V2Error):
+    """A TTL was not set, because it would delete the keys of a directory that had no TTL."""
+
+    def __init__(self, key: str, index: int) -> None:
+        super().__init__(NOT_A_FILE, key, index)

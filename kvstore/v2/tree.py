@@ -16,7 +16,7 @@ import attrs
 from kvstore.errors import EtcdError
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.v2 import errors
-from kvstore.v2.errors import ErrorCode, V2Error
+from kvstore.v2.errors import ErrorCode, PermanentDirectory, V2Error
 from kvstore.v2.leases import new_directory_lease
 from kvstore.v2.nodes import Event, TreeNode
 from kvstore.v2.paths import ROOT, ancestors, marker, range_end, to_text
@@ -102,6 +102,8 @@ class Tree:
 
     async def set(self, key: bytes, value: bytes | None, ttl_s: int = 0) -> Event:
         """Write a file, or a directory for the value None; error 102 if it is of the other kind."""
+        if value is None and ttl_s:
+            return await self.restart_directory_ttl(key, ttl_s, create=True)
         await self._refuse_root(key)
         async with self._lease(ttl_s, is_directory=value is None) as lease:
             put = _put(key, value, lease)
@@ -168,6 +170,32 @@ class Tree:
                 raise V2Error(errors.KEY_NOT_FOUND, to_text(key), done.header.revision)
         event = _written("update", put, done, done.header.revision)
         return attrs.evolve(event, previous=found.node)
+
+    async def restart_directory_ttl(self, key: bytes, ttl_s: int, *, create: bool) -> Event:
+        """Set the TTL of a directory that has a TTL or is empty; otherwise error 102.
+
+        The caller has not asked to change an existing directory, so the TTL must not delete
+        permanent keys. The rule is a condition of the transaction: it holds during concurrent
+        writes, and members of all releases apply it equally.
+        """
+        await self._refuse_root(key)
+        has_ttl = pb.Compare(
+            key=marker(key), target=pb.Compare.LEASE, result=pb.Compare.NOT_EQUAL, lease=0
+        )
+        contents = marker(key) + b"\0", range_end(key)
+        required = [_absent(key), *_no_files_above(key)] if create else [_exists(marker(key))]
+        async with self._lease(ttl_s, is_directory=True) as lease:
+            put = _put(key, None, lease)
+            if_empty = pb.TxnRequest(
+                compare=[_absent(*contents), *required], success=[put], failure=[_first(*contents)]
+            )
+            done = await self._txn([has_ttl], [put], [pb.RequestOp(request_txn=if_empty)])
+            inner = done if done.succeeded else done.responses[0].response_txn
+            if inner.succeeded:
+                return _written("set", put, inner, done.header.revision)
+            if inner.responses[0].response_range.kvs:
+                raise PermanentDirectory(to_text(key), done.header.revision)
+            raise await self._occupied(key, errors.NOT_A_FILE if create else errors.KEY_NOT_FOUND)
 
     async def confirm_refresh(self, directory: TreeNode) -> Event | None:
         """Write a marker again with its renewed lease; None if it no longer has that lease."""

@@ -9,7 +9,7 @@ from kvstore.rpc.lease import LeaseService
 from kvstore.v2 import errors
 from kvstore.v2.errors import V2Error
 from kvstore.v2.leases import is_directory_lease
-from kvstore.v2.nodes import Event
+from kvstore.v2.nodes import Event, TreeNode
 from kvstore.v2.tree import Tree
 from kvstore.v2http.encoding import encode_event
 from kvstore.v2http.options import Options, read_options
@@ -43,7 +43,7 @@ async def _run(request: Request, options: Options) -> Event:
         case "PUT" if options.refresh:
             return await _refresh(request, tree, options)
         case "PUT" if options.exists or options.expected:
-            return await _update(tree, options, options.value)
+            return await _update(tree, options)
         case "PUT" if options.directory:
             return await _set_directory(tree, options)
         case "PUT":
@@ -67,7 +67,8 @@ async def _set_directory(tree: Tree, options: Options) -> Event:
         raise
 
 
-async def _update(tree: Tree, options: Options, value: bytes | None) -> Event:
+async def _update(tree: Tree, options: Options) -> Event:
+    value = options.value
     if not value and not options.expected and (await tree.get(options.key)).node.is_directory:
         return await tree.update_directory(options.key, options.ttl_s)
     return await tree.update(options.key, value, options.ttl_s, options.expected)
@@ -79,13 +80,25 @@ async def _refresh(request: Request, tree: Tree, options: Options) -> Event:
     found = await tree.get(options.key)
     if options.expected:
         options.expected.check(found)
-    node, event = found.node, None
-    if not node.is_directory:
-        if await _renew(request, node.lease, options.ttl_s):
-            event = Event(action, found.index, node, node)
-    elif is_directory_lease(node.lease) and await _renew(request, node.lease, options.ttl_s):
-        event = await tree.confirm_refresh(node)
-    return attrs.evolve(event or await _update(tree, options, None), action=action)
+    node = found.node
+    if node.is_directory:
+        event = await _refresh_directory(request, tree, options, node)
+    elif await _renew(request, node.lease, options.ttl_s):
+        event = Event(action, found.index, node, node)
+    else:
+        event = await tree.update(options.key, None, options.ttl_s, options.expected)
+    return attrs.evolve(event, action=action)
+
+
+async def _refresh_directory(
+    request: Request, tree: Tree, options: Options, node: TreeNode
+) -> Event:
+    is_renewed = is_directory_lease(node.lease) and await _renew(request, node.lease, options.ttl_s)
+    if is_renewed and (event := await tree.confirm_refresh(node)):
+        return event
+    if options.exists:
+        return await tree.update_directory(options.key, options.ttl_s)
+    return await tree.restart_directory_ttl(options.key, options.ttl_s, create=False)
 
 
 async def _renew(request: Request, lease: int, ttl_s: int) -> bool:

@@ -15,6 +15,7 @@ from kvstore.v2.leases import new_directory_lease
 from kvstore.v2http.expiry import remove_directories
 from kvstore.v2http.request import Request
 from tests.kvstore.auth.member import as_user, member_with_users
+from tests.kvstore.cli.kvctl.running import kvctl
 from tests.kvstore.rpc.member import b64, post, running_member
 from tests.waiting import wait_until
 
@@ -96,6 +97,46 @@ async def test_a_new_time_to_live_fails_if_the_directory_expires_meanwhile(membe
     response = await member.http.put(f"/v2/keys/d?dir=true&prevExist=true&ttl={2 * LONG}")
     assert response.json().get("errorCode") == 100
     assert await member.keys() == []
+
+
+async def refresh(member, name, *, is_update=False):
+    query = f"refresh=true&ttl={LONG}" + "&prevExist=true" * is_update
+    answer = (await member.http.put(f"/v2/keys/{name}?{query}")).json()
+    assert answer.get("errorCode") in (None, 102)
+    return "node" in answer
+
+
+async def setdir(member, name, *, is_update=False):
+    words = "updatedir" if is_update else "setdir", name, f"--ttl={LONG}"
+    variables = {"ETCDCTL_API": "2", "ETCDCTL_ENDPOINTS": str(member.http.base_url)}
+    done = await asyncio.to_thread(kvctl, words, variables)
+    assert done.status == 0 or (b"102: Not a file" in done.stderr and b"updatedir" in done.stderr)
+    return done.status == 0
+
+
+@pytest.mark.parametrize("set_ttl", [refresh, setdir])
+async def test_only_an_update_makes_permanent_keys_expire(member, set_ttl):
+    await member.put("implicit/_hidden", "made?dir=true", "made/sub?dir=true", "updated/a")
+    await member.put("empty?dir=true", f"temporary?dir=true&ttl={9 * LONG}", "temporary/a")
+    names = "implicit", "made", "updated", "empty", "temporary"
+    assert [name for name in names if await set_ttl(member, name)] == ["empty", "temporary"]
+    assert await set_ttl(member, "updated", is_update=True)
+    await pass_time(member.server, LONG)
+    assert await member.keys() == [b64("/implicit/_hidden"), b64("/made/"), b64("/made/sub/")]
+
+
+async def test_a_refresh_fails_if_the_directory_gets_a_key_meanwhile(member, monkeypatch):
+    await member.put("d?dir=true")
+    invoke = Request.invoke
+
+    async def write_before_the_grant(self, request):
+        if isinstance(request, pb.LeaseGrantRequest):
+            await member.put("d/a")
+        return await invoke(self, request)
+
+    monkeypatch.setattr(Request, "invoke", write_before_the_grant)
+    assert not await refresh(member, "d")
+    assert not list(member.server.machine.lessor.leases())
 
 
 async def test_the_lease_of_a_v3_client_removes_only_its_own_keys(member):

@@ -35,7 +35,11 @@ def mkdir(ctx: click.Context, args: tuple[bytes, ...], ttl: int) -> None:
 @_ttl
 @click.pass_context
 def setdir(ctx: click.Context, args: tuple[bytes, ...], ttl: int) -> None:
-    """Create the directory KEY, or change its time to live."""
+    """Create the directory KEY, or change its TTL.
+
+    --ttl is rejected for a directory that has keys and no TTL, because the keys would expire with
+    the directory. Use updatedir if you want that.
+    """
     key = key_of(args)
     with_tree(ctx, lambda tree: tree.set(key, None, ttl))
 

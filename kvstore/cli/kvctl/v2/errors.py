@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from kvstore.cli.kvctl.failures import EXIT_ERROR, Failure
+from kvstore.v2.errors import PermanentDirectory
 
 EXIT_FROM_ETCD: Final = 4
 V2_LEAD: Final = "Error:  "
@@ -16,7 +17,10 @@ class V2Failure(Failure):
     lead = V2_LEAD
 
     def __init__(self, error: Exception) -> None:
-        super().__init__(str(error), EXIT_FROM_ETCD)
+        message = str(error)
+        if isinstance(error, PermanentDirectory):
+            message += "\nThe directory has keys and no TTL. To make them expire, use updatedir."
+        super().__init__(message, EXIT_FROM_ETCD)
 
 
 class IsADirectory(Failure):
