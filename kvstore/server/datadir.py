@@ -97,7 +97,7 @@ class DataDirectory:
                 advice="stop it, or give this one its own --data-dir",
             )
             try:
-                self._check_owner(identity, is_start=engine is not None)
+                self._check_owner(identity, engine)
                 if engine is not None:
                     self._check_engine(engine)
                     make_directory(self.db)
@@ -152,7 +152,7 @@ class DataDirectory:
         """Release the lock."""
         unlock_file(self._lock)
 
-    def _check_owner(self, identity: Identity, *, is_start: bool) -> None:
+    def _check_owner(self, identity: Identity, engine: str | None) -> None:
         path = self._member / "identity.json"
         ours = {
             "format_version": FORMAT_VERSION,
@@ -169,23 +169,26 @@ class DataDirectory:
             if not isinstance(found, dict):
                 raise ValueError
         except ValueError:
-            raise StorageError(
-                f"{path} is damaged (not a JSON object). If the other members run, remove this "
-                f"member from the cluster, remove {self.path} and add it again; a member that is "
-                "alone must restore the file from a copy"
-            ) from None
+            advice = _identity_advice(self.path, engine)
+            raise StorageError(f"{path} is damaged (not a JSON object). {advice}") from None
         if found.get("format_version") != FORMAT_VERSION:
             raise StorageError(
                 f"data directory {self.path} has format version {found.get('format_version')}, "
                 f"this release reads version {FORMAT_VERSION}"
             )
         if any(found.get(key) != ours[key] for key in ("cluster_id", "member_id")):
-            advice = (
-                "If these are the right data, add --initial-cluster-state existing; if nothing was "
-                "ever stored there, delete it; otherwise check"
-                if is_start
-                else "Pass the values with which the member was started for"
-            )
+            if engine is None:
+                advice = "Pass the values with which the member was started for"
+            elif found.get("name") == identity.name:
+                advice = (
+                    "If these are the right data, add --initial-cluster-state existing; if nothing "
+                    "was ever stored there, delete it; otherwise check"
+                )
+            else:
+                advice = (
+                    f"If that member has moved here, call it {found.get('name')!r} in --name and "
+                    "--initial-cluster; otherwise check"
+                )
             raise StorageError(
                 f"data directory {self.path} belongs to member {found.get('name')!r} (ID "
                 f"{found.get('member_id')}) of cluster {found.get('cluster_id')}, but the settings "
@@ -198,7 +201,7 @@ class DataDirectory:
             replace_text(path, json.dumps({**found, "name": identity.name}, indent=1) + "\n")
 
     def _check_engine(self, engine: str) -> None:
-        found = read_engine(self.engine)
+        found = read_engine(self.engine, engine)
         if found and found != engine:
             raise WrongEngine(self.path, found, engine)
         converted = self.engine.with_name(f"engine.{engine}")
@@ -209,7 +212,7 @@ class DataDirectory:
             )
 
 
-def read_engine(directory: Path) -> str:
+def read_engine(directory: Path, configured: str | None = None) -> str:
     """Return the engine that wrote the log in an engine's directory, or "" if there is none."""
     path = directory / "identity.json"
     try:
@@ -217,11 +220,21 @@ def read_engine(directory: Path) -> str:
     except FileNotFoundError:
         return ""
     except (ValueError, KeyError, TypeError, OSError) as error:
-        raise StorageError(
-            f"{path} cannot be read: {error}. If the other members run, move the data directory "
-            "away, remove this member and add it again; a member that is alone must restore the "
-            "file from a copy"
-        ) from None
+        advice = _identity_advice(directory.parents[1], configured)
+        raise StorageError(f"{path} cannot be read: {error}. {advice}") from None
+
+
+def _identity_advice(data_dir: Path, engine: str | None) -> str:
+    """Return the repair of a damaged identity file."""
+    if engine == "pysyncobj":  # It cannot remove and add members.
+        return (
+            "Restore the file from a copy. Or stop the clients, save a snapshot from an intact "
+            "member, and restore it for all members"
+        )
+    return (
+        f"If the other members run, remove this member from the cluster, delete {data_dir} and add "
+        "it again; a member that is alone must restore the file from a copy"
+    )
 
 
 def has_met_peers(directory: Path) -> bool:

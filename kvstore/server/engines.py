@@ -111,8 +111,10 @@ def build_engine(
             "--peer-trusted-ca-file"
         )
     from consensus.engines.native import NativeEngine
+    from kvstore.server.native_policy import KvstorePolicy
 
-    return NativeEngine(identity.node_id, identity.addresses, directory, **options)
+    policy = KvstorePolicy(config.data_dir)
+    return NativeEngine(identity.node_id, identity.addresses, directory, policy=policy, **options)
 
 
 def _engine_options(config: ServerConfig, identity: Identity) -> dict[str, Any]:

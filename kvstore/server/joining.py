@@ -75,7 +75,7 @@ def _outdates_settings(config: ServerConfig, computed: Identity, stored: Identit
     It does not if the member began alone and is now to found a larger cluster: each of its members
     would continue alone, and accept writes.
     """
-    began_alone = stored.cluster_id == compute_cluster_id([stored.member_id])
+    began_alone = _began_alone(stored)
     # Kubernetes' manual restores a backup without the member's flags, so with the default name.
     is_unnamed = began_alone and stored.name == FLAGS["name"].default
     return (
@@ -86,17 +86,23 @@ def _outdates_settings(config: ServerConfig, computed: Identity, stored: Identit
     )
 
 
+def _began_alone(stored: Identity) -> bool:
+    return stored.cluster_id == compute_cluster_id([stored.member_id])
+
+
 def _is_same_member(config: ServerConfig, computed: Identity, stored: Identity) -> bool:
     """Whether a data directory belongs to the member with these settings, which may be renamed.
 
     The settings do not determine the ID of a member that joined. If they give its old name to
-    another member, the data belong to that one.
+    another member, the data belong to that one. A single server may change both its name and its
+    address, because neither the data nor the settings name another initial member.
     """
     if stored.name == config.name:
         return True
     if stored.joined:
         return stored.name not in config.initial_cluster
-    return stored.member_id == computed.member_id
+    is_single = len(config.initial_cluster) == 1 and config.discovery is None
+    return stored.member_id == computed.member_id or (is_single and _began_alone(stored))
 
 
 async def _join(config: ServerConfig, tls: ssl.SSLContext | None) -> Identity:

@@ -1,16 +1,25 @@
 """Drills for the refusals at kvstore's start. tests/docs follows its manual's procedures."""
 
 import contextlib
+import re
 import shutil
+import subprocess
+from pathlib import Path
 
 import pytest
 
 from kvstore.server.datadir import RESTORE_PART
-from tests.kvstore.processes import READY, Processes, assert_one_cluster, listed
+from tests.interop import require_program
+from tests.kvstore.cli.kvctl.running import clean_environment
+from tests.kvstore.embed.test_engines import SHARED_LOG, WRAPPED
+from tests.kvstore.mvcc.test_fileheader import development_format, other_byte_order
+from tests.kvstore.processes import READY, TIMEOUT_S, Processes, assert_one_cluster, listed
 from tests.kvstore.server.commands import command
+from tests.waiting import wait_until_sync
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
+ROOT = Path(__file__).resolve().parents[2]
 EXISTING = "--initial-cluster-state=existing"
 STORE = "member/db/state.mdb"
 
@@ -37,9 +46,9 @@ def found(cluster, *flags):
     command(cluster[0], "put", "acknowledged", "kept")
 
 
-def add(member, others):
+def add(member, others, *flags):
     command(others[0], "member", "add", member.name, f"--peer-urls={member.peer}")
-    start(member, [*others, member], EXISTING)
+    start(member, [*others, member], EXISTING, *flags)
     member.wait_for(READY)
 
 
@@ -66,6 +75,34 @@ def restart_with_damage(member, file):
     with (data_of(member) / file).open("r+b") as damaged:
         damaged.write(bytes(4096))
     member.start(*member.flags)
+
+
+def advised(member, pattern):
+    """Wait until the member exits, and return the part of its advice that the pattern selects."""
+    member.process.wait(TIMEOUT_S)
+    found = re.findall(pattern, member.log)
+    assert found, member.log
+    return found[-1]
+
+
+def delete_as_advised(member, pattern):
+    shutil.rmtree(member.directory / advised(member, pattern))
+
+
+def id_of(member, other):
+    rows = command(other, "member", "list").stdout.decode().splitlines()
+    (row,) = [row for row in rows if member.peer in row]
+    return row.partition(",")[0]
+
+
+def remove(member, other):
+    command(other, "member", "remove", id_of(member, other))
+
+
+def add_with_new_name(member, others):
+    """The host keeps its --data-dir, so whatever the repair has left there is still in use."""
+    member.name += "2"
+    add(member, others, f"--data-dir={member.name.rstrip('2')}.etcd")
 
 
 def ends_well(cluster):
@@ -96,10 +133,8 @@ def test_the_first_member_is_repaired_and_then_replaced(members, origin, identit
 
     restart_with_damage(a, f"{identity}/identity.json")
     a.wait_for("If the other members run", "remove this member", "add it again")
-    rows = command(b, "member", "list").stdout.decode().splitlines()
-    (row,) = [row for row in rows if a.peer in row]
-    command(b, "member", "remove", row.partition(",")[0])
-    shutil.rmtree(data_of(a))
+    remove(a, b)
+    delete_as_advised(a, r"delete (\S+) and add")
     add(a, [b, c])
     ends_well(cluster)
 
@@ -134,10 +169,164 @@ def test_a_lone_member_gets_its_identity_back_and_another_token(members):
 
 
 @pytest.mark.drill("refusal: This engine repairs no store")
-def test_a_store_on_pysyncobj_is_damaged(members):
+@pytest.mark.parametrize("file", [STORE, "member/identity.json"])
+def test_a_store_on_pysyncobj_is_damaged(members, file):
     a, b, _ = cluster = members("a", "b", "c")
     found(cluster, "--engine=pysyncobj")
-    restart_with_damage(a, STORE)
+    restart_with_damage(a, file)
     a.wait_for("save a snapshot from an intact member, and restore it for all members")
     restore(save(b), cluster, "--engine=pysyncobj")
     ends_well(cluster)
+
+
+def test_a_log_on_pysyncobj_is_damaged(members):
+    a, *_ = cluster = members("a", "b", "c")
+    found(cluster, "--engine=pysyncobj")
+    restart_with_damage(a, "member/engine/term.json")
+    advised(a, "move its data directory aside and let it join again")
+    data_of(a).rename(a.directory / "aside")
+    a.start(*a.flags)
+    ends_well(cluster)
+
+
+def test_a_host_returns_after_its_removal_and_after_each_loss_of_files(members):
+    a, *others = cluster = members("a", "b", "c")
+    found(cluster)
+    data = data_of(a)
+
+    def restart_without(path):
+        ends_well(cluster)
+        a.kill()
+        aside = path.rename(a.directory / f"{a.name}-{path.name}")
+        a.start(*a.flags)
+        return aside
+
+    remove(a, others[0])
+    delete_as_advised(a, r"(\S+) is obsolete")
+    add_with_new_name(a, others)
+
+    restart_without(data / "member/engine/wal")
+    delete_as_advised(a, r"remove this member from the group, delete (\S+), add it again")
+    remove(a, others[0])
+    add_with_new_name(a, others)
+
+    restart_without(data / "member/engine/identity.json")
+    advised(a, "move the whole data directory away, remove this member")
+    data.rename(a.directory / "away")
+    remove(a, others[0])
+    add_with_new_name(a, others)
+
+    original = restart_without(data)
+    delete_as_advised(a, r"different data directory \((\S+)\).* with its original data")
+    original.rename(data)
+    a.start(*a.flags)
+    ends_well(cluster)
+
+
+def test_a_lone_member_without_its_log_is_restored(members):
+    (a,) = cluster = members("a")
+    found(cluster)
+    snapshot = save(a)
+    a.kill()
+    shutil.rmtree(data_of(a) / "member/engine/wal")
+    a.start(*a.flags)
+    delete_as_advised(a, r"restore (\S+) from a backup")
+    restore(snapshot, cluster, deletes=False)
+    ends_well(cluster)
+
+
+@pytest.mark.parametrize("size", [1, 3])
+def test_a_host_gets_a_new_name_and_a_new_address(members, size):
+    a, *others = cluster = members(*"abc"[:size])
+    found(cluster)
+    if others:
+        command(a, "member", "update", id_of(a, a), f"--peer-urls={a.spare}")
+    data = f"--data-dir={data_of(a)}"
+    a.name, a.peer = "renamed", a.spare
+    start(a, cluster, data, *([EXISTING] if others else []))
+    a.name = advised(a, r"call it '(\w+)' in --name and --initial-cluster")
+    start(a, cluster, *a.flags[1:])
+    ends_well(cluster)
+    if not others:
+        a.name = "renamed"
+        start(a, cluster, data, EXISTING)
+        ends_well(cluster)
+
+
+def test_directories_without_data_are_deleted(members):
+    a, b = cluster = members("a", "b")
+    (data_of(a) / RESTORE_PART).mkdir(parents=True)
+    start(a, [a])
+    delete_as_advised(a, r"remove (\S+) to begin without data")
+    start(a, [a])
+    a.wait_for(READY)
+    start(a, cluster)
+    delete_as_advised(a, r"data directory (\S+) belongs .* nothing was ever stored there, delete")
+    start(a, cluster)
+    start(b, cluster)
+    assert_one_cluster(cluster)
+
+
+def test_a_new_member_gets_the_right_settings(members):
+    a, b = cluster = members("a", "b")
+    found([a])
+    start(b, [b], f"--data-dir={data_of(a)}")
+    advised(b, "give this one its own --data-dir")
+    start(b, [b], EXISTING)
+    advised(b, "--initial-cluster must name the running members too")
+    start(b, cluster, EXISTING)
+    b.wait_for("Is this one added (kvctl member add)?")
+    b.kill()
+    add(b, [a])
+    ends_well(cluster)
+
+
+def test_a_store_of_another_architecture_is_restored(members):
+    (a,) = cluster = members("a")
+    found(cluster)
+    snapshot = save(a)
+    for change in (other_byte_order, development_format):
+        a.kill()
+        store = data_of(a) / STORE
+        store.write_bytes(change(store.read_bytes()))
+        a.start(*a.flags)
+        advised(a, "Save a snapshot .* and restore it here")
+        restore(snapshot, cluster)
+        ends_well(cluster)
+
+
+def test_the_engine_is_changed_and_renamed(members, monkeypatch):
+    monkeypatch.setenv("PYTHONPATH", str(ROOT))
+    (a,) = cluster = members("a")
+    found(cluster)
+    start(a, cluster, f"--engine={WRAPPED}")
+    old, new = advised(a, r"start the members with (--engine \S+), .* FILE (--engine \S+)`")
+    start(a, cluster, *old.split())
+    restore(save(a), cluster, *new.split())
+    ends_well(cluster)
+    renamed = WRAPPED.replace("wrapped_native", "renamed_native")
+    start(a, cluster, f"--engine={renamed}")
+    record = a.directory / advised(a, r"only renamed, correct its name in (\S+)")
+    record.write_text(record.read_text().replace(WRAPPED, renamed))
+    a.start(*a.flags)
+    ends_well(cluster)
+
+
+@pytest.mark.interop
+def test_keys_are_mirrored_to_an_engine_that_cannot_restore(members, monkeypatch):
+    monkeypatch.setenv("PYTHONPATH", str(ROOT))
+    a, b = members("a", "b")
+    found([a])
+    start(a, [a], f"--engine={SHARED_LOG}")
+    old = advised(a, r"with (--engine \S+), and copy the keys .* `etcdctl make-mirror`")
+    start(a, [a], *old.split())
+    start(b, [b], f"--engine={SHARED_LOG}")
+    a.wait_for(READY)
+    b.wait_for(READY)
+    words = require_program("etcdctl"), f"--endpoints={a.client}", "make-mirror", b.client
+    with subprocess.Popen(words, env=clean_environment({})) as mirror:
+        try:
+            wait_until_sync(lambda: command(b, "get", "acknowledged").stdout, TIMEOUT_S)
+        finally:
+            mirror.kill()
+    ends_well([b])

@@ -26,6 +26,9 @@ def wrapped_native(settings):
     return NativeEngine(settings.name, settings.members, settings.directory, **settings.options)
 
 
+renamed_native = wrapped_native
+
+
 def native_without_options(settings):
     return NativeEngine(settings.name, settings.members, settings.directory)
 

@@ -159,6 +159,8 @@ def test_a_format_of_another_lmdb_release_is_no_damage(
     assert not isinstance(refused.value, DataDamaged)
     assert "install lmdb 3.0 or later" in str(refused.value)
     assert filled.exists()
+    monkeypatch.undo()
+    KVStateMachine(filled.parent).close()
 
 
 def test_the_formats_of_older_packages(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -195,3 +197,4 @@ def test_a_lock_of_another_release_is_no_damage(filled: Path) -> None:
     machine.close_without_commit()
     assert "is open in another program that uses another release of LMDB" in said
     assert "DataDamaged" not in said
+    subprocess.run(command, timeout=60, check=True)  # "end that program, and start again"

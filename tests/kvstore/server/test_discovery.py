@@ -17,8 +17,9 @@ from kvstore.server.config import load_config
 from tests.certificates import Authority
 from tests.clusters import Cluster, Program
 from tests.interop import require_etcd, require_program
-from tests.kvstore.processes import READY, Process, Processes, assert_one_cluster, https
+from tests.kvstore.processes import READY, Process, Processes, assert_one_cluster, https, listed
 from tests.kvstore.rpc.member import running_member
+from tests.kvstore.server import commands
 from tests.kvstore.server.names import NameServer
 from tests.kvstore.server.names import names as names
 
@@ -180,9 +181,12 @@ def test_etcd_as_the_service(members: Processes, tmp_path: Path, api: str) -> No
         b.start(*flags)
         assert_one_cluster([a, b])
         late.start(*flags)
-        late.wait_for("cluster is full")
+        late.wait_for("cluster is full", "use `kvctl member add`")
     b.start(*flags)
     assert_one_cluster([a, b])
+    commands.command(a, "member", "add", late.name, f"--peer-urls={late.peer}")
+    late.start(f"--initial-cluster={listed([a, b, late])}", "--initial-cluster-state=existing")
+    assert_one_cluster([a, b, late])
 
 
 @pytest.mark.slow

@@ -1,0 +1,53 @@
+"""Settings are accepted after the change that their error recommends.
+
+tests/drills/test_kvstore.py follows the advice about data directories and members.
+"""
+
+import re
+
+import pytest
+
+from consensus.errors import ConfigError
+from kvstore.flags.golang import UsageError
+from kvstore.server.config import load_config
+from kvstore.server.engines import check_capabilities
+
+ALONE = "--initial-cluster=a=http://localhost:2380"
+CLIENTS = "--listen-client-urls=http://127.0.0.1:1"
+ADVERTISED = "--advertise-client-urls=http://127.0.0.1:1"
+SUITE = "--cipher-suites=TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256"
+SRV = "--discovery-srv=example.test"
+HTTP = "--listen-client-http-urls=http://127.0.0.1"
+PEERS = "--listen-peer-urls="
+OWN = "--initial-advertise-peer-urls="
+
+# The flags that stay, the wrong flag, the advice, and the replacement with the advice's groups.
+REPAIRS = [
+    (ALONE, "--name=b", r"names (\w+); set --name to one of them", r"--name=\1"),
+    (f"--name=a {ALONE}", OWN + "http://127.0.0.1:1", r"a=(\S+) but .* be equal", OWN + r"\1"),
+    ("", PEERS + "127.0.0.1:1", r"did you mean (\S+)\?", PEERS + r"\1"),
+    ("", PEERS + "http://a.test:1", r"\((\S+)\); names belong in the advertise", OWN + r"\1"),
+    (CLIENTS, "", "--advertise-client-urls is required", ADVERTISED),
+    (f"{CLIENTS} {ADVERTISED}", f"{HTTP}:1", "give HTTP a port of its own", f"{HTTP}:2"),
+    ("", "--pre-vote false", "takes its value with `=`", "--pre-vote=false"),
+    ("", "--nmae=a", r"id you mean (\S+)\?", r"\1=a"),
+    ("", "--name=\u201ca\u201d", "remove the typographic quotation marks", "--name=a"),
+    ("", "--log-level=loud", r"one of (\w+)", r"--log-level=\1"),
+    ("", "--cipher-suites=none", r"one of (\w+)", r"--cipher-suites=\1"),
+    ("", "--workers=many", r"it must be (\w+)", r"--workers=\1"),
+    ("", "--election-timeout=400", r"5 times as .*\[100ms", "--election-timeout=500"),
+    ("--tls-min-version=TLS1.3", SUITE, "remove one of them", ""),
+    (SUITE, "--tls-min-version=TLS1.3", "remove one of them", ""),
+    ("", "--peer-cert-allowed-cn=a", "or remove the setting", ""),
+    (f"--name=a {ALONE}", SRV, "Choose one of", ""),
+    ("--name=a --engine=pysyncobj", SRV, "use --initial-cluster", ALONE),
+    ("--discovery-token=t", "", r"and (\S+) must be set", r"\1=127.0.0.1:1"),
+]
+
+
+@pytest.mark.parametrize(("kept", "wrong", "advice", "repair"), REPAIRS)
+def test_the_advice_repairs_the_settings(kept, wrong, advice, repair):
+    with pytest.raises((ConfigError, UsageError), match=advice) as error:
+        check_capabilities(load_config(f"{kept} {wrong}".split(), {}))
+    repair = re.search(advice, str(error.value)).expand(repair)
+    check_capabilities(load_config(f"{kept} {repair}".split(), {}))
