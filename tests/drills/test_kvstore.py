@@ -223,6 +223,19 @@ def test_a_host_returns_after_its_removal_and_after_each_loss_of_files(members):
     ends_well(cluster)
 
 
+def test_a_member_of_an_abandoned_cluster_is_stopped(members):
+    a, b = cluster = members("a", "b")
+    found(cluster)
+    a.kill()
+    shutil.rmtree(data_of(a))
+    a.start(*a.flags)
+    flag = advised(a, r"abandoned group, stop \w+ and start \w+ once with \w+ \((\S+)\)")
+    b.kill()
+    for flags in ([flag], []):
+        a.start(*a.flags, *flags)
+        assert_one_cluster([a])
+
+
 def test_a_lone_member_without_its_log_is_restored(members):
     (a,) = cluster = members("a")
     found(cluster)
