@@ -1,8 +1,7 @@
-"""The list of commands, the parsing of arguments, and exit codes.
+"""The list of commands, and exit codes.
 
 The list contains each command's module and a line of help, so that ``kvctl --help`` imports none of
-them. As in etcdctl, options may stand anywhere and be written ``--flag=true`` or ``-w=json``, and
-commands may be abbreviated.
+them.
 """
 
 from __future__ import annotations
@@ -10,14 +9,14 @@ from __future__ import annotations
 import copy
 import importlib
 import os
-import re
 import sys
 from typing import Any, Final, NoReturn
 
 import click
 
+from kvstore.cli.kvctl.arguments import normalize
 from kvstore.cli.kvctl.failures import EXIT_BAD_CONNECTION, EXIT_ERROR, Failure
-from kvstore.cli.kvctl.settings import shared_options
+from kvstore.cli.kvctl.options import shared_options
 
 PROGRAM: Final = "kvctl"
 
@@ -34,57 +33,6 @@ Try:
 Servers are named with --endpoints 10.0.1.10:2379,10.0.1.11:2379 or in the environment as
 ETCDCTL_ENDPOINTS. ETCDCTL_API=2 gives etcdctl's older commands (set, get, rm, ls, watch -f -r).
 """
-
-_FLAG_VALUE: Final = re.compile(r"(--[a-z-]+)=(true|false|t|f|1|0)", re.IGNORECASE)
-_LONG_NAMES: Final = {
-    "-d": "--discovery-srv",
-    "-i": "--interactive",
-    "-l": "--listen",
-    "-w": "--write-out",
-}
-"""etcdctl's short options. click would take the ``=`` of ``-w=json`` for a part of the value."""
-_FLAGS: Final = frozenset(
-    {
-        "--prefix",
-        "--from-key",
-        "--keys-only",
-        "--count-only",
-        "--print-value-only",
-        "--prev-kv",
-        "--ignore-value",
-        "--ignore-lease",
-        "--interactive",
-        "--progress-notify",
-        "--physical",
-        "--once",
-        "--learner",
-        "--keys",
-        "--cluster",
-        "--listen",
-        "--hex",
-        "--debug",
-        "--insecure-transport",
-        "--insecure-skip-tls-verify",
-        "--skip-hash-check",
-        "--mark-compacted",
-        "--no-password",
-        "--detail",
-        "--stream",
-        "--range",
-        "--insecure-discovery",
-    }
-)
-
-
-_OFF: Final = {
-    "--interactive": "--no-interactive",
-    **{
-        option.opts[0]: option.secondary_opts[0]
-        for option in shared_options(hidden=True)
-        if option.is_flag
-    },
-}
-"""Flags that a default or a variable can turn on, with the option that turns them off."""
 
 
 class LazyGroup(click.Group):
@@ -114,7 +62,7 @@ class LazyGroup(click.Group):
         command = getattr(importlib.import_module(f"kvstore.cli.kvctl.{module}"), attribute)
         if not isinstance(command, click.Command):
             raise TypeError(f"{where} is not a command")
-        return with_shared_options(command)
+        return with_shared_options(command, is_v2=self._entries is V2_COMMANDS)
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]
@@ -141,13 +89,14 @@ class LazyGroup(click.Group):
             formatter.write_dl([(name, self._entries[name][1]) for name in sorted(self._entries)])
 
 
-def with_shared_options(command: click.Command) -> click.Command:
+def with_shared_options(command: click.Command, *, is_v2: bool) -> click.Command:
     """Return a copy of a command, and of its subcommands, with the shared options."""
     command = copy.copy(command)
-    command.params = [*command.params, *shared_options(hidden=True)]
+    command.params = [*command.params, *shared_options(hidden=True, is_v2=is_v2)]
     if isinstance(command, click.Group):
         command.commands = {
-            name: with_shared_options(child) for name, child in command.commands.items()
+            name: with_shared_options(child, is_v2=is_v2)
+            for name, child in command.commands.items()
         }
     else:
         command.epilog = f"Options for all commands: {PROGRAM} --help."
@@ -222,41 +171,23 @@ def program(api: str) -> LazyGroup:
         name=PROGRAM,
         entries=V2_COMMANDS if api == "2" else COMMANDS,
         help=V2_INTRODUCTION if api == "2" else INTRODUCTION,
-        params=list[click.Parameter](shared_options(hidden=False)),
+        params=list[click.Parameter](shared_options(hidden=False, is_v2=api == "2")),
         context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 100},
         no_args_is_help=True,
     )
 
 
-def normalize(arguments: list[str]) -> list[str]:
-    """Return arguments with ``--flag=true`` and ``-w=json`` in the form that click reads."""
-    result: list[str] = []
-    for index, argument in enumerate(arguments):
-        if argument == "--":
-            return result + arguments[index:]
-        name, equals, value = argument.partition("=")
-        spelled = f"{_LONG_NAMES.get(name, name)}={value}" if equals else argument
-        flag = _FLAG_VALUE.fullmatch(spelled)
-        if flag is not None and flag[1] in _FLAGS:
-            if flag[2].lower() in ("true", "t", "1"):
-                result.append(flag[1])
-            elif flag[1] in _OFF:
-                result.append(_OFF[flag[1]])
-        else:
-            result.append(spelled)
-    return result
-
-
 def run(arguments: list[str] | None = None) -> NoReturn:
     """Run the program and exit with etcdctl's exit code."""
-    given = normalize(sys.argv[1:] if arguments is None else arguments)
+    given = sys.argv[1:] if arguments is None else arguments
     api = os.environ.get("ETCDCTL_API") or "3"
     sys.exit(_status(given, api))
 
 
 def _status(given: list[str], api: str) -> int:
     try:
-        outcome = program(api).main(given, prog_name=PROGRAM, standalone_mode=False)
+        root = program(api)
+        outcome = root.main(normalize(root, given), prog_name=PROGRAM, standalone_mode=False)
         sys.stdout.flush()
     except Failure as failure:
         if str(failure):

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from kvstore.cli.kvctl.arguments import INT64
 from kvstore.cli.kvctl.failures import EXIT_ERROR, BadArguments, Failure
 from kvstore.cli.kvctl.settings import settings_of
 from kvstore.errors import PERMISSION_DENIED, EtcdError
@@ -20,7 +21,9 @@ if TYPE_CHECKING:
 
 
 @click.group(short_help="Servers", no_args_is_help=True)
-@click.option("--cluster", is_flag=True, help="Query every member of the cluster.")
+@click.option(
+    "--cluster/--no-cluster", envvar="ETCDCTL_CLUSTER", help="Query every member of the cluster."
+)
 @click.pass_context
 def endpoint(ctx: click.Context, cluster: bool) -> None:
     """Query each server in --endpoints, or with --cluster every member.
@@ -38,12 +41,13 @@ _CLUSTER = "kvctl.endpoint.cluster"
 
 
 def _cluster_option(command: Any) -> Any:
-    def store(ctx: click.Context, param: click.Parameter, value: bool) -> None:
-        ctx.meta[_CLUSTER] = value or ctx.meta.get(_CLUSTER, False)
+    def store(ctx: click.Context, param: click.Parameter, value: bool | None) -> None:
+        if value is not None:
+            ctx.meta[_CLUSTER] = value
 
     return click.option(
-        "--cluster",
-        is_flag=True,
+        "--cluster/--no-cluster",
+        default=None,
         expose_value=False,
         callback=store,
         help="Query every member of the cluster.",
@@ -132,8 +136,11 @@ async def _health(client: AsyncClient, address: str) -> Health:
 def status(ctx: click.Context, args: tuple[str, ...]) -> int:
     """Show the state of each server.
 
-    In this order: endpoint, ID, version, size, is leader, is learner, raft term, raft index, raft
-    applied index, errors.
+    The columns match etcdctl 3.4 and 3.5: endpoint, ID, version, size, is leader, is learner, raft
+    term, raft index, raft applied index, errors. Newer versions of etcdctl have another order.
+
+    -w table adds the space in use and the quota after these columns. -w fields and -w json show
+    them too.
     """
     printer = settings_of(ctx).printer()
     answers, good = _query_each(ctx, "STATUS", pb.StatusRequest(), "status")
@@ -144,7 +151,7 @@ def status(ctx: click.Context, args: tuple[str, ...]) -> int:
 @endpoint.command()
 @click.argument("args", metavar="", nargs=-1)
 @_cluster_option
-@click.option("--rev", default=0, help="Newest revision that is included [all].")
+@click.option("--rev", type=INT64, default=0, help="Newest revision that is included [all].")
 @click.pass_context
 def hashkv(ctx: click.Context, args: tuple[str, ...], rev: int) -> int:
     """Show the hash of each server's key history."""

@@ -13,6 +13,7 @@ import click
 
 from consensus.runtime.concurrency.tasks import cancel_and_wait
 from consensus.runtime.system.processes import on_stop
+from kvstore.cli.kvctl.arguments import INT64
 from kvstore.cli.kvctl.failures import EXIT_SIGNAL, BadArguments, Failure
 from kvstore.cli.kvctl.settings import settings_of
 from kvstore.pb import etcdserverpb_pb2 as pb
@@ -80,7 +81,10 @@ async def _show(client: AsyncClient, printer: Printer, key: bytes) -> None:
 @click.command(help=_LOCK_HELP, short_help="Hold a lock")
 @click.argument("args", metavar="NAME [-- PROGRAM ...]", nargs=-1)
 @click.option(
-    "--ttl", default=10, help="Seconds until the lock of a stopped process is released [10]."
+    "--ttl",
+    type=INT64,
+    default=10,
+    help="Seconds until the lock of a stopped process is released [10].",
 )
 @click.pass_context
 def lock(ctx: click.Context, args: tuple[str, ...], ttl: int) -> None:

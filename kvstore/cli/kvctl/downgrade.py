@@ -50,8 +50,9 @@ def enable(ctx: click.Context, args: tuple[str, ...]) -> None:
 
 
 @downgrade.command(short_help="Cancel the downgrade")
+@click.argument("args", metavar="", nargs=-1)
 @click.pass_context
-def cancel(ctx: click.Context) -> None:
+def cancel(ctx: click.Context, args: tuple[str, ...]) -> None:
     """Cancel the downgrade that is in progress.
 
     \b

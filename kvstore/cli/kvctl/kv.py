@@ -10,8 +10,9 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from kvstore.cli.kvctl.arguments import INT64
 from kvstore.cli.kvctl.failures import EXIT_BAD_FEATURE, BadArguments, Failure
-from kvstore.cli.kvctl.golang import parse_id
+from kvstore.cli.kvctl.golang import parse_id, parse_integer
 from kvstore.cli.kvctl.settings import settings_of
 from kvstore.pb import etcdserverpb_pb2 as pb
 
@@ -119,18 +120,28 @@ def range_request(args: tuple[bytes, ...], **options: Any) -> pb.RangeRequest:
 @click.argument("args", metavar="KEY [RANGE_END]", nargs=-1, type=Bytes())
 @click.option("--prefix", is_flag=True, help="Read all keys that start with KEY.")
 @click.option("--from-key", is_flag=True, help="Read all keys from KEY on, in byte order.")
-@click.option("--limit", default=0, help="Maximum number of keys [no limit].")
-@click.option("--rev", default=0, help="Read the store as it was at this revision [now].")
+@click.option("--limit", type=INT64, default=0, help="Maximum number of keys [no limit].")
+@click.option(
+    "--rev", type=INT64, default=0, help="Read the store as it was at this revision [now]."
+)
 @click.option("--sort-by", default="", help="CREATE, KEY, MODIFY, VALUE or VERSION.")
 @click.option("--order", default="", help="ASCEND or DESCEND [ASCEND].")
 @consistency_option
 @click.option("--keys-only", is_flag=True, help="Omit the values.")
 @click.option("--count-only", is_flag=True, help="Only count the keys.")
 @click.option("--print-value-only", is_flag=True, help="Print only values (simple format).")
-@click.option("--min-mod-rev", default=0, help="Only keys changed at this revision or later.")
-@click.option("--max-mod-rev", default=0, help="Only keys changed at this revision or before.")
-@click.option("--min-create-rev", default=0, help="Only keys created at this revision or later.")
-@click.option("--max-create-rev", default=0, help="Only keys created at this revision or before.")
+@click.option(
+    "--min-mod-rev", type=INT64, default=0, help="Only keys changed at this revision or later."
+)
+@click.option(
+    "--max-mod-rev", type=INT64, default=0, help="Only keys changed at this revision or before."
+)
+@click.option(
+    "--min-create-rev", type=INT64, default=0, help="Only keys created at this revision or later."
+)
+@click.option(
+    "--max-create-rev", type=INT64, default=0, help="Only keys created at this revision or before."
+)
 @click.option("--stream", is_flag=True, help="Receive the keys in chunks (etcd 3.7 or later).")
 @click.pass_context
 def get(
@@ -240,7 +251,7 @@ def delete_request(args: tuple[bytes, ...], **options: Any) -> pb.DeleteRangeReq
 @click.option("--prefix", is_flag=True, help="Delete all keys that start with KEY.")
 @click.option("--from-key", is_flag=True, help="Delete all keys from KEY on, in byte order.")
 @click.option("--prev-kv", is_flag=True, help="Print the deleted pairs.")
-@click.option("--range", is_flag=True, help="Confirms a range for etcdctl; not needed here.")
+@click.option("--range", is_flag=True, help="Accepted without effect: no range is delayed.")
 @click.pass_context
 def delete(ctx: click.Context, /, args: tuple[bytes, ...], **options: Any) -> None:
     """Delete a key, a range, all keys with a prefix, or all from a key on.
@@ -272,7 +283,7 @@ def compaction(ctx: click.Context, args: tuple[str, ...], physical: bool) -> Non
     if len(args) != 1:
         raise BadArguments("compaction command needs 1 argument")
     try:
-        revision = int(args[0])
+        revision = parse_integer(args[0])
     except ValueError:
         raise Failure(f'strconv.ParseInt: parsing "{args[0]}": invalid syntax') from None
     request = pb.CompactionRequest(revision=revision, physical=physical)

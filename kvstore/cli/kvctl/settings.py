@@ -1,8 +1,4 @@
-"""The options that all commands share.
-
-They may stand before or after the command's name, or in ``ETCDCTL_...`` environment variables. The
-command line takes precedence.
-"""
+"""The values of the shared options, and the client and printer that they select."""
 
 from __future__ import annotations
 
@@ -15,7 +11,6 @@ import attrs
 import click
 
 from kvstore.cli.kvctl.failures import EXIT_BAD_CONNECTION, BadArguments, Failure
-from kvstore.flags.golang import parse_duration_s
 
 if TYPE_CHECKING:
     from kvstore.cli.kvctl.printers import Printer
@@ -165,85 +160,6 @@ def _asked_password(user: str) -> str:
     return password
 
 
-class Duration(click.ParamType):  # type: ignore[type-arg]  # generic since click 8.4
-    """A Go duration: ``5s``, ``500ms``, ``1m30s``."""
-
-    name = "duration"
-
-    def convert(
-        self, value: str | float, param: click.Parameter | None, ctx: click.Context | None
-    ) -> float:
-        """Return seconds."""
-        if isinstance(value, float):
-            return value
-        try:
-            seconds = parse_duration_s(value)
-        except ValueError:
-            advice = "write it with a unit, for example 5s or 500ms"
-            self.fail(f'"{value}" is not a duration: {advice}', param, ctx)
-        if seconds < 0:
-            self.fail(f'"{value}" is negative', param, ctx)
-        return seconds
-
-
 def settings_of(ctx: click.Context) -> Settings:
     """Return the settings, which all contexts of a run share."""
     return ctx.find_root().ensure_object(Settings)
-
-
-def _store(ctx: click.Context, param: click.Parameter, value: Any) -> None:
-    if value is not None and param.name is not None:
-        setattr(settings_of(ctx), param.name, value)
-
-
-def _store_debug(ctx: click.Context, param: click.Parameter, value: Any) -> None:
-    _store(ctx, param, value)
-    # gRPC reads this when it is imported. Its log is not needed: errors contain the reason.
-    os.environ["GRPC_VERBOSITY"] = "debug" if settings_of(ctx).debug else "none"
-
-
-def _option(*names: str, callback: Any = _store, **how: Any) -> click.Option:
-    option = click.Option(names, expose_value=False, callback=callback, default=None, **how)
-    option.envvar = f"ETCDCTL_{option.name}".upper()
-    return option
-
-
-def shared_options(hidden: bool) -> list[click.Option]:
-    """Return the shared options: visible for the program, hidden for its commands."""
-    options = [
-        _option("--endpoints", metavar="LIST", help="Servers, comma-separated [127.0.0.1:2379]."),
-        _option("-w", "--write-out", metavar="FORMAT", help="simple, json, table or fields."),
-        _option("--hex/--no-hex", help=r"Print keys and values as \x61\x62."),
-        _option("--command-timeout", type=Duration(), help="Timeout of a short command [5s]."),
-        _option("--dial-timeout", type=Duration(), help="Connection timeout [2s]."),
-        _option("--keepalive-time", type=Duration(), help="Time between pings [6s, the minimum]."),
-        _option("--keepalive-timeout", type=Duration(), help="Time to answer a ping."),
-        _option("--max-request-bytes", type=int, help="Largest request to send [no limit]."),
-        _option("--max-recv-bytes", type=int, help="Largest response to accept [no limit]."),
-        _option("-d", "--discovery-srv", metavar="DOMAIN", help="Find the servers in SRV records."),
-        _option("--discovery-srv-name", metavar="SUFFIX", help="Of the SRV records' service."),
-        _option(
-            "--insecure-discovery/--no-insecure-discovery",
-            help="Accept SRV records of servers without TLS [on].",
-        ),
-        _option("--cacert", metavar="FILE", help="Certificates to trust (enables TLS)."),
-        _option("--cert", metavar="FILE", help="The client's own certificate."),
-        _option("--key", metavar="FILE", help="The client's own key."),
-        _option("--user", metavar="NAME[:PASSWORD]", help="For a cluster with authentication."),
-        _option("--password", help="The password, if it is not part of --user."),
-        _option("--auth-jwt-token", metavar="TOKEN", help="A token to use instead of --user."),
-        _option(
-            "--insecure-transport/--no-insecure-transport",
-            help="No TLS where an endpoint has no scheme [on].",
-        ),
-        _option(
-            "--insecure-skip-tls-verify/--no-insecure-skip-tls-verify",
-            help="Accept any certificate (tests).",
-        ),
-        _option("--debug/--no-debug", callback=_store_debug, help="Print gRPC's log."),
-    ]
-    for option in options:
-        option.hidden = option.hidden or hidden
-        if hidden:
-            option.envvar = None  # the program's own options have read the environment already
-    return options

@@ -2,13 +2,19 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from pathlib import Path
+from typing import Any, TypeVar
 
 import click
 
+from kvstore.cli.kvctl.arguments import INT64
 from kvstore.cli.kvctl.failures import EXIT_INTERRUPTED, BadArguments, Failure
+from kvstore.cli.kvctl.options import Duration
 from kvstore.cli.kvctl.settings import settings_of
 from kvstore.errors import EtcdError
+
+F = TypeVar("F", bound=Callable[..., Any])
 
 _HELP = """Save, inspect and restore backups.
 
@@ -18,6 +24,11 @@ Examples:
   kvctl snapshot status backup.db -w table
   kvctl snapshot restore backup.db --name infra0 --data-dir infra0.etcd
 """
+
+
+def _without_effect(name: str, reason: str, **how: Any) -> Callable[[F], F]:
+    """Return an option of etcdutl that kvstore does not need."""
+    return click.option(name, expose_value=False, help=f"Accepted without effect: {reason}.", **how)
 
 
 @click.group(help=_HELP, short_help="Backups", no_args_is_help=True)
@@ -62,6 +73,7 @@ def save(ctx: click.Context, args: tuple[str, ...]) -> None:
 
 @snapshot.command()
 @click.argument("args", metavar="FILE", nargs=-1)
+@_without_effect("--timeout", "FILE is not locked", type=Duration())
 @click.pass_context
 def status(ctx: click.Context, args: tuple[str, ...]) -> None:
     """Verify a backup and show its hash, revision, number of keys, and size.
@@ -106,6 +118,9 @@ def status(ctx: click.Context, args: tuple[str, ...]) -> None:
     is_flag=True,
     help="Accept a FILE without a valid hash, or a copy of a member's database.",
 )
+@_without_effect("--wal-dir", "the log is in --data-dir")
+@_without_effect("--initial-memory-map-size", "the size is automatic", type=INT64)
+@_without_effect("--timeout", "FILE is not locked", type=Duration())
 def restore(
     args: tuple[str, ...],
     bump_revision: int,

@@ -13,6 +13,7 @@ from typing import Final
 import click
 
 from kvstore.cli.kvctl import kv
+from kvstore.cli.kvctl.arguments import normalize
 from kvstore.cli.kvctl.failures import EXIT_INVALID_INPUT, BadArguments, Failure
 from kvstore.cli.kvctl.golang import (
     QUOTED,
@@ -107,6 +108,7 @@ def parse_request(line: str) -> pb.RequestOp:
         raise Failure(f"invalid txn request: {line}", EXIT_INVALID_INPUT)
     arguments = [word.decode("utf-8", "surrogateescape") for word in words[1:]]
     try:
+        arguments = normalize(command, arguments)
         # click keeps the names of the first context's help option, for later contexts too.
         context = command.make_context(name, arguments, help_option_names=["-h", "--help"])
         options = dict(context.params)

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 import attrs
 import click
 
+from kvstore.cli.kvctl.arguments import INT64, normalize
 from kvstore.cli.kvctl.failures import (
     EXIT_INTERRUPTED,
     EXIT_INVALID_INPUT,
@@ -93,7 +94,7 @@ def _watch_options(command: Any) -> Any:
     for option in (
         click.option("--progress-notify", is_flag=True, help="Print progress notifications."),
         click.option("--prev-kv", is_flag=True, help="Print the previous value, too."),
-        click.option("--rev", default=0, help="Start at this revision [now]."),
+        click.option("--rev", type=INT64, default=0, help="Start at this revision [now]."),
         click.option("--prefix", is_flag=True, help="Watch all keys that start with KEY."),
     ):
         command = option(command)
@@ -194,7 +195,7 @@ def _typed(line: str) -> WatchLine:
         raise Failure(f"Invalid command {line} (only support watch)")
     if len(words) == 1:
         raise Failure("Invalid command watch (command type or key is not provided)")
-    context = _typed_watch.make_context("watch", words[1:])
+    context = _typed_watch.make_context("watch", normalize(_typed_watch, words[1:]))
     options = dict(context.params)
     return watch_line(options.pop("args"), context.meta.get(AFTER_DASHES, []), False, **options)
 

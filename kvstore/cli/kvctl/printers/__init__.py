@@ -38,6 +38,9 @@ class Printer:
 
     name = ""
 
+    def __init__(self, hexadecimal: bool) -> None:
+        self._hex = hexadecimal
+
     def _refuse(self) -> NoReturn:
         raise Failure(f"{self.name} not supported as output format", EXIT_BAD_FEATURE)
 
@@ -186,15 +189,15 @@ def printer_for(name: str, hexadecimal: bool) -> Printer:
     if name == "json":
         from kvstore.cli.kvctl.printers.json import JsonPrinter
 
-        return JsonPrinter()
+        return JsonPrinter(hexadecimal)
     if name == "fields":
         from kvstore.cli.kvctl.printers.fields import FieldsPrinter
 
-        return FieldsPrinter()
+        return FieldsPrinter(hexadecimal)
     if name == "table":
         from kvstore.cli.kvctl.printers.table import TablePrinter
 
-        return TablePrinter()
+        return TablePrinter(hexadecimal)
     raise Failure(
         f"unsupported output format {name!r}: simple, json, table or fields", EXIT_BAD_FEATURE
     )

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any
+from typing import Any, Final
 
 from kvstore.cli.kvctl.golang import duration, quote
 from kvstore.cli.kvctl.printers import Health, Printer, SnapshotStatus
 from kvstore.pb import authpb_pb2 as authpb
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.pb import mvccpb_pb2 as mvccpb
+
+LEASE_DIGITS: Final = 16
 
 
 class FieldsPrinter(Printer):
@@ -26,9 +28,12 @@ class FieldsPrinter(Printer):
             shown = quote(value.encode() if isinstance(value, str) else value)
         self.write(f'"{name}" : {shown}')
 
+    def _id(self, name: str, value: int, digits: int = 1) -> None:
+        self.write(f'"{name}" : {value:0{digits}x}' if self._hex else f'"{name}" : {value}')
+
     def _header(self, header: pb.ResponseHeader) -> None:
-        self._field("ClusterID", header.cluster_id)
-        self._field("MemberID", header.member_id)
+        self._id("ClusterID", header.cluster_id)
+        self._id("MemberID", header.member_id)
         self._field("Revision", header.revision)
         self._field("RaftTerm", header.raft_term)
 
@@ -38,7 +43,7 @@ class FieldsPrinter(Printer):
         self._field(f"{prefix}ModRevision", kv.mod_revision)
         self._field(f"{prefix}Version", kv.version)
         self._field(f"{prefix}Value", kv.value)
-        self._field(f"{prefix}Lease", kv.lease)
+        self._id(f"{prefix}Lease", kv.lease, LEASE_DIGITS)
 
     def get(self, answer: pb.RangeResponse, value_only: bool = False) -> None:
         self._header(answer.header)
@@ -74,7 +79,7 @@ class FieldsPrinter(Printer):
 
     def grant(self, answer: pb.LeaseGrantResponse) -> None:
         self._header(answer.header)
-        self._field("ID", answer.ID)
+        self._id("ID", answer.ID, LEASE_DIGITS)
         self._field("TTL", answer.TTL)
 
     def revoke(self, lease_id: int, answer: pb.LeaseRevokeResponse) -> None:
@@ -82,12 +87,12 @@ class FieldsPrinter(Printer):
 
     def keep_alive(self, answer: pb.LeaseKeepAliveResponse) -> None:
         self._header(answer.header)
-        self._field("ID", answer.ID)
+        self._id("ID", answer.ID, LEASE_DIGITS)
         self._field("TTL", answer.TTL)
 
     def time_to_live(self, answer: pb.LeaseTimeToLiveResponse, keys: bool) -> None:
         self._header(answer.header)
-        self._field("ID", answer.ID)
+        self._id("ID", answer.ID, LEASE_DIGITS)
         self._field("TTL", answer.TTL)
         self._field("GrantedTTL", answer.grantedTTL)
         for key in answer.keys:
@@ -96,12 +101,12 @@ class FieldsPrinter(Printer):
     def leases(self, answer: pb.LeaseLeasesResponse) -> None:
         self._header(answer.header)
         for lease in answer.leases:
-            self._field("ID", lease.ID)
+            self._id("ID", lease.ID, LEASE_DIGITS)
 
     def member_list(self, answer: pb.MemberListResponse) -> None:
         self._header(answer.header)
         for member in answer.members:
-            self._field("ID", member.ID)
+            self._id("ID", member.ID)
             self._field("Name", member.name)
             for url in member.peerURLs:
                 self._field("PeerURL", url)
@@ -129,6 +134,8 @@ class FieldsPrinter(Printer):
             errors = " ".join(quote(error.encode()) for error in status.errors)
             self.write(f'"Errors" : [{errors}]')
             self._field("Endpoint", endpoint)
+            self._field("DBSizeInUse", status.dbSizeInUse)
+            self._field("DBSizeQuota", status.dbSizeQuota)
             self.write("")
 
     def endpoint_hashkv(self, hashes: Sequence[tuple[str, pb.HashKVResponse]]) -> None:
@@ -141,7 +148,7 @@ class FieldsPrinter(Printer):
     def alarm(self, answer: pb.AlarmResponse) -> None:
         self._header(answer.header)
         for alarm in answer.alarms:
-            self._field("MemberID", alarm.memberID)
+            self._id("MemberID", alarm.memberID)
             self.write(f'"AlarmType" : {pb.AlarmType.Name(alarm.alarm)}', "")
 
     def auth_status(self, answer: pb.AuthStatusResponse) -> None:

@@ -49,13 +49,23 @@ def _plain(value: Any) -> Any:
     return value
 
 
+def _with_hex_ids(value: Any, name: str = "") -> Any:
+    if isinstance(value, dict):
+        return {key: _with_hex_ids(each, key) for key, each in value.items()}
+    if isinstance(value, list):
+        return [_with_hex_ids(each) for each in value]
+    return f"{value:x}" if name in ("ID", "cluster_id", "member_id") else value
+
+
 class JsonPrinter(Printer):
     """One JSON value on a line for each answer."""
 
     name = "json"
 
     def _message(self, message: Message) -> None:
-        self.write(encoded(plain(message)))
+        fields = plain(message)
+        # As in etcdctl, --hex changes only the answers of the member commands.
+        self.write(encoded(_with_hex_ids(fields) if self._hex and "members" in fields else fields))
 
     def _with_header(self, header: pb.ResponseHeader, **fields: Any) -> None:
         self.write(encoded({**plain(header), **fields}))

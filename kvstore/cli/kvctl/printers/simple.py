@@ -71,9 +71,6 @@ class SimplePrinter(Printer):
 
     name = "simple"
 
-    def __init__(self, hexadecimal_output: bool) -> None:
-        self._hex = hexadecimal_output
-
     def _shown(self, data: bytes) -> bytes:
         return hexadecimal(data) if self._hex else data
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from kvstore.cli.kvctl.golang import duration
+from kvstore.cli.kvctl.golang import duration, size
 from kvstore.cli.kvctl.printers import Health, Printer, SnapshotStatus
 from kvstore.cli.kvctl.printers.simple import member_row, snapshot_row, status_row
 from kvstore.pb import etcdserverpb_pb2 as pb
@@ -53,8 +53,14 @@ class TablePrinter(Printer):
             "raft index",
             "raft applied index",
             "errors",
+            "in use",
+            "quota",
         ]
-        self.write(*framed(header, [status_row(*each) for each in statuses]))
+        rows = [
+            [*status_row(endpoint, status), size(status.dbSizeInUse), size(status.dbSizeQuota)]
+            for endpoint, status in statuses
+        ]
+        self.write(*framed(header, rows))
 
     def endpoint_hashkv(self, hashes: Sequence[tuple[str, pb.HashKVResponse]]) -> None:
         rows = [[endpoint, str(answer.hash)] for endpoint, answer in hashes]

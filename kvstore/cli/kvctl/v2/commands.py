@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
+from kvstore.cli.kvctl.arguments import INT64
 from kvstore.cli.kvctl.failures import Failure
 from kvstore.cli.kvctl.kv import Bytes
 from kvstore.cli.kvctl.settings import settings_of
@@ -85,14 +86,23 @@ def show_removed(event: Event, compared: bool = False) -> None:
         write_line(b"PrevNode.Value: " + event.previous.value)
 
 
-_ttl = click.option("--ttl", default=0, help="Time to live in seconds [unlimited].")
+ttl_option = click.option(
+    "--ttl",
+    type=INT64,
+    default=0,
+    # A lease with a negative TTL would expire immediately.
+    callback=lambda ctx, param, seconds: max(seconds, 0),
+    help="TTL in seconds; 0 or less is unlimited [0].",
+)
 
 
 @click.command("set", short_help="Store a value")
 @click.argument("args", metavar="KEY [VALUE]", nargs=-1, type=Bytes())
-@_ttl
+@ttl_option
 @click.option("--swap-with-value", type=Bytes(), help="Only if the value is this one.")
-@click.option("--swap-with-index", default=0, help="Only if the key's modified index is this one.")
+@click.option(
+    "--swap-with-index", type=INT64, default=0, help="Only if the key's modified index is this one."
+)
 @click.pass_context
 def set_key(
     ctx: click.Context,
@@ -142,7 +152,7 @@ def get(ctx: click.Context, args: tuple[bytes, ...], quorum: bool, sort: bool) -
 
 @click.command(short_help="Store a value at a new key")
 @click.argument("args", metavar="KEY [VALUE]", nargs=-1, type=Bytes())
-@_ttl
+@ttl_option
 @click.option(
     "--in-order", is_flag=True, help="Create a key with an increasing name in the directory KEY."
 )
@@ -165,7 +175,7 @@ def mk(ctx: click.Context, args: tuple[bytes, ...], ttl: int, in_order: bool) ->
 
 @click.command(short_help="Change a value")
 @click.argument("args", metavar="KEY [VALUE]", nargs=-1, type=Bytes())
-@_ttl
+@ttl_option
 @click.pass_context
 def update(ctx: click.Context, args: tuple[bytes, ...], ttl: int) -> None:
     """Store VALUE at KEY if the key exists, and print it.
@@ -184,7 +194,9 @@ def update(ctx: click.Context, args: tuple[bytes, ...], ttl: int) -> None:
 @click.option("-r", "--recursive", is_flag=True, help="Remove a directory and its contents.")
 @click.option("--dir", "directory", is_flag=True, help="Remove an empty directory or a key.")
 @click.option("--with-value", type=Bytes(), help="Only if the value is this one.")
-@click.option("--with-index", default=0, help="Only if the key's modified index is this one.")
+@click.option(
+    "--with-index", type=INT64, default=0, help="Only if the key's modified index is this one."
+)
 @click.pass_context
 def rm(
     ctx: click.Context,
@@ -204,7 +216,7 @@ def rm(
     from kvstore.v2.tree import Expected
 
     key, expected = key_of(args), Expected(with_value, with_index)
-    if recursive or directory:
+    if (recursive or directory) and not expected:
         show_removed(with_tree(ctx, lambda tree: tree.remove_directory(key, recursive=recursive)))
     else:
         show_removed(with_tree(ctx, lambda tree: tree.remove(key, expected)), bool(expected))

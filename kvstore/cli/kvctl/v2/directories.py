@@ -8,16 +8,12 @@ from __future__ import annotations
 import click
 
 from kvstore.cli.kvctl.kv import Bytes
-from kvstore.cli.kvctl.v2.commands import key_of, show_removed, with_tree
-
-_ttl = click.option(
-    "--ttl", default=0, help="Time to live of the directory in seconds [unlimited]."
-)
+from kvstore.cli.kvctl.v2.commands import key_of, show_removed, ttl_option, with_tree
 
 
 @click.command(short_help="Create a directory")
 @click.argument("args", metavar="KEY", nargs=-1, type=Bytes())
-@_ttl
+@ttl_option
 @click.pass_context
 def mkdir(ctx: click.Context, args: tuple[bytes, ...], ttl: int) -> None:
     """Create the directory KEY, which must not exist.
@@ -32,7 +28,7 @@ def mkdir(ctx: click.Context, args: tuple[bytes, ...], ttl: int) -> None:
 
 @click.command(short_help="Create a directory, or set its time to live")
 @click.argument("args", metavar="KEY", nargs=-1, type=Bytes())
-@_ttl
+@ttl_option
 @click.pass_context
 def setdir(ctx: click.Context, args: tuple[bytes, ...], ttl: int) -> None:
     """Create the directory KEY, or change its TTL.
@@ -46,7 +42,7 @@ def setdir(ctx: click.Context, args: tuple[bytes, ...], ttl: int) -> None:
 
 @click.command(short_help="Set a directory's time to live")
 @click.argument("args", metavar="KEY", nargs=-1, type=Bytes())
-@_ttl
+@ttl_option
 @click.pass_context
 def updatedir(ctx: click.Context, args: tuple[bytes, ...], ttl: int) -> None:
     """Change the time to live of the existing directory KEY."""

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from kvstore.cli.kvctl.arguments import INT64
 from kvstore.cli.kvctl.failures import Failure
 from kvstore.cli.kvctl.kv import Bytes
 from kvstore.cli.kvctl.programs import AFTER_DASHES, DashedCommand, run_program
@@ -90,7 +91,9 @@ def _after(index: int) -> int:
 @click.argument("args", metavar="KEY", nargs=-1, type=Bytes())
 @click.option("-f", "--forever", is_flag=True, help="Until interrupted, not just one change.")
 @click.option("-r", "--recursive", is_flag=True, help="All keys below KEY too.")
-@click.option("--after-index", default=0, help="Begin with the change after this index [now].")
+@click.option(
+    "--after-index", type=INT64, default=0, help="Begin with the change after this index [now]."
+)
 @click.pass_context
 def watch(
     ctx: click.Context, args: tuple[bytes, ...], forever: bool, recursive: bool, after_index: int
@@ -109,7 +112,9 @@ def watch(
 @click.command("exec-watch", cls=DashedCommand, short_help="Run a program at each change")
 @click.argument("args", metavar="KEY [--] PROGRAM ...", nargs=-1, type=Bytes())
 @click.option("-r", "--recursive", is_flag=True, help="All keys below KEY too.")
-@click.option("--after-index", default=0, help="Begin with the change after this index [now].")
+@click.option(
+    "--after-index", type=INT64, default=0, help="Begin with the change after this index [now]."
+)
 @click.pass_context
 def exec_watch(
     ctx: click.Context, args: tuple[bytes, ...], recursive: bool, after_index: int

@@ -295,7 +295,7 @@ READS: list[tuple[str, ...]] = [
     *((("get", "/same/", "--prefix", "-w", form)) for form in FORMATS),
     ("get", "/same/a", "-w", "json", "--rev", "{rev}"),
     *((("member", "list", "-w", form)) for form in FORMATS),
-    *((("endpoint", "status", "-w", form)) for form in FORMATS),
+    *((("endpoint", "status", "-w", form)) for form in ("simple", "json")),
     *((("endpoint", "hashkv", "-w", form)) for form in FORMATS),
     ("endpoint", "hashkv", "--cluster"),
     *((("lease", "list", "-w", form)) for form in FORMATS),
@@ -320,6 +320,15 @@ def test_same_bytes_on_the_same_server(twins: tuple[Process, Process]) -> None:
         filled = [each.replace("{rev}", str(header["revision"] - 1)) for each in command]
         theirs, ours = etcdctl(filled, variables), kvctl(filled, variables)
         assert (ours.stdout, ours.status) == (theirs.stdout, theirs.status), command
+
+
+def test_the_space_follows_the_columns_of_the_status(twins: tuple[Process, Process]) -> None:
+    variables = {"ETCDCTL_ENDPOINTS": twins[0].endpoint, "ETCDCTL_API": "3"}
+    for form, added in (("table", b"IN USE | QUOTA |"), ("fields", b'"DBSizeQuota"')):
+        command = "endpoint", "status", "-w", form
+        theirs, ours = etcdctl(command, variables).stdout, kvctl(command, variables).stdout
+        assert theirs and added in ours
+        assert all(map(bytes.startswith, ours.splitlines(), theirs.splitlines()))
 
 
 def test_snapshots_are_equal(twins: tuple[Process, Process], tmp_path: Path) -> None:

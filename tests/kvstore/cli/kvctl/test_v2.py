@@ -28,7 +28,7 @@ pytestmark = pytest.mark.interop
 DIFFERENT = {
     "directories made by keys": "gone with their last key, unless made by mkdir",
     "setdir of a file": "refused; v2 puts an empty directory in its place, and the value is lost",
-    "setdir of a directory": "sets its time to live, as its help says; etcdctl says 102",
+    "setdir of a directory": "sets its TTL, unless permanent keys would expire; etcdctl says 102",
     "watch: actions": "v3 knows writes and removals: [set] and [delete] for all of them",
     "watch: rm -r": "one [delete] for each key; v2 prints nothing",
     "ttl of a directory": "ends its marker, not the keys in it",

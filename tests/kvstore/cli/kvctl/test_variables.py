@@ -4,7 +4,8 @@ import click
 import pytest
 
 from kvstore.cli.kvctl import about
-from kvstore.cli.kvctl.settings import Duration, Settings, settings_of, shared_options
+from kvstore.cli.kvctl.options import Duration, shared_options
+from kvstore.cli.kvctl.settings import Settings, settings_of
 from tests.kvstore.cli.kvctl import running
 from tests.kvstore.cli.kvctl.their_flags import THEIR_FLAG, etcdctl
 
