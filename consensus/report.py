@@ -15,7 +15,7 @@ from typing import Any, Final, TypeVar, get_args, get_origin, get_type_hints
 
 import attrs
 
-from consensus.problems import Code, Problem
+from consensus.problems import Code, Problem, advised
 from consensus.quorum import quorum_size
 from consensus.types import MachineVersion
 
@@ -361,9 +361,15 @@ class GroupReport:
     def problems(self) -> dict[Problem, list[str]]:
         """All problems, errors first, with their members. A problem of the group has no members."""
         found: dict[Problem, list[str]] = defaultdict(list)
-        if self.leader is None:
+        own = self.details.get(self.reporter)
+        knows_cause = own is not None and any(it.code is Code.NO_LEADER for it in own.problems)
+        if self.leader is None and not knows_cause:
             text = f"there is no leader, so this is only what {self.reporter} knows"
-            found[Problem(Code.NO_LEADER, text)] = []
+            problem = Problem(Code.NO_LEADER, text)
+            if not self.members:  # the group may well have a leader
+                remedy = "Run this member's health check, which says why it has not joined"
+                problem = advised(Code.NO_LEADER, text, remedy=remedy)
+            found[problem] = []
         for name, details in self._current().items():
             halted = [Problem(Code.MEMBER_HALTED, details.halted)] if details.halted else []
             for problem in (*halted, *details.problems):

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -21,21 +22,30 @@ from consensus.engines.native.startup.bootstrap import (
     stored_configuration,
 )
 from consensus.engines.native.startup.identity import may_not_found_reason
+from consensus.engines.native.startup.removal import check_not_removed
 from consensus.errors import ConfigError, Halted, Stopped, StorageError
 from consensus.group.node import Node
 from consensus.hosting.runner import EngineProvider
-from consensus.hosting.start import addresses, joining, wildcards
+from consensus.hosting.start import addresses, joining, survey, wildcards
+from consensus.hosting.start.diagnosis import Diagnosis
 from consensus.hosting.start.engines import create_engine, native_engine
 from consensus.hosting.start.exposure import check_peer_port
-from consensus.problems import Problem
+from consensus.problems import Code, Problem, advised
 from consensus.quorum import is_quorum
 from consensus.runtime.concurrency.supervisor import TaskSupervisor
 from consensus.runtime.logs import get_logger
 from consensus.settings import MemberSettings
-from consensus.storage.creation_record import complete_creation
-from consensus.storage.directory import IDENTITY, StoredGroup, other_engine_reason, stored_group
+from consensus.storage.creation_record import CreationRecord, complete_creation
+from consensus.storage.directory import (
+    IDENTITY,
+    StoredGroup,
+    other_engine_reason,
+    stored_group,
+    stored_identity,
+)
 from consensus.storage.durable import make_directory
 from consensus.storage.host_record import HostRecord
+from consensus.transport.dialling import LogThrottle
 from consensus.transport.listening import check_listening
 from consensus.types import Member, UpdateMember
 
@@ -81,11 +91,38 @@ class _NativeProvider(EngineProvider):
         self._record = HostRecord()
         self._stored: StoredGroup | None = None
         self._forces = False
-        self._cluster = ""
+        self._survey = survey.Survey(settings, engine, "", self._record)
 
     @property
     def is_joining(self) -> bool:
         return bool(self._record.joining)
+
+    def isolation(self) -> Problem | None:
+        with contextlib.suppress(Stopped):  # the engine does not run
+            if self.engine.member.driver.closed or self._survey.has_leader:
+                return None
+            diagnosis = self._diagnose()
+            if diagnosis.is_joining:
+                remedy = "If that lasts, follow the remedy of the problem not-joined"
+                problem = advised(Code.NO_LEADER, "this member knows no leader", remedy=remedy)
+                return None if diagnosis.leader else problem
+            if finding := diagnosis.finding():
+                code = Code.NOT_READY if diagnosis.leader else Code.NO_LEADER
+                return advised(code, finding.cause, remedy=finding.remedy)
+        return None
+
+    def _diagnose(self) -> Diagnosis:
+        name, status = self._settings.name, self.engine.status()
+        votes = any(member.id == name and not member.learner for member in status.members)
+        return Diagnosis(
+            name=name,
+            address=self._settings.address,
+            links=self.engine.member.peers.links(),
+            answers=self._survey.answers,
+            leader=status.leader,
+            is_joining=self.is_joining and not votes,
+            has_moved=name in self._record.moved,
+        )
 
     async def prepare(self) -> Engine:
         settings, options = self._settings, self._settings.options
@@ -100,6 +137,8 @@ class _NativeProvider(EngineProvider):
         cluster = options.get("cluster", stored.cluster if stored else settings.default_cluster)
         joined_origin = "" if stored else await _check_first_start(settings, cluster)
         asked = bool(options.get("force_new_cluster"))
+        if not asked and (identity := stored_identity(settings.directory)):
+            check_not_removed(identity.member, settings.directory, settings.directory)
         if asked and not stored:
             _record_first_start(settings.directory)
         if joined_origin:
@@ -107,11 +146,17 @@ class _NativeProvider(EngineProvider):
         if not isinstance(settings.join, str):
             record.joining = {}
         elif settings.join and not (stored and (stored.origin or record.addresses)):
-            cluster, record.joining = await joining.find_group(settings, cluster)
-        self._cluster = cluster
+            with _advising_creation(settings.directory):
+                cluster, record.joining = await joining.find_group(settings, cluster)
+        elif settings.join and record.joining:
+            with _advising_creation(settings.directory):
+                found = await joining.find_group_again(settings, cluster, record.joining)
+            cluster, record.joining = found
         if asked and stored and not record.forced:  # also if a majority makes a recovery needless
             forget_lost_data(settings.directory, cluster, settings.name)
         self._forces = asked and bool(stored) and await _should_force(settings, record, cluster)
+        if stored and not self._forces and survey.has_own_port(settings):
+            await addresses.check_not_cloned(settings, record, cluster)
         record.forced = asked
         record.recovered |= self._forces
         origin = options.get("origin")
@@ -125,10 +170,14 @@ class _NativeProvider(EngineProvider):
             origin=origin,
             force_new_cluster=self._forces,
         )
+        self._survey = survey.Survey(settings, self.engine, cluster, record)
         return self.engine
 
     async def started(self, node: Node, tasks: TaskSupervisor) -> None:
         settings, record = self._settings, self._record
+        if self._forces:
+            text = "force_new_cluster: this member continues as the only one"
+            log.warning(text, name=settings.name)
         logged = addresses.logged_addresses(node)
         is_alone = logged.keys() == {settings.name}
         if is_alone and isinstance(settings.join, str) and settings.join and not record.recovered:
@@ -145,6 +194,7 @@ class _NativeProvider(EngineProvider):
             tasks.start("addresses", partial(self._log_moves, node))
         if record.joining:
             tasks.start("joining", partial(self._join, node))
+        tasks.start("survey", self._ask_peers)
         self.engine.start_first_election()
 
     def _refuse_own_group(self) -> None:
@@ -164,13 +214,16 @@ class _NativeProvider(EngineProvider):
             complete_creation(self._settings.directory)
 
     async def _log_moves(self, node: Node) -> None:
-        known = {**addresses.logged_addresses(node), **self._record.moved}
-        with self._reporting("addresses") as report, self._following_members(known):
-            await addresses.log_moves(node, self.engine, self._record.moved, self._save, report)
+        moved = self._record.moved
+        with self._reporting("addresses") as report:
+            await addresses.log_moves(node, self.engine, moved, self._save, report, self._diagnose)
 
     async def _join(self, node: Node) -> None:
-        with self._reporting("joining") as report, self._following_members(self._record.joining):
-            await joining.join(node, self.engine, self._settings, self._record, report)
+        settings, record = self._settings, self._record
+        with self._reporting("joining") as report:
+            await joining.join(
+                node, self.engine, settings, record, report, self._survey, self._diagnose
+            )
             self._record.joining = {}
             self._record.awaits_removal = ""
             self._save()
@@ -190,27 +243,30 @@ class _NativeProvider(EngineProvider):
             record.awaits_removal = holder
             self._save()
 
-    @contextlib.contextmanager
-    def _following_members(self, known: Mapping[str, str]) -> Iterator[None]:
-        following = joining.follow_members(
-            self._settings, self.engine, self._cluster, known, self._note_members
-        )
-        task = asyncio.create_task(following)
-        try:
-            yield
-        finally:
-            task.cancel()
+    async def _ask_peers(self) -> None:
+        """Keep the survey current, and log a finding that has lasted for two of its rounds."""
+        logged, previous = LogThrottle(), None
+        with contextlib.suppress(Stopped):
+            while True:
+                await asyncio.sleep(survey.INTERVAL_S)
+                await self._survey.refresh()
+                for answer in self._survey.answers.values():
+                    self._note_members(answer.members)
+                problem = None if self.is_joining else self.isolation()
+                if problem and problem == previous and logged.is_due(problem):
+                    log.warning("this member waits for its group", reason=problem.text)
+                previous = problem
 
     @contextlib.contextmanager
     def _reporting(self, task: str) -> Iterator[Callable[[Problem], None]]:
         """Yield a function that sets a problem of this member until the task ends."""
-        due_s = time.monotonic() + QUIET_S
+        first_due_s = time.monotonic() + QUIET_S
+        due_s: dict[str, float] = {}  # by remedy, so that new advice is logged immediately
 
         def report(problem: Problem) -> None:
-            nonlocal due_s
             self.problems[task] = problem
-            if time.monotonic() >= due_s:
-                due_s = time.monotonic() + 60
+            if time.monotonic() >= due_s.get(problem.remedy, first_due_s):
+                due_s[problem.remedy] = time.monotonic() + 60
                 log.warning("this member waits for its group", reason=problem.text)
 
         try:
@@ -228,15 +284,13 @@ async def _should_force(settings: MemberSettings, record: HostRecord, cluster: s
     if record.forced:
         reason = "it was set at the last start, or this is the first start after a restore"
     else:
-        reason = await _survey(settings, cluster)
+        reason = await _why_no_recovery(settings, cluster)
     if reason:
         log.warning(
-            "force_new_cluster is ignored. To recover from a lost majority, stop all other "
-            "members, start this one once without it, and then with it",
+            "force_new_cluster is ignored. It takes effect only after a start without it, and "
+            "while the other members are stopped",
             reason=reason,
         )
-    else:
-        log.warning("force_new_cluster: this member continues as the only one", name=settings.name)
     return not reason
 
 
@@ -254,13 +308,21 @@ async def _check_founder(settings: MemberSettings) -> None:
     """Refuse the first start of a founder, with or without a backup, beside a running group."""
     options = settings.options
     is_founder = not settings.join and options.get("bootstrap", True)
-    if is_founder and _has_own_port(settings) and not stored_group(settings.directory):
+    if is_founder and survey.has_own_port(settings) and not stored_group(settings.directory):
         wildcards.check_own_address(settings)
         await joining.check_founding(settings, options.get("cluster", settings.default_cluster))
 
 
-def _has_own_port(settings: MemberSettings) -> bool:
-    return not (settings.options.get("network") or settings.options.get("shared_port"))
+@contextlib.contextmanager
+def _advising_creation(directory: Path) -> Iterator[None]:
+    """Add to an error about an argument of ``Replica.create`` that the call can be repeated."""
+    try:
+        yield
+    except ConfigError as error:
+        is_about_port = getattr(error.__cause__, "errno", 0) in (errno.EADDRINUSE, errno.EACCES)
+        if not is_about_port and CreationRecord.read(directory):
+            error.args = (f"{error} (to change arguments, repeat Replica.create)",)
+        raise
 
 
 async def _check_first_start(settings: MemberSettings, cluster: str) -> str:
@@ -268,9 +330,10 @@ async def _check_first_start(settings: MemberSettings, cluster: str) -> str:
 
     Returns the origin of the group that has added this member; "" if there is none.
     """
-    if not _has_own_port(settings):
+    if not survey.has_own_port(settings):
         return ""
-    await check_listening(settings.listen)
+    with _advising_creation(settings.directory):
+        await check_listening(settings.listen)
     if settings.join and not isinstance(settings.join, str):
         return await joining.check_added(settings, cluster)
     return ""
@@ -284,7 +347,7 @@ def _record_first_start(directory: Path) -> None:
         HostRecord(forced=True).write(directory)
 
 
-async def _survey(settings: MemberSettings, cluster: str) -> str:
+async def _why_no_recovery(settings: MemberSettings, cluster: str) -> str:
     """Ask the other voters; return why the group needs no recovery, or an empty string."""
     configuration = stored_configuration(settings.directory, cluster, settings.name)
     others = [name for name in configuration.voters if name != settings.name]
@@ -293,7 +356,7 @@ async def _survey(settings: MemberSettings, cluster: str) -> str:
         stored = configuration.peer(name).address
         for address in {stored, settings.members.get(name, stored)}:
             try:
-                answer = await joining.ask(settings, address, cluster)
+                answer = await survey.ask(settings, address, cluster)
             except OSError:
                 continue
             if name in (known := {member.id for member in answer.members}):

@@ -230,8 +230,8 @@ class Replica(ThreadedMember):
         """Store a new member with an unused name in a directory; return it as ``open`` does.
 
         Only an installer calls it. After a failed ``open``, it could found a second group. The
-        member founds or joins its group when it first starts. Until that start has found the group,
-        the call can be repeated, for example with a corrected ``join``.
+        member founds or joins its group when it first starts. Until it has done so, the call can be
+        repeated, for example with a corrected ``address`` or ``join``.
 
         Args:
             directory: the data directory. It is created if it is missing.
@@ -281,7 +281,7 @@ class Replica(ThreadedMember):
         Args:
             directory: the data directory.
             address: this member's new "host:port", if it has moved. The directory keeps it.
-            members: the new addresses by name, if a majority of the members moves at once.
+            members: the new addresses by name, if no leader can store them.
             options: the other arguments of ``Replica``, such as ``secret``.
 
         Raises:
@@ -372,7 +372,9 @@ class Replica(ThreadedMember):
         The replica runs until ``stop`` or the end of the program. It cannot be started again.
 
         Raises:
-            ConfigError: an address cannot be bound, or the member in ``join`` does not answer.
+            ConfigError: an address cannot be bound, the member in ``join`` does not answer, or
+                this member still runs at its old address.
+            Removed: the member has learned of its removal in an earlier run.
             StorageError: the directory is in use, damaged, or of another group or other machines.
         """
         with self._creating:
@@ -383,12 +385,8 @@ class Replica(ThreadedMember):
                 self._host = self._create_host(self._machines if only is None else only)
             elif self._host.thread.closed:
                 raise Stopped("a Replica is started once: create a new one")
-        if self._stored is None:
-            self._host.start()
-            return
-        with self._stored.advising_creation(self.directory):
-            self._host.start()
-        if self._stored.moved:
+        self._host.start()
+        if self._stored is not None and self._stored.moved:
             self._stored.check_moved_names(self.members())
 
     def _run(self, function: Callable[[Node], Coroutine[Any, Any, T]]) -> T:

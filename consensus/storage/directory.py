@@ -159,6 +159,10 @@ class DataDirectory:
         """
         return str(self._identity.get(_JOINED_ORIGIN, ""))
 
+    def set_cluster(self, cluster: str) -> None:
+        """Let a member without data belong to a cluster of another name."""
+        self._set("cluster", cluster)
+
     def set_joined_origin(self, origin: str) -> None:
         self._set(_JOINED_ORIGIN, origin)
 

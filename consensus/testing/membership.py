@@ -131,7 +131,7 @@ class MembershipContract(EngineContract):
     async def test_a_removed_leader_leaves_and_the_others_go_on(
         self, cluster: RunningNodes
     ) -> None:
-        """It halts as removed, also after a restart, and cannot be added again."""
+        """It halts as removed, stays removed after a restart, and cannot be added again."""
         leader = await cluster.agree()
         name = leader.engine.node_id
         index = await propose(leader, b"before")
@@ -146,10 +146,10 @@ class MembershipContract(EngineContract):
         await cluster.stop(name)
         assert await propose(await cluster.agree(), b"after") == index + 1
         assert set(members_of(asked)) == set(cluster.group.names) - {name}
-        again = await cluster.start(name)
-        async with asyncio.timeout(WAIT_S):
-            assert "removed" in await again.wait_halted()
-        assert again.status().removed
+        with pytest.raises(errors.Removed, match="removed"):
+            again = await cluster.start(name)  # an engine that has stored the removal raises here
+            await asyncio.wait_for(again.wait_halted(), WAIT_S)
+            await again.propose(b"after the restart")
         with pytest.raises(errors.MemberWasRemoved, match=name):
             await change(asked, AddMember(name, cluster.group.address(name)))
         with pytest.raises(errors.MemberWasRemoved, match=name):

@@ -11,6 +11,7 @@ import attrs
 
 from consensus import __version__
 from consensus.errors import MemberWasRemoved
+from consensus.runtime.net.failures import Cause, failure_cause
 from consensus.runtime.releases import OLDEST_RELEASE, is_at_least
 from consensus.transport import wire_pb2 as wire
 from consensus.transport.codec import WIRE_VERSION, BadFrame, pack
@@ -82,6 +83,10 @@ class PeerRegistry(Protocol):
     def members(self) -> Sequence[Member]:
         """The members of the group."""
 
+    @property
+    def leader(self) -> NodeId | None:
+        """The leader that this member knows."""
+
     def was_removed(self, node: NodeId) -> bool:
         """Whether a committed change has removed a member."""
 
@@ -132,6 +137,8 @@ def answer_hello(
                 for member in registry.members
             ],
             origin=config.origin,
+            name=config.node_id,
+            leader=registry.leader,
         )
     refusal = registry.check_directory_id(
         hello.sender, hello.mark, hello.receiver_mark, hello.joining
@@ -200,7 +207,7 @@ def _address_refusal(config: TransportConfig, registry: PeerRegistry, hello: wir
         return (
             f"{mismatch}, and it waits to join. With --replace-lost (in Python: replace_lost=), "
             f"it replaces {hello.receiver} by itself. If it keeps waiting, its health check says "
-            'why. If a majority is lost, see "Recover from a lost majority" in the manual'
+            "why"
         )
     return (
         f"{mismatch}. {hello.sender} has a wrong address for {hello.receiver}: compare the URLs "
@@ -210,11 +217,21 @@ def _address_refusal(config: TransportConfig, registry: PeerRegistry, hello: wir
 
 
 class Description(NamedTuple):
-    """The members of a group, and those ids of their data directories that one of them knows."""
+    """What the member ``name`` knows of its group. Before 0.9, it tells no name and no leader."""
 
     members: tuple[Member, ...]
     directory_ids: dict[NodeId, str]
     origin: str = ""
+    name: NodeId = ""
+    leader: NodeId = ""
+
+    @property
+    def is_from_leader(self) -> bool:
+        return bool(self.name) and self.name == self.leader
+
+    def has_other_origin(self, origin: str) -> bool:
+        """Return whether this is certainly not the group with that origin."""
+        return bool(origin and self.origin) and origin != self.origin
 
 
 async def ask_members(
@@ -241,27 +258,53 @@ async def describe_group(
     """
     purpose = wire.Hello.DESCRIBE
     hello = wire.Hello(version=WIRE_VERSION, cluster=cluster, purpose=purpose, sender=sender)
-    try:
-        reader, writer = await connect(address, tls, timeout_s)
-        async with asyncio.timeout(timeout_s):
-            try:
-                writer.write(pack(wire.Envelope(hello=hello)))
-                welcome = (await read_envelope(reader)).welcome
-            finally:
-                writer.close()
-    except (OSError, BadFrame, asyncio.IncompleteReadError) as error:
-        reason = tls_error_reason(error, tls) if tls is not None else ""
-        reason = reason or unreachable_reason(error)
-        raise OSError(f"{address} gave no answer: {reason}") from None
+    welcome = await _greet(address, hello, timeout_s, tls)
     if welcome.removed:
         raise MemberWasRemoved(welcome.refusal)
     if welcome.refusal and welcome.cluster not in ("", cluster):
         raise OtherCluster(f"{address} refused: {welcome.refusal}", welcome.cluster)
     if welcome.refusal:
-        raise OSError(f"{address} refused: {welcome.refusal}")
+        raise PeerRefused(f"{address} refused: {welcome.refusal}")
     described = welcome.members
     return Description(
         tuple(Member(each.id, each.address, each.learner, each.context) for each in described),
         {each.id: each.mark for each in described if each.mark},
         welcome.origin,
+        welcome.name,
+        welcome.leader,
     )
+
+
+async def has_name(
+    address: str, cluster: str, timeout_s: float, tls: ssl.SSLContext | None, name: NodeId
+) -> bool:
+    """Return whether a member whose ``Description`` has no name is ``name``; raise ``OSError``.
+
+    Only the named receiver accepts a snapshot connection, and an unused connection has no effect.
+    """
+    hello = wire.Hello(
+        version=WIRE_VERSION,
+        cluster=cluster,
+        purpose=wire.Hello.SNAPSHOT,
+        receiver=name,
+        release=__version__,
+    )
+    return not (await _greet(address, hello, timeout_s, tls)).refusal
+
+
+async def _greet(
+    address: str, hello: wire.Hello, timeout_s: float, tls: ssl.SSLContext | None
+) -> wire.Welcome:
+    try:
+        reader, writer = await connect(address, tls, timeout_s)
+        async with asyncio.timeout(timeout_s):
+            try:
+                writer.write(pack(wire.Envelope(hello=hello)))
+                return (await read_envelope(reader)).welcome
+            finally:
+                writer.close()
+    except (OSError, BadFrame, asyncio.IncompleteReadError) as error:
+        if tls is not None and (reason := tls_error_reason(error, tls)):
+            raise PeerRefused(f"{address} gave no answer: {reason}") from None
+        kind = PeerRefused if failure_cause(error) is Cause.CLOSED else OSError
+        raise kind(f"{address} gave no answer: {unreachable_reason(error)}") from None

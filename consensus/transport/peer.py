@@ -86,6 +86,8 @@ class PeerConnection:
         self.queue: list[bytes] = []
         self.refusal: Refusal | None = None
         """Set if the latest attempt to connect has reached the peer, and has failed."""
+        self.failing_s = 0.0
+        """For how long the attempts had failed at the latest ``failure``."""
         self._config = config
         self._registry = registry
         self._peer = peer
@@ -117,6 +119,11 @@ class PeerConnection:
             writer.write(data)
         else:
             self._traffic.send_failures += len(frames)
+
+    @property
+    def failure(self) -> str:
+        """Why there is no connection; empty if there is one, or no attempt has failed yet."""
+        return "" if self.writer else next(reversed(self._latest_reasons.values()), "")
 
     def retry_now(self) -> None:
         """End the pause between two attempts to connect: the peer has connected to this member."""
@@ -318,8 +325,9 @@ class PeerConnection:
 
     def _log_failure(self, endpoint: Endpoint, error: Exception, unreachable_s: float) -> None:
         event, reason = self._describe(endpoint, error)
-        is_repeated = self._latest_reasons.get(endpoint) == reason
+        is_repeated = self._latest_reasons.pop(endpoint, None) == reason
         self._latest_reasons[endpoint] = reason
+        self.failing_s = unreachable_s
         if event == UNREACHABLE and unreachable_s < UNREACHABLE_S:
             return
         if event != UNREACHABLE and _has_ended(error) and not is_repeated:

@@ -113,9 +113,14 @@ class TcpTransport:
             return asyncio.StreamReaderProtocol(asyncio.StreamReader(), self._accepted)
 
         timeout_s = self._config.scaled_timeout_s(HELLO_TIMEOUT_S)
-        self._acceptors.append(
-            Acceptor(bound, new_protocol, tls, handshake_timeout_s=timeout_s, is_peer=True)
-        )
+        acceptor = Acceptor(bound, new_protocol, tls, handshake_timeout_s=timeout_s, is_peer=True)
+        if isinstance(tls, VerifyingContext) and tls.identity is not None:
+            acceptor.on_tls_failure = self._log_other_secret
+        self._acceptors.append(acceptor)
+
+    def _log_other_secret(self, host: str) -> None:
+        reason = "it has another secret, or none. Give all members the same secret"
+        self._log_refusal(client_host(host), reason)
 
     async def stop(self) -> None:
         self._is_stopped = True
@@ -177,6 +182,15 @@ class TcpTransport:
     def connected_at(self, peer: NodeId, address: str) -> bool:
         """Whether a peer has accepted this member's connection to that address."""
         return self.connected(peer) and self._peers[peer].address == address
+
+    def hears(self, peer: NodeId) -> bool:
+        """Whether a peer has a connection to this member, and so can answer its messages."""
+        return peer in self._readers
+
+    def failure(self, peer: NodeId, lasting_s: float = 0.0) -> str:
+        """Return why the attempts to connect to a peer have failed for that long; otherwise ""."""
+        known = self._peers.get(peer)
+        return known.failure if known is not None and known.failing_s >= lasting_s else ""
 
     def refusals(self) -> dict[NodeId, Refusal]:
         """Return the reason for each peer that runs, but with which a handshake fails."""

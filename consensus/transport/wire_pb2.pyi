@@ -79,7 +79,7 @@ class Hello(_message.Message):
     def __init__(self, version: _Optional[int] = ..., cluster: _Optional[str] = ..., group: _Optional[int] = ..., sender: _Optional[str] = ..., receiver: _Optional[str] = ..., purpose: _Optional[_Union[Hello.Purpose, str]] = ..., address: _Optional[str] = ..., feature_level: _Optional[int] = ..., origin: _Optional[str] = ..., mark: _Optional[str] = ..., receiver_mark: _Optional[str] = ..., tagged_values: _Optional[bool] = ..., release: _Optional[str] = ..., receipts: _Optional[bool] = ..., joining: _Optional[bool] = ...) -> None: ...
 
 class Welcome(_message.Message):
-    __slots__ = ("refusal", "removed", "members", "cluster", "receipts", "other_group", "origin")
+    __slots__ = ("refusal", "removed", "members", "cluster", "receipts", "other_group", "origin", "name", "leader")
     REFUSAL_FIELD_NUMBER: _ClassVar[int]
     REMOVED_FIELD_NUMBER: _ClassVar[int]
     MEMBERS_FIELD_NUMBER: _ClassVar[int]
@@ -87,6 +87,8 @@ class Welcome(_message.Message):
     RECEIPTS_FIELD_NUMBER: _ClassVar[int]
     OTHER_GROUP_FIELD_NUMBER: _ClassVar[int]
     ORIGIN_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    LEADER_FIELD_NUMBER: _ClassVar[int]
     refusal: str
     removed: bool
     members: _containers.RepeatedCompositeFieldContainer[DescribedMember]
@@ -94,7 +96,9 @@ class Welcome(_message.Message):
     receipts: bool
     other_group: bool
     origin: str
-    def __init__(self, refusal: _Optional[str] = ..., removed: _Optional[bool] = ..., members: _Optional[_Iterable[_Union[DescribedMember, _Mapping]]] = ..., cluster: _Optional[str] = ..., receipts: _Optional[bool] = ..., other_group: _Optional[bool] = ..., origin: _Optional[str] = ...) -> None: ...
+    name: str
+    leader: str
+    def __init__(self, refusal: _Optional[str] = ..., removed: _Optional[bool] = ..., members: _Optional[_Iterable[_Union[DescribedMember, _Mapping]]] = ..., cluster: _Optional[str] = ..., receipts: _Optional[bool] = ..., other_group: _Optional[bool] = ..., origin: _Optional[str] = ..., name: _Optional[str] = ..., leader: _Optional[str] = ...) -> None: ...
 
 class DescribedMember(_message.Message):
     __slots__ = ("id", "address", "learner", "context", "mark")

@@ -234,7 +234,7 @@ def test_the_status_shows_why_an_endpoint_has_not_joined(group):
     group.stop("b")
     wait_until_sync(lambda: group["a"].report().leader is None, 60)
     group.join("c", "a")
-    group.problem("c", "not-joined", "no leader has answered")
+    group.problem("c", "not-joined", f"cannot connect to b at {group.at['b']}")
     _, output = group.command("status", "ac")
     assert f"{group.endpoints['c']} has the error not-joined" in output
     group.run("b")

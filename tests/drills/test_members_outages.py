@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from consensus import Client, Consistency, NotLeader, ReadFailed, Replica
-from consensus.engines.native.membership import changes, replacement
+from consensus.engines.native.membership import replacement
 from consensus.storage.host_record import HostRecord
 from tests.consensus.hosting.hosts import addresses
 from tests.consensus.served import Notes
@@ -175,18 +175,12 @@ def test_only_a_silent_learner_is_replaced_and_by_a_learner(group):
 
 @pytest.mark.usefixtures("replace_lost")
 def test_a_copied_address_replaces_nobody_until_it_is_corrected(group, monkeypatch):
-    def replacing_steps(leader, addition, **facts):
-        requests.append(addition)
-        return replacement.replacing_steps(leader, addition, **facts)
-
-    requests = []
     group.create("founded")
     group.stop("b")
     # Every holder counts as lost, as b does after a long restart.
     monkeypatch.setattr(replacement, "_check_lost", lambda leader, former: None)
-    monkeypatch.setattr(changes, "replacing_steps", replacing_steps)
     group.run("d", members={"d": group.at["b"]}, listen=group.at["d"], join=group.at["a"])
-    wait_until_sync(lambda: len(requests) > 1, TIMEOUT_S)
+    group.problem("d", "not-joined", f"cannot connect to this member at {group.at['b']}")
     assert group["a"].members() == group.listed("abc")
 
     group.run("d", members=group.listed("d"))

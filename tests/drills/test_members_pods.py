@@ -142,12 +142,14 @@ def test_two_lost_pods_replace_nobody_until_the_third_recovers_the_group(pods):
     pods.lose(1, 2)
     pods.start(1, 2)
     for number in 1, 2:
-        pods.wait_for_problem(number, "no leader has answered")
+        pods.wait_for_problem(number, "has not joined the group")
     with pods.hosts.client(pod_host(0)) as survivor:
         wait_until_sync(lambda: silence_s() > 6, TIMEOUT_S)
         assert set(survivor.members()) == FOUNDERS
         advice = "Recover from a lost majority"
-        wait_until_sync(lambda: advice in survivor.report().members[1].refusal, TIMEOUT_S)
+        wait_until_sync(
+            lambda: any(advice in it.remedy for it in survivor.report().problems), TIMEOUT_S
+        )
     assert [status["leader"] for status in pods.client.status(TIMEOUT_S).values()] == [None] * 3
 
     pods.restart(0, survivor="machine-0")

@@ -19,6 +19,7 @@ SERVER = (
     "kvstore.v2http.* consensus.engines.* consensus.runtime.net.* uvloop"
 )
 KVCTL = "kvstore.cli.kvctl.* kvstore.client.aio"
+PRODUCT = f"{LIBRARY} fastapi pydantic.v1 uvicorn.loops.auto uvicorn.protocols.http.auto"
 IMPORTS = {
     "consensus.cli": LIBRARY,
     "consensus.console.member": LIBRARY,
@@ -26,6 +27,7 @@ IMPORTS = {
     "chaos.toxid": "chaos.toxid.*",
     "kvstore.cli.server": SERVER,
     "kvstore.cli.kvctl": KVCTL,
+    "tests.installation.program": PRODUCT,
 }
 """For each program, the modules that its parent imports. ``*`` stands for a whole package."""
 SCRIPTS = {

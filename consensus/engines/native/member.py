@@ -32,6 +32,7 @@ from consensus.engines.native.proposals.batcher import DELAY_S
 from consensus.engines.native.reads import LeaderRequests, Reads
 from consensus.engines.native.snapshots.streams import SnapshotStreams
 from consensus.engines.native.startup.identity import check_directory, lost_data_reason
+from consensus.engines.native.startup.removal import forget_removal, mark_removed, removal_reason
 from consensus.engines.native.startup.repair import repair_instructions, reverted_reason
 from consensus.engines.native.status_changes import StatusChanges
 from consensus.engines.replay_cost import ReplayCost
@@ -100,7 +101,7 @@ class RunningMember:
         self._tick_due = 0.0
         self._final_status: EngineStatus | None = None
 
-        origin = check_directory(config, data)
+        self.origin = origin = check_directory(config, data)
         self.transport = TcpTransport(attrs.evolve(config.transport, origin=origin), self)
         directory_ids = self._open_directory_ids(data)
         self._rebuild_reason = data.rebuild_reason
@@ -184,6 +185,8 @@ class RunningMember:
                 self.transport.flush,
             )
             data.set_has_log()
+            if config.driver.force_new_cluster:
+                forget_removal(directory)
         except DataDamaged as error:
             # The arguments name only the founders. A member that has met a peer may have others.
             is_only_founder = config.driver.bootstrap.voters == (config.node_id,)
@@ -317,6 +320,7 @@ class RunningMember:
         See ``consensus.raft.election.leader_disconnected`` for why that is safe. The members wait
         for random times, so that one of them wins.
         """
+        self.peers.peer_gone(peer)
         core = self.driver.core
         if self.driver.closed or not core.leader_disconnected(peer):
             return
@@ -452,14 +456,11 @@ class RunningMember:
             "it, and it does not vote until then"
         )
 
-    def _removed(self) -> None:
+    def _removed(self, reported_by: NodeId) -> None:
         if self.driver.closed:
             return
-        reason = (
-            f"member {self._config.node_id} was removed from its group for good; "
-            f"{self._config.member_directory} is obsolete. To return this machine to the group, "
-            "add it as a new member with a new name, and start it with an empty directory"
-        )
+        mark_removed(self._config.directory, reported_by)
+        reason = removal_reason(self._config.node_id, self._config.member_directory)
         if not self.driver.core.log.last_index:
             reason = (
                 f"a member with the name {self._config.node_id} was removed from its group for "

@@ -47,6 +47,12 @@ def refusal_of(engine: Engine, peer: NodeId) -> str:
     return refusal.reason if refusal else ""
 
 
+def lasting_failure(engine: Engine, peer: NodeId, lasting_s: float) -> str:
+    """Return why this member has been unable to connect to a peer for that long; otherwise ""."""
+    running = _running_member(engine)
+    return running.transport.failure(peer, lasting_s) if running else ""
+
+
 def identity_fields(engine: Engine, status: EngineStatus) -> dict[str, Any]:
     """Return the fields of an answer by which a client tells groups apart; see ``remote.groups``.
 

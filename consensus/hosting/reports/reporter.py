@@ -21,7 +21,7 @@ from consensus.group.program.switch.messages import needed_label
 from consensus.group.program.switch.rules import latest_state
 from consensus.group.service import LeaderRequest
 from consensus.hosting.reports.failing_timers import failing_timers
-from consensus.hosting.reports.membership import refusal_of
+from consensus.hosting.reports.membership import lasting_failure, refusal_of
 from consensus.problems import Code, Problem
 from consensus.report import (
     CommandCounts,
@@ -119,9 +119,7 @@ class Reporter:
         if leads or not (is_current and has_view):
             members = self._own_view(status)
         else:
-            members = tuple(
-                attrs.evolve(member, details=self._details_of(member.name)) for member in members
-            )
+            members = tuple(map(self._with_own_knowledge, members))
         progress = node.group.switch_reports.members()
         switch = latest_state(progress)
         answering = {member.name for member in members if member.reachable is not False}
@@ -148,6 +146,22 @@ class Reporter:
             switch_open_s=node.group.switch_reports.open_s(),
             needed_label=needed_label(progress, {status.node_id, *answering} - learners),
         )
+
+    def _with_own_knowledge(self, member: MemberView) -> MemberView:
+        """Complete the leader's view. Voters that reach only the leader cannot replace it."""
+        engine = self._runner.node.engine
+        member = attrs.evolve(member, details=self._details_of(member.name))
+        failure = lasting_failure(engine, member.name, engine.scaled_timeout_s(SILENCE_S))
+        if not (failure and member.reachable):
+            return member
+        voters = {each.id for each in engine.status().members if not each.learner}
+        if not {engine.node_id, member.name} <= voters:
+            return member
+        refusal = (
+            f"the leader reaches it, but {engine.node_id} cannot connect to {member.address}: "
+            f"{failure}. Check the firewall between these two members"
+        )
+        return attrs.evolve(member, available=False, refusal=refusal)
 
     def has_told_state(self, name: NodeId) -> bool:
         """Return whether another member has said in its last details that it has its state."""
@@ -249,7 +263,10 @@ class Reporter:
 
     def _details_of(self, name: NodeId) -> MemberDetails | None:
         if name == self._runner.node.engine.node_id:
-            return self.details()
+            own = self.details()
+            if isolation := self._runner.isolation():  # outdated once a leader could receive it
+                return attrs.evolve(own, problems=(isolation, *own.problems))
+            return own
         if name not in self._heard:
             return None
         taken_s, details = self._heard[name]

@@ -12,11 +12,15 @@ from typing import Final
 
 from consensus import errors
 from consensus.engines.native import NativeEngine
+from consensus.engines.native.startup.bootstrap import stored_configuration
 from consensus.group.node import Node
-from consensus.problems import Code, Problem
+from consensus.hosting.start.diagnosis import Diagnosis
+from consensus.hosting.start.survey import runs_at
+from consensus.problems import Code, Problem, advised
 from consensus.runtime.net.addresses import split_address
 from consensus.runtime.net.sockets import UNSPECIFIED
 from consensus.settings import MemberSettings
+from consensus.storage.directory import stored_identity
 from consensus.storage.host_record import HostRecord
 from consensus.types import UpdateMember
 
@@ -49,17 +53,42 @@ def find_moved(
     }
 
 
+async def check_not_cloned(settings: MemberSettings, record: HostRecord, cluster: str) -> None:
+    """Raise ``ConfigError`` if this member has a new address, and still runs at its old address.
+
+    Call it before the port is open, because both addresses may lead to that port.
+    """
+    name, identity = settings.name, stored_identity(settings.directory)
+    recorded = record.addresses.get(name)
+    if identity is None or (recorded == settings.address and name not in record.moved):
+        return
+    configuration = stored_configuration(settings.directory, cluster, name)
+    if not {*configuration.members, *record.joining} - {name}:
+        return
+    for address in {recorded, configuration.peer(name).address} - {settings.address}:
+        if address and await runs_at(settings, address, cluster, identity.directory_id):
+            raise errors.ConfigError(
+                f"the member {name} already runs at {address}, and {settings.directory} is a copy "
+                "of its directory. To add this host, let it join with an empty directory. To move "
+                "the member, stop it, and then copy its directory again"
+            )
+
+
 async def log_moves(
     node: Node,
     engine: NativeEngine,
     moved: dict[str, str],
     save: Callable[[], None],
     report: Callable[[Problem], None],
+    diagnose: Callable[[], Diagnosis],
 ) -> None:
     """Log this member's address; remove committed addresses from ``moved`` until it is empty."""
     while moved:
         logged = logged_addresses(node)
         pending = {name: new for name, new in moved.items() if logged.get(name, new) != new}
+        if engine.node_id in moved and engine.status().leader is None:
+            # The group may have stored a wrong address, and this log would never show that.
+            pending[engine.node_id] = moved[engine.node_id]
         waits = ", ".join(f"{name} at {address}" for name, address in pending.items())
         try:
             if engine.node_id in pending:
@@ -83,12 +112,15 @@ async def log_moves(
         except errors.ConsensusError as error:
             if pending:  # otherwise only the read has failed that confirms the addresses
                 text = f"the group has not stored the new addresses yet: {error}"
-                report(Problem(Code.ADDRESSES_NOT_STORED, text, pending))
+                diagnosis = diagnose()
+                finding = diagnosis.finding()
+                remedy = finding.remedy if finding else diagnosis.remedy_for_move()
+                report(advised(Code.ADDRESSES_NOT_STORED, text, pending, remedy=remedy))
         await asyncio.sleep(RETRY_S)
 
 
 def _steps(name: str, pending: Mapping[str, str], logged: Mapping[str, str]) -> list[UpdateMember]:
-    if pending[name] not in logged.values():
+    if pending[name] not in (address for other, address in logged.items() if other != name):
         return [UpdateMember(name, pending[name])]
     # Members exchange addresses. The first steps free them; only the result of all steps is logged.
     freeing = [UpdateMember(each, f"moving.invalid:{port}") for port, each in enumerate(pending, 1)]

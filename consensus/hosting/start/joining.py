@@ -13,52 +13,42 @@ from itertools import starmap
 from typing import Any, Final, TypeVar
 
 from consensus import errors
-from consensus.engine import ELECTION_TIMEOUT_S
 from consensus.engines.native import NativeEngine
 from consensus.engines.native.membership.replacement import (
     AddOrReplaceMember,
     Replacement,
+    is_joining,
     removal_remedy,
 )
-from consensus.engines.native.startup.bootstrap import store_joined_group
+from consensus.engines.native.startup.bootstrap import store_joined_group, stored_join
 from consensus.group.failures import messages
 from consensus.group.failures.votes import QUESTION
 from consensus.group.node import Node
 from consensus.hosting.start import wildcards
-from consensus.hosting.start.engines import peer_tls
+from consensus.hosting.start.diagnosis import Diagnosis
+from consensus.hosting.start.survey import ASK_TIMEOUT_S, Survey, ask, scaled_timeout_s
 from consensus.problems import Code, Problem, advised
 from consensus.runtime.concurrency.tasks import cancel_and_wait
+from consensus.runtime.logs import get_logger
 from consensus.runtime.net.sockets import is_wildcard
 from consensus.runtime.timeouts import CHANGE_TIMEOUT_S, READ_TIMEOUT_S
 from consensus.settings import MemberSettings
 from consensus.storage.directory import stored_identity
 from consensus.storage.host_record import HostRecord
-from consensus.transport.handshake import Description, OtherCluster, describe_group
+from consensus.transport.dialling import LogThrottle
+from consensus.transport.handshake import Description, OtherCluster, PeerRefused
 from consensus.types import AddMember, Member, MemberChange, PromoteMember, UpdateMember
+
+log = get_logger(__name__)
 
 T = TypeVar("T")
 
 FIND_TIMEOUT_S: Final = 30.0
-ASK_TIMEOUT_S: Final = 3.0
+QUIET_S: Final = 2.0
+"""Seconds until a silent ``join`` address is logged. Its member may be starting too."""
 RETRY_S: Final = 0.1
-FOLLOW_INTERVAL_S: Final = 1.0
+SLOW_RETRY_S: Final = 0.5
 NOT_JOINED: Final = "this member has not joined the group yet"
-
-
-def _scaled_timeout_s(settings: MemberSettings, default_s: float) -> float:
-    """Return ``Engine.scaled_timeout_s`` for a member that has no engine yet."""
-    election_s: float = settings.options.get("election_timeout_ms", 0) / 1000
-    return default_s * max(1.0, election_s / ELECTION_TIMEOUT_S)
-
-
-async def ask(
-    settings: MemberSettings, address: str, cluster: str, sender: str = ""
-) -> Description:
-    """Return what the member at ``address`` knows of its group; raise ``OSError``."""
-    address = (settings.options.get("dial") or {}).get(address, address)
-    timeout_s = _scaled_timeout_s(settings, ASK_TIMEOUT_S)
-    tls = peer_tls(settings)["tls_client"]
-    return await describe_group(address, cluster, timeout_s, tls, sender)
 
 
 def check_arguments(settings: MemberSettings) -> None:
@@ -80,26 +70,20 @@ async def find_group(settings: MemberSettings, cluster: str) -> tuple[str, dict[
         ConfigError: no member answers in time, or this member's name or address cannot be used.
     """
     check_arguments(settings)
-    loop = asyncio.get_running_loop()
-    ends_s = loop.time() + _scaled_timeout_s(settings, FIND_TIMEOUT_S)
+    loop, logged = asyncio.get_running_loop(), LogThrottle()
+    began_s = loop.time()
     while True:
-        reason = f"{settings.join} has not joined it either"
         try:
-            group = await _ask_to_join(settings, str(settings.join), cluster)
-            if group.members:
-                break
-        except OtherCluster as error:
-            if "cluster" in settings.options:
-                raise errors.ConfigError(f"cannot join the group: {error}") from None
-            cluster = error.cluster
+            cluster, group = await _ask_contact(settings, cluster)
+            break
         except OSError as error:
-            reason = str(error)
-        if loop.time() >= ends_s:
-            raise errors.ConfigError(
-                f"cannot join the group: {reason}. Give the peer address of a running member, and "
-                "the group's secret or certificates"
-            )
-        await asyncio.sleep(RETRY_S)
+            reason = _why_not_found(settings, error)
+        waited_s = loop.time() - began_s
+        if waited_s >= scaled_timeout_s(settings, FIND_TIMEOUT_S):
+            raise errors.ConfigError(reason)
+        if waited_s >= QUIET_S and logged.is_due(reason):
+            log.warning("this member waits for its group", reason=reason)
+        await asyncio.sleep(RETRY_S if waited_s < QUIET_S else SLOW_RETRY_S)
     addresses = _peer_addresses(settings, group.members)
     _refuse_lost_data(settings, group.directory_ids)
     store_joined_group(
@@ -108,21 +92,76 @@ async def find_group(settings: MemberSettings, cluster: str) -> tuple[str, dict[
     return cluster, addresses
 
 
-def _peer_addresses(settings: MemberSettings, members: tuple[Member, ...]) -> dict[str, str]:
+async def find_group_again(
+    settings: MemberSettings, cluster: str, known: dict[str, str]
+) -> tuple[str, dict[str, str]]:
+    """Like ``find_group``, for an unfinished join that has found the members ``known``.
+
+    The group may already need this member's vote. So the member starts even if nobody answers,
+    and it keeps its name, directory ID, term, vote and log.
+    """
+    origin, has_data = stored_join(settings.directory, cluster, settings.name)
+    try:
+        found_cluster, group = await _ask_contact(settings, cluster)
+    except OSError as error:
+        log.warning("this member waits for its group", reason=_why_not_found(settings, error))
+        return cluster, known
+    except errors.ConfigError:  # a removal, for example, which the engine has to record
+        return cluster, known
+    if found_cluster == cluster and not group.has_other_origin(origin):
+        if has_data:
+            return cluster, {member.id: member.address for member in group.members}
+        return cluster, _peer_addresses(settings, group.members, may_have_moved=True)
+    if not has_data:
+        return await find_group(settings, cluster)
+    if settings.join in known.values():  # that host was reinstalled, but the others may still run
+        return cluster, known
+    raise errors.ConfigError(
+        f"cannot join the group at {settings.join}: {settings.directory} has data of another "
+        "group. Name a member of that group in join= (--join), or move the directory away"
+    )
+
+
+async def _ask_contact(settings: MemberSettings, cluster: str) -> tuple[str, Description]:
+    """Return the name and the description of the group at ``settings.join``; raise ``OSError``."""
+    try:
+        group = await _ask_to_join(settings, str(settings.join), cluster)
+    except OtherCluster as error:
+        if "cluster" in settings.options:
+            raise errors.ConfigError(f"cannot join the group: {error}") from None
+        cluster = error.cluster
+        group = await _ask_to_join(settings, str(settings.join), cluster)
+    if not group.members:
+        raise OSError(f"{settings.join} has not joined it either")
+    return cluster, group
+
+
+def _why_not_found(settings: MemberSettings, error: OSError) -> str:
+    remedy = (
+        "Give the peer address of a running member in join= (--join). Check the firewall, the "
+        "secret, and that the member listens beyond loopback"
+    )
+    if isinstance(error, PeerRefused):
+        remedy = "Check join= (--join), and the group's secret or certificates"
+    return f"cannot join the group: from {settings.address}, {error}. {remedy}"
+
+
+def _peer_addresses(
+    settings: MemberSettings, members: tuple[Member, ...], *, may_have_moved: bool = False
+) -> dict[str, str]:
     """Return the addresses of the members that stay; raise ``ConfigError`` for conflicts."""
     addresses = {}
     for member in members:
         has_name = member.id == settings.name
         has_address = member.address == settings.address
-        if has_name == has_address:
+        if has_name == has_address or (has_name and may_have_moved):
             addresses[member.id] = member.address
-        elif has_name or not settings.replaces_lost:
+        elif has_name or not (settings.replaces_lost or is_joining(member)):
             remedy = "Use a new name and address"
             if has_address:
-                remedy = (
-                    "Use another address. If that member is lost, remove it first, or join with "
-                    "replace_lost=True (--replace-lost)"
-                )
+                remedy = "Use another address. If that member is lost, remove it first"
+            if has_address and not member.learner:  # the successor of a learner would never vote
+                remedy += ", or join with replace_lost=True (--replace-lost)"
             raise errors.ConfigError(
                 f"cannot join the group: it has a member {member.id!r} at {member.address}. "
                 + remedy
@@ -162,7 +201,7 @@ async def check_founding(settings: MemberSettings, cluster: str) -> None:
             )
 
     with contextlib.suppress(TimeoutError):
-        timeout = asyncio.timeout(_scaled_timeout_s(settings, ASK_TIMEOUT_S))
+        timeout = asyncio.timeout(scaled_timeout_s(settings, ASK_TIMEOUT_S))
         async with _asking_peers(settings, check) as answers, timeout:
             for answer in answers:
                 with contextlib.suppress(OSError):
@@ -228,47 +267,14 @@ def _refuse_lost_data(settings: MemberSettings, directory_ids: Mapping[str, str]
         )
 
 
-async def follow_members(
-    settings: MemberSettings,
-    engine: NativeEngine,
-    cluster: str,
-    known: Mapping[str, str],
-    note: Callable[[tuple[Member, ...]], None],
-) -> None:
-    """Connect to the members that the ``known`` ones name, while there is no leader.
-
-    Only the leader accepts a new member or a new address. It may have joined after this member has
-    learned its list of members. The address in ``join`` is asked too, because all the known members
-    may have been removed. ``note`` receives each answer. This runs until it is cancelled.
-    """
-    found = dict(known)
-    contacts = [settings.join] if isinstance(settings.join, str) and settings.join else []
-    try:
-        while True:
-            await asyncio.sleep(FOLLOW_INTERVAL_S)
-            if engine.status().leader is not None:
-                continue
-            others = {*found.values(), *known.values(), *contacts} - {settings.address}
-            answers = [ask(settings, address, cluster) for address in others]
-            for answer in await asyncio.gather(*answers, return_exceptions=True):
-                if not isinstance(answer, BaseException):
-                    found |= {member.id: member.address for member in answer.members}
-                    note(answer.members)
-            peers = {name: at for name, at in found.items() if at != settings.address}
-            engine.set_contacts({name: at for name, at in peers.items() if name not in known})
-    except errors.Stopped:
-        pass
-    finally:
-        with contextlib.suppress(errors.ConsensusError):  # the engine has stopped
-            engine.set_contacts({})
-
-
 async def join(
     node: Node,
     engine: NativeEngine,
     settings: MemberSettings,
     record: HostRecord,
     report: Callable[[Problem], None],
+    survey: Survey,
+    diagnose: Callable[[], Diagnosis],
 ) -> None:
     """Return when this member has its role. ``report`` receives the reasons for which it waits."""
     name = engine.node_id
@@ -277,6 +283,8 @@ async def join(
         holder = record.awaits_removal
         add = AddOrReplaceMember if settings.replaces_lost and not holder else AddMember
         steps: list[MemberChange] = [*updates, add(name, settings.address, learner=True)]
+        if survey.listed_addresses.get(name, settings.address) != settings.address:
+            steps = [UpdateMember(name, settings.address)]  # it was added before a correction
         status = engine.status()
         own = next((member for member in status.members if member.id == name), None)
         try:
@@ -301,8 +309,14 @@ async def join(
         except (errors.Halted, errors.Stopped):
             raise
         except errors.ConsensusError as error:
-            is_in_rollout = isinstance(error, errors.ReadFailed) and node.group.rollout.preparation
-            report(_awaits_rollout() if is_in_rollout else _why_not_joined(error, holder))
+            is_unanswered = isinstance(error, errors.NotLeader | errors.ReadFailed)
+            if is_unanswered and (finding := diagnose().finding()):
+                cause = f"{NOT_JOINED}: {finding.cause}"
+                report(advised(Code.NOT_JOINED, cause, remedy=finding.remedy))
+            elif isinstance(error, errors.ReadFailed) and node.group.rollout.preparation:
+                report(_awaits_rollout())
+            else:
+                report(_why_not_joined(error, holder))
         await asyncio.sleep(RETRY_S)
 
 

@@ -6,11 +6,14 @@ A creation takes effect with one rename, so a crash leaves one of these states:
 |---|---|---|
 | nothing, or a part of a restore | begins again | refuses |
 | only ``creation.json`` | replaces it | founds or joins, as the file says |
-| ``identity.json`` and that file | refuses | continues to found or join |
+| ``identity.json`` and that file | corrects a join, or refuses | continues to found or join |
 | only ``identity.json`` | refuses | never founds a group |
 
 The name is used in no group before ``identity.json`` has it, so nothing is lost with a replaced
 ``creation.json``. Without that file, a directory is like one that the constructor has written.
+
+A corrected join keeps the name and all data: the member may already have voted or acknowledged
+entries, even if it has no state yet.
 """
 
 from __future__ import annotations
@@ -26,7 +29,7 @@ import attrs
 from consensus.backup.file import storage_errors
 from consensus.backup.restore import clear_directory, restore_backup
 from consensus.engines.native.startup.bootstrap import stored_configuration
-from consensus.errors import ConfigError, StorageError
+from consensus.errors import StorageError
 from consensus.runtime.logs import get_logger
 from consensus.storage.creation_record import CreationRecord
 from consensus.storage.directory import (
@@ -42,7 +45,6 @@ from consensus.storage.host_record import HostRecord
 log = get_logger(__name__)
 
 NAME_BYTES: Final = 5
-_REPEAT_CREATION: Final = "to change the address, join= or replace_lost=, repeat Replica.create"
 
 
 @attrs.frozen(kw_only=True)
@@ -96,21 +98,11 @@ class StoredMember:
                 members=", ".join(known),
             )
 
-    @staticmethod
-    @contextlib.contextmanager
-    def advising_creation(directory: Path) -> Iterator[None]:
-        """Add to the ``ConfigError`` of a start that ``create`` can still replace the member."""
-        try:
-            yield
-        except ConfigError as error:
-            if stored_identity(directory) is None:
-                error.args = (f"{error} ({_REPEAT_CREATION})",)
-            raise
-
 
 def new_creation(directory: Path, address: str, join: str, replace_lost: bool) -> CreationRecord:
     """Return the record of a new member. A repetition with the same arguments keeps the name."""
-    _refuse_member(directory)
+    if name := _joining_member(directory, join):
+        return CreationRecord(name, address, join, replace_lost)
     creation = CreationRecord(
         f"member-{secrets.token_hex(NAME_BYTES)}", address, join, replace_lost
     )
@@ -127,9 +119,19 @@ def store_creation(directory: Path, creation: CreationRecord) -> None:
         make_directory(directory)
         sync_parent(directory)  # the installer may have created the directory itself
         with _locked(directory):
-            _refuse_member(directory)
-            clear_directory(directory)
-            creation.write(directory)
+            if name := _joining_member(directory, creation.join):
+                _note_address(directory, name, creation.address)
+            else:
+                clear_directory(directory)
+            attrs.evolve(creation, name=name or creation.name).write(directory)
+
+
+def _note_address(directory: Path, name: str, address: str) -> None:
+    """Record a corrected address as a move. The next startup needs the old address too."""
+    record = HostRecord.read(directory)
+    if name in record.moved or record.addresses.get(name, address) != address:
+        record.moved[name] = address
+        record.write(directory)
 
 
 def store_restored(
@@ -170,7 +172,7 @@ def read_member(directory: Path) -> StoredMember:
     elif creation is None or creation.name != identity.member:
         return _started_member(directory, identity, record)
     member = StoredMember.created_by(creation)
-    return attrs.evolve(member, members=record.addresses or member.members)
+    return attrs.evolve(member, members={**member.members, **record.addresses, **record.moved})
 
 
 def _started_member(directory: Path, identity: StoredIdentity, record: HostRecord) -> StoredMember:
@@ -197,12 +199,25 @@ def _started_member(directory: Path, identity: StoredIdentity, record: HostRecor
     )
 
 
-def _refuse_member(directory: Path) -> None:
-    if identity := stored_identity(directory):
-        raise StorageError(
-            f"{directory} already has the member {identity.member}. Start it with Replica.open. "
-            "To create another member, move the directory away, or use another one"
-        )
+def _joining_member(directory: Path, join: str) -> str:
+    """Return the member whose unfinished join is corrected; "" if the directory has no member.
+
+    Raises:
+        StorageError: the directory has any other member, or ``join`` is empty.
+    """
+    identity = stored_identity(directory)
+    if identity is None:
+        return ""
+    record = HostRecord.read(directory)
+    creation = None if record.addresses else CreationRecord.read(directory)
+    has_begun = creation is not None and creation.name == identity.member and creation.join
+    if join and (record.joining or has_begun):
+        return identity.member
+    raise StorageError(
+        f"{directory} already has the member {identity.member}. Start it with Replica.open, which "
+        "takes a new address=. To create another member, move the directory away, or use another "
+        "one"
+    )
 
 
 @contextlib.contextmanager

@@ -31,7 +31,7 @@ def check_own_address(settings: MemberSettings) -> None:
 def check_corrections(corrected: Mapping[str, str], new_address: str) -> None:
     """Raise ``ConfigError`` if loopback would replace a wildcard beside a real address."""
     for name, address in corrected.items():
-        if _is_remote(new_address) and not _is_remote(address):
+        if is_remote(new_address) and not is_remote(address):
             raise ConfigError(
                 f"cannot join the group: {address} would become the address of {name}, and other "
                 f"hosts cannot connect to it. Give the real address of {name} in join= (--join)"
@@ -50,9 +50,9 @@ def check_additions(members: Iterable[Member], changes: Sequence[MemberChange]) 
 def obstacle(members: Mapping[str, str], new_address: str) -> str:
     """Return why a new member and these members cannot reach each other; "" if they can."""
     for name, address in members.items():
-        if is_wildcard(new_address) and _is_remote(address):
+        if is_wildcard(new_address) and is_remote(address):
             return f"{name} cannot connect to {new_address}: give the new member's own address"
-        if is_wildcard(address) and _is_remote(new_address):
+        if is_wildcard(address) and is_remote(new_address):
             return (
                 f"a new member cannot connect to {name} at {address}. First give the group its "
                 f"address: `raftyard member update {name}=http://HOST:PORT`, or update_member()"
@@ -60,7 +60,8 @@ def obstacle(members: Mapping[str, str], new_address: str) -> str:
     return ""
 
 
-def _is_remote(address: str) -> bool:
+def is_remote(address: str) -> bool:
+    """Return whether other hosts can use an address."""
     try:
         return not (is_wildcard(address) or is_loopback(address))
     except AddressError:  # the engine refuses it, or has its own form of addresses

@@ -83,6 +83,8 @@ class Acceptor:
         self._tls = tls
         self.tls_failed_s = -math.inf
         """The ``time.monotonic()`` at which TLS has last refused a client."""
+        self.on_tls_failure: Callable[[str], None] = lambda host: None
+        """Receives the IP address of each such client."""
         self._handshake_timeout_s = handshake_timeout_s if tls else None
         self._is_peer = is_peer
         self._hand_off = hand_off
@@ -121,7 +123,7 @@ class Acceptor:
     def _accept(self) -> None:
         for _ in range(ACCEPTS_MAX):
             try:
-                connection, _address = self._bound.accept()
+                connection, address = self._bound.accept()
             except (BlockingIOError, ConnectionError):
                 return
             except OSError:  # the process or the system has no descriptors or buffers
@@ -136,11 +138,11 @@ class Acceptor:
                 oldest = next(iter(self._starting))
                 del self._starting[oldest]
                 self._end_handshake(oldest)
-            task = self._loop.create_task(self._start(connection))
+            task = self._loop.create_task(self._start(connection, address))
             self._starting[task] = None
             task.add_done_callback(lambda done: self._starting.pop(done, None))
 
-    async def _start(self, connection: socket.socket) -> None:
+    async def _start(self, connection: socket.socket, address: object) -> None:
         try:
             transport, _ = await self._loop.connect_accepted_socket(
                 self._new_protocol,
@@ -151,6 +153,8 @@ class Acceptor:
         except OSError as error:  # the client has disconnected, or its handshake has failed
             if isinstance(error, ssl.SSLError):
                 self.tls_failed_s = time.monotonic()
+                if isinstance(address, tuple):
+                    self.on_tls_failure(address[0])
             connection.close()
         else:
             report_connection(transport)

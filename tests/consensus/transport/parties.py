@@ -20,6 +20,7 @@ class Party:
     """One member's transport and its received messages."""
 
     members: tuple[Member, ...] = ()
+    leader = None
 
     def __init__(self, config: TransportConfig) -> None:
         self.heard: list[tuple[str, int]] = []

@@ -1,11 +1,15 @@
-"""What is stored about a replacement, a refused replacement, and the origin of a joined group."""
+"""What is stored about joins, replacements and removals."""
 
 import contextlib
 import shutil
 from pathlib import Path
 
-from consensus.engines.native.membership.replacement import Replacement
+import pytest
+
+from consensus import Member, Removed
+from consensus.engines.native.membership.replacement import JOINING, Replacement, is_joining
 from consensus.engines.native.startup.bootstrap import LOG_FILES, directory_identity
+from consensus.engines.native.startup.removal import check_not_removed, mark_removed
 from consensus.storage.directory import IDENTITY, DataDirectory
 from consensus.storage.host_record import HostRecord
 
@@ -30,3 +34,23 @@ def test_the_origin_of_a_joined_group_is_read(tmp_path):
     identity = directory_identity("raftyard", "d")
     with contextlib.closing(DataDirectory(tmp_path, identity, data=LOG_FILES)) as data:
         assert (data.origin, data.joined_origin) == (None, "a, b, c")
+
+
+def test_the_marks_of_joining_learners_are_read_and_written():
+    marks = (STORED / "joining-marks-1.txt").read_bytes().splitlines()
+    assert marks == [JOINING, Replacement("machine-2", False, 1767225600, joining=True).encode()]
+    for mark in marks:
+        assert is_joining(Member("d", "d:1", True, mark))
+        assert not is_joining(Member("d", "d:1", False, mark))
+    for unmarked in b"", (STORED / "replacement-1.txt").read_bytes():
+        assert not is_joining(Member("d", "d:1", True, unmarked))
+
+
+def test_a_removal_marker_is_read_and_written(tmp_path):
+    sample, marker = (STORED / "removed-1.json").read_text().strip(), tmp_path / "removed.json"
+    mark_removed(tmp_path, "c")
+    assert marker.read_text() == sample
+    for content, peer in (sample, "c"), (sample[:-1], "a member"):
+        marker.write_text(content)
+        with pytest.raises(Removed, match=f"reported by {peer},"):
+            check_not_removed("a", tmp_path, tmp_path)

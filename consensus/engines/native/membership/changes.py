@@ -25,7 +25,11 @@ from consensus.engines.native.membership.messages import (
     error_of,
     set_error,
 )
-from consensus.engines.native.membership.replacement import AddOrReplaceMember, replacing_steps
+from consensus.engines.native.membership.replacement import (
+    AddOrReplaceMember,
+    replacing_steps,
+    unmarking_steps,
+)
 from consensus.errors import (
     ChangeUnderWay,
     ConsensusError,
@@ -111,7 +115,11 @@ class MemberChanges:
         replaces_lost = any(isinstance(change, AddOrReplaceMember) for change in changes)
         steps = [encode_step(change) for change in changes]
         responses: dict[int, asyncio.Future[int]] = {}
-        for peer in filter(self._transport.connected, self._transport.traffic):
+        peers = filter(self._transport.connected, self._transport.traffic)
+        if isinstance(changes[-1], AddMember):
+            # A leader of release 0.8 would add a member that it cannot reach, and without a mark.
+            peers = filter(self._transport.hears, peers)
+        for peer in peers:
             self._number += 1
             responses[self._number] = asyncio.get_running_loop().create_future()
             request = wire.ChangeMembers(
@@ -142,10 +150,16 @@ class MemberChanges:
             if not self._driver.core.is_leader or term not in (ANY_TERM, self._driver.core.term):
                 raise NotLeader(self._driver.core.leader)
             steps = decode_steps(request.steps)
-            if request.replaces_lost and steps and isinstance(addition := steps[-1], AddMember):
+            addition = steps[-1] if steps and term == ANY_TERM else None
+            if isinstance(addition, AddMember) and addition.node_id == sender and addition.learner:
                 address = self._config.dial.get(addition.address, addition.address)
                 is_reached = self._transport.connected_at(addition.node_id, address)
-                steps[-1:] = replacing_steps(self._driver.core, addition, is_reached=is_reached)
+                steps[-1:] = replacing_steps(
+                    self._driver.core,
+                    addition,
+                    is_reached=is_reached,
+                    replaces_lost=request.replaces_lost,
+                )
             response.index = self._append_here(steps)
         except ConsensusError as error:
             set_error(response, error)
@@ -210,8 +224,9 @@ class MemberChanges:
             del self._requests[number]
 
     def _append_here(self, changes: Sequence[MemberChange]) -> int:
+        unmarking = unmarking_steps(self._driver.core.configuration, changes)
         try:
-            log_index = self._driver.change_members(changes)
+            log_index = self._driver.change_members([*unmarking, *changes])
         except NotLeader:
             raise
         except ProposalDropped as error:

@@ -46,6 +46,11 @@ class DirectoryIds:
         """Return a member's directory id; empty if this member has never connected to it."""
         return self._ids.get(node, "")
 
+    def forget(self, peer: NodeId) -> None:
+        """Let the peer's next connection replace its ID."""
+        if peer != self._node_id:
+            self._ids.pop(peer, None)
+
     def refusal(self, sender: NodeId, sender_id: str, own_id: str, is_joining: bool = False) -> str:
         """Return why a peer must be refused; empty if it need not.
 
@@ -91,6 +96,9 @@ class ChangingDirectoryIds(DirectoryIds):
         super().__init__(data, node_id, store)
         self._changed = changed
         self._latest: dict[NodeId, str] = {}
+
+    def forget(self, peer: NodeId) -> None:
+        """Keep the first ID."""
 
     def refusal(self, sender: NodeId, sender_id: str, own_id: str, is_joining: bool = False) -> str:
         if self._latest.setdefault(sender, sender_id) != sender_id:

@@ -4,6 +4,10 @@ Members of every configuration that may still apply are connected. Removed ones 
 moment, so that they learn of their removal. An unknown peer that connects to this member (a leader
 that is not in this log yet) is connected too, because responses need a connection.
 
+A known member is dialled only at a logged or configured address, never at the address that it
+announces. Otherwise a copy of a member could form a majority with one peer, while the original
+forms a majority with another peer.
+
 A member learns that it was removed from its own log, or because other members refuse it.
 """
 
@@ -11,13 +15,14 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Mapping
-from typing import Final
+from typing import Final, NamedTuple
 
 from consensus.engines.native.config import EngineConfig, Services
 from consensus.engines.native.membership.directory_ids import DirectoryIds
 from consensus.raft.configuration import Configuration
 from consensus.raft.core import Core
 from consensus.runtime.logs import get_logger
+from consensus.runtime.net.sockets import is_wildcard
 from consensus.transport.tcp import TcpTransport
 from consensus.types import Member, NodeId
 
@@ -33,10 +38,30 @@ UNKNOWN_PEERS_MAX: Final = 16
 """Connected peers that are in no configuration. The oldest is replaced by a new one."""
 
 
+class PeerLink(NamedTuple):
+    """The two connections between this member and another member.
+
+    Args:
+        address: where this member dials the peer.
+        is_connected, is_heard: whether the connection to the peer, or from the peer, is open.
+        failure: why the connection to the peer fails.
+        is_refused: a process answers at ``address``, but the handshake fails.
+        announced: the address that a heard peer gives for itself, if ``address`` does not work.
+    """
+
+    address: str
+    is_connected: bool = False
+    is_heard: bool = False
+    failure: str = ""
+    is_refused: bool = False
+    announced: str = ""
+
+
 class Peers:
     """The addresses and identities of the other members (see ``PeerRegistry``).
 
-    ``removed`` is called, perhaps more than once, when this member was removed from the group.
+    ``removed`` is called, perhaps more than once, when this member was removed from the group. It
+    receives the member that has reported the removal.
     """
 
     def __init__(
@@ -46,7 +71,7 @@ class Peers:
         transport: TcpTransport,
         directory_ids: DirectoryIds,
         services: Services,
-        removed: Callable[[], None],
+        removed: Callable[[NodeId], None],
     ) -> None:
         self._config = config
         self._core = core
@@ -54,7 +79,8 @@ class Peers:
         self._services = services
         self._removed = removed
         self.directory_id = directory_ids.of
-        self.check_directory_id = directory_ids.refusal
+        self._directory_ids = directory_ids
+        self._announced: dict[NodeId, str] = {}
         self._members: tuple[Configuration, tuple[Member, ...]] = (Configuration(), ())
         self._followed: tuple[int, Configuration] | None = None
         self._followed_commit = 0
@@ -84,6 +110,38 @@ class Peers:
             self._members = (configuration, tuple(members))
         return self._members[1]
 
+    @property
+    def leader(self) -> NodeId | None:
+        return self._core.leader
+
+    def links(self) -> dict[NodeId, PeerLink]:
+        """Return the state of the connections with each known member."""
+        transport, links = self._transport, {}
+        refusals = transport.refusals()
+        for node, address in self._wanted().items():
+            announced = self._announced.get(node, "") if transport.hears(node) else ""
+            links[node] = PeerLink(
+                address,
+                transport.connected(node),
+                transport.hears(node),
+                transport.failure(node),
+                node in refusals,
+                "" if announced == address or transport.connected(node) else announced,
+            )
+        return links
+
+    def check_directory_id(
+        self, sender: NodeId, sender_id: str, own_id: str, is_joining: bool
+    ) -> str:
+        """See ``DirectoryIds.refusal``. A name that the group has never added has lost nothing.
+
+        Without a leader, this member's list may be too old to tell whether the name was added.
+        """
+        members = self._core.configuration.members
+        if is_joining and members and sender not in members and self.leader is not None:
+            self._directory_ids.forget(sender)
+        return self._directory_ids.refusal(sender, sender_id, own_id, is_joining)
+
     def follow_configurations(self) -> None:
         """Connect to the members of the configurations in the log, if these have changed."""
         core = self._core
@@ -94,7 +152,10 @@ class Peers:
             self._followed_commit = core.commit_index
             self._update_connections()
         if self._removal is None and self.was_removed(core.node_id):
-            self._removal = asyncio.get_running_loop().call_later(REMOVAL_DELAY_S, self._removed)
+            loop = asyncio.get_running_loop()
+            self._removal = loop.call_later(
+                REMOVAL_DELAY_S, self._removed, core.leader or core.node_id
+            )
 
     def redirect(self, addresses: Mapping[NodeId, str]) -> None:
         """Connect to these members at other addresses than those in the log."""
@@ -102,7 +163,7 @@ class Peers:
         self._update_connections()
 
     def set_contacts(self, addresses: Mapping[NodeId, str]) -> None:
-        """Also connect to these members, which this member's log may not have yet."""
+        """Connect to these members at addresses from a log that is newer than this member's."""
         if addresses != self._contacts:
             self._contacts = dict(addresses)
             self._update_connections()
@@ -123,6 +184,7 @@ class Peers:
     def peer_introduced(self, sender: NodeId, address: str, feature_level: int) -> None:
         """Connect to a peer that has connected to this member."""
         self._feature_levels[sender] = feature_level
+        self._announced[sender] = address if address and not is_wildcard(address) else ""
         if sender in self._unknown and address:  # an operator may have corrected the address
             self._connect(sender, address)
         if self._transport.knows(sender) or not address:
@@ -134,6 +196,12 @@ class Peers:
         self._unknown[sender] = None
         self._connect(sender, address)
 
+    def peer_gone(self, peer: NodeId) -> None:
+        """Stop dialling an unknown peer, such as a member that has given up joining."""
+        if peer in self._unknown:
+            del self._unknown[peer]
+            self._disconnect(peer)
+
     def peer_connected(self, peer: NodeId) -> None:
         """Let a leader send to the peer at once."""
         self._core.reconnected(peer)
@@ -142,13 +210,14 @@ class Peers:
     def removal_reported(self, peer: NodeId, reason: str) -> None:
         """Stop this member: a peer knows that it was removed from the group."""
         log.info("refused by a peer", peer=peer, reason=reason)
-        self._removed()
+        self._removed(peer)
 
     def _connect(self, node: NodeId, address: str) -> None:
         self._transport.add_peer(node, self._config.dial.get(address, address))
 
     def _disconnect(self, node: NodeId) -> None:
         self._feature_levels.pop(node, None)
+        self._announced.pop(node, None)
         self._transport.remove_peer(node)
 
     def _update_connections(self) -> None:
@@ -172,9 +241,9 @@ class Peers:
             for node, address in self._config.addresses.items()
             if joining or node in members
         }
-        wanted = {**wanted, **self._contacts}
         for _, configuration in core.log.configurations:
             wanted.update((peer.id, peer.address) for peer in configuration.peers)
+        wanted |= self._contacts
         wanted = {node: self._redirected.get(node, address) for node, address in wanted.items()}
         wanted.pop(core.node_id, None)
         own_address = self._config.transport.address  # a former member may have had it

@@ -12,6 +12,11 @@ The leader decides, and one entry removes the former member and adds the new one
 
 The mistake may outlast ``RECENT_S``. So a new member that has once found a ``protected_holder``
 stores that, and asks only to be added, which succeeds when an operator has removed the holder.
+
+A learner that has added itself is *marked* in its context until its promotion. It has never been
+part of a quorum, so any new member at its address may replace it under the first two conditions.
+The new member inherits the context, so that neither uses nor resets the daily replacement. Release
+0.8 ignores the mark, and still reads a ``Replacement`` that has the mark.
 """
 
 from __future__ import annotations
@@ -21,17 +26,27 @@ import time
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
-from consensus.errors import AddressTaken, GroupUnhealthy
+from consensus.errors import AddressTaken, ChangeRefused, GroupUnhealthy
 from consensus.quorum import is_quorum
 from consensus.raft.changes import available_members
-from consensus.raft.configuration import Peer
+from consensus.raft.configuration import Configuration, Peer
 from consensus.raft.state import RaftState
-from consensus.types import AddMember, Member, MemberChange, NodeId, RemoveMember
+from consensus.types import (
+    AddMember,
+    Member,
+    MemberChange,
+    NodeId,
+    PromoteMember,
+    RemoveMember,
+    UpdateMember,
+)
 
 SILENT_TIMEOUTS: Final = 5
 """In election timeouts."""
 RECENT_S: Final = 24 * 3600
 _PREFIX: Final = b"raftyard replacement "
+JOINING: Final = b"raftyard joining"
+"""The context of a marked learner that has replaced no member."""
 
 
 class AddOrReplaceMember(AddMember):
@@ -44,9 +59,13 @@ class Replacement(NamedTuple):
     former: NodeId
     was_learner: bool
     time_s: int
+    joining: bool = False
 
     def encode(self) -> bytes:
-        return _PREFIX + json.dumps(self._asdict()).encode()
+        fields = self._asdict()
+        if not self.joining:
+            del fields["joining"]
+        return _PREFIX + json.dumps(fields).encode()
 
     @classmethod
     def decode(cls, context: bytes) -> Replacement | None:
@@ -55,9 +74,31 @@ class Replacement(NamedTuple):
             return None
         try:
             fields = json.loads(context.removeprefix(_PREFIX))
-            return cls(str(fields["former"]), bool(fields["was_learner"]), int(fields["time_s"]))
+            former, was_learner = str(fields["former"]), bool(fields["was_learner"])
+            return cls(former, was_learner, int(fields["time_s"]), bool(fields.get("joining")))
         except (ValueError, KeyError, TypeError, OverflowError):
             return None
+
+
+def _without_mark(context: bytes) -> bytes:
+    if (replacement := Replacement.decode(context)) and replacement.joining:
+        return replacement._replace(joining=False).encode()
+    return b"" if context == JOINING else context
+
+
+def is_joining(member: Member) -> bool:
+    """Return whether a member is a marked learner. A leader of 0.8 leaves the mark on a voter."""
+    return member.learner and _without_mark(member.context) != member.context
+
+
+def unmarking_steps(now: Configuration, changes: Sequence[MemberChange]) -> list[MemberChange]:
+    """Return the steps that precede a change, and remove the marks of the promoted members."""
+    promoted = {change.node_id for change in changes if isinstance(change, PromoteMember)}
+    return [
+        UpdateMember(peer.id, peer.address, _without_mark(peer.context))
+        for peer in now.peers
+        if peer.id in promoted and _without_mark(peer.context) != peer.context
+    ]
 
 
 def recent_replacements(members: Iterable[Member | Peer]) -> dict[NodeId, NodeId]:
@@ -76,7 +117,7 @@ def protected_holder(members: Sequence[Member], address: str, *, was_protected: 
     """Return the member with that address if only an operator may remove it; otherwise ""."""
     if not (was_protected or recent_replacements(members)):
         return ""
-    return next((member.id for member in members if member.address == address), "")
+    return next((it.id for it in members if it.address == address and not is_joining(it)), "")
 
 
 def removal_remedy(holder: NodeId) -> str:
@@ -88,27 +129,37 @@ def removal_remedy(holder: NodeId) -> str:
 
 
 def replacing_steps(
-    leader: RaftState, addition: AddMember, *, is_reached: bool
+    leader: RaftState, addition: AddMember, *, is_reached: bool, replaces_lost: bool = True
 ) -> list[MemberChange]:
-    """Return the steps that add a member, and remove the holder of its address if there is one.
+    """Return the steps that add a joining member, and remove the holder of its address if any.
 
     Args:
         is_reached: whether the leader has a connection to the new member at its address.
+        replaces_lost: whether the holder may be any member, and not only a marked learner.
 
     Raises:
-        ChangeRefused: the holder may not be replaced now.
+        ChangeRefused: the member is not reached, or the holder may not be replaced now.
     """
     configuration = leader.configuration
-    holders = [peer.id for peer in configuration.peers if peer.address == addition.address]
-    if not holders or addition.node_id in configuration.members:
+    name, address = addition.node_id, addition.address
+    if name in configuration.members:
         return [addition]
-    former = holders[0]
+    holder = next((peer for peer in configuration.peers if peer.address == address), None)
     if not is_reached:
-        raise AddressTaken(f"the leader does not reach this member at the address of {former}")
-    _check_lost(leader, former)
-    replacement = Replacement(former, not configuration.is_voter(former), int(time.time()))
-    learner = AddMember(addition.node_id, addition.address, True, replacement.encode())
-    return [RemoveMember(former), learner]
+        kind = AddressTaken if holder else ChangeRefused
+        raise kind(f"the leader does not reach this member at {address}")
+    if holder is None:
+        return [AddMember(name, address, True, JOINING)]
+    former = Member(holder.id, address, not configuration.is_voter(holder.id), holder.context)
+    if not (replaces_lost or is_joining(former)):
+        return [addition]  # which the usual checks reject
+    _check_lost(leader, former.id)
+    context = former.context
+    if not is_joining(former):
+        _check_daily_limit(leader, former.id)
+        now_s = int(time.time())
+        context = Replacement(former.id, former.learner, now_s, joining=not former.learner).encode()
+    return [RemoveMember(former.id), AddMember(name, address, True, context)]
 
 
 def _check_lost(leader: RaftState, former: NodeId) -> None:
@@ -120,6 +171,9 @@ def _check_lost(leader: RaftState, former: NodeId) -> None:
     voters = set(leader.configuration.voters)
     if not is_quorum(len(voters & available_members(leader)), len(voters)):
         raise GroupUnhealthy(f"{former} is not replaced while no majority of voters is available")
+
+
+def _check_daily_limit(leader: RaftState, former: NodeId) -> None:
     if recent := recent_replacements(leader.configuration.peers):
         raise AddressTaken(
             f"its address belongs to {former}, and the group has already replaced "

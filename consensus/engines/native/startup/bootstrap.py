@@ -19,10 +19,10 @@ from consensus.engines.native.startup.startup import GROUP_ID, base_of
 from consensus.raft.configuration import Configuration
 from consensus.raft.messages import EntryKind, LogEntry, SnapshotMeta
 from consensus.raft.ready import HardState
-from consensus.storage.directory import DataDirectory
+from consensus.storage.directory import DataDirectory, stored_group
 from consensus.storage.files import RealFileSystem
 from consensus.storage.records import Record
-from consensus.storage.recovery import LogDamaged
+from consensus.storage.recovery import LogDamaged, RecoveredLog
 from consensus.storage.segments import segment_numbers
 from consensus.storage.snapshots import SnapshotStore, StoredMeta
 from consensus.storage.wal import WriteAheadLog
@@ -72,15 +72,31 @@ def directory_identity(cluster: str, node_id: NodeId) -> dict[str, Any]:
 def store_joined_group(
     directory: Path, cluster: str, node_id: NodeId, origin: str, ids: Mapping[NodeId, str]
 ) -> None:
-    """Replace the origin and the others' directory ids, unless the member has a group's log."""
-    if stored_configuration(directory, cluster, node_id).members:
+    """Replace the cluster, the origin and the others' directory IDs, unless there is a log.
+
+    The member's own directory ID, its term and its vote always stay.
+    """
+    stored = stored_group(directory)
+    stored_cluster = stored.cluster if stored else cluster
+    if stored_configuration(directory, stored_cluster, node_id).members:
         return
-    identity = directory_identity(cluster, node_id)
+    identity = directory_identity(stored_cluster, node_id)
     with contextlib.closing(DataDirectory(directory, identity, data=LOG_FILES)) as data:
+        if cluster != stored_cluster:
+            data.set_cluster(cluster)
         others = {member: each for member, each in ids.items() if member != node_id}
         own = {member: each for member, each in data.directory_ids.items() if member == node_id}
         data.set_directory_ids(others | own)
         data.set_joined_origin(origin)
+
+
+def stored_join(directory: Path, cluster: str, node_id: NodeId) -> tuple[str, bool]:
+    """Return the origin of a joining member's group, and whether it has received any data."""
+    identity = directory_identity(cluster, node_id)
+    with contextlib.closing(DataDirectory(directory, identity, data=LOG_FILES)) as data:
+        recovered = _read_log(directory)
+        has_entries = recovered is not None and recovered.last_index > 0
+        return data.joined_origin, has_entries or any(directory.glob("snap/*.snap"))
 
 
 def forget_lost_data(directory: Path, cluster: str, node_id: NodeId) -> None:
@@ -138,19 +154,26 @@ def stored_configuration(directory: Path, cluster: str, node_id: NodeId) -> Conf
     """Return the newest configuration in the log of a stopped member."""
     identity = directory_identity(cluster, node_id)
     with contextlib.closing(DataDirectory(directory, identity, data=LOG_FILES)):
-        files = RealFileSystem(directory / "wal")
-        if not segment_numbers(files):
-            return Configuration()
-        with contextlib.closing(WriteAheadLog(files, group_id=GROUP_ID)) as log:
-            try:
-                recovered = log.open()
-            except LogDamaged as damage:
-                recovered = damage.recovered
+        recovered = _read_log(directory)
+    if recovered is None:
+        return Configuration()
     changes = (
         each.data for each in recovered.entries[::-1] if each.kind is EntryKind.CONFIGURATION
     )
     encoded = next(changes, recovered.base.configuration)
     return Configuration.decode(encoded) if encoded else Configuration()
+
+
+def _read_log(directory: Path) -> RecoveredLog | None:
+    """Return the intact part of a locked directory's log; None if there is no log."""
+    files = RealFileSystem(directory / "wal")
+    if not segment_numbers(files):
+        return None
+    with contextlib.closing(WriteAheadLog(files, group_id=GROUP_ID)) as log:
+        try:
+            return log.open()
+        except LogDamaged as damage:
+            return damage.recovered
 
 
 def _write_snapshot(store: SnapshotStore, meta: StoredMeta, chunks: Iterable[bytes]) -> str:

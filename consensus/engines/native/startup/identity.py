@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from consensus.engines.native.config import EngineConfig
+from consensus.engines.native.startup.removal import check_not_removed
 from consensus.errors import StorageError
 from consensus.storage.directory import DataDirectory
 from consensus.types import NodeId
@@ -34,9 +35,12 @@ def check_directory(config: EngineConfig, data: DataDirectory) -> str:
 
     Raises:
         StorageError: the data belong to another group, or the member has lost its data.
+        Removed: the member has learned of its removal in an earlier run.
     """
     if config.driver.force_new_cluster:
         data.set_replaces_lost("")
+    else:
+        check_not_removed(config.node_id, config.directory, config.member_directory)
     if peer := data.replaces_lost:
         raise StorageError(lost_data_reason(config.node_id, peer, config.member_directory))
     if not config.may_found and not data.has_log and config.driver.bootstrap.members:

@@ -24,7 +24,7 @@ from consensus.engines.native.startup.repair import (
     open_log,
     vote_for_itself,
 )
-from consensus.errors import DataDamaged
+from consensus.errors import ConfigError, DataDamaged
 from consensus.raft.configuration import Configuration
 from consensus.raft.core import Core
 from consensus.raft.log import RaftLog
@@ -159,6 +159,12 @@ class StartUp:
 
     def _force_new_cluster(self, storage: Storage) -> None:
         """Make this member the only one of its group, durably."""
+        if not (self.core.log.last_index or self.core.configuration.members):
+            raise ConfigError(
+                "this member has received no data from its group, so force_new_cluster "
+                "(--force-new-cluster) would start an empty group. Start it without that setting; "
+                "its log then says why it cannot join"
+            )
         step = force_new_group(self.core)
         if step is None:
             return

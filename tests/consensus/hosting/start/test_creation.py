@@ -138,12 +138,13 @@ def test_a_wrong_join_is_corrected_by_another_creation(product, monkeypatch):
     assert product.start("b").all() == ["first"]
 
 
-def test_a_taken_address_is_corrected_as_the_error_says(product):
+def test_a_taken_address_is_corrected_by_another_creation(product):
     host, port = product.at["b"].split(":")
     product.create("b")
     with socket.create_server((host, int(port))):
-        with pytest.raises(ConfigError, match=r"cannot listen.* repeat Replica\.create"):
+        with pytest.raises(ConfigError, match="cannot listen") as raised:
             product.start("b")
+        assert "Replica.create" not in str(raised.value), "another process is the usual cause"
         product.at["b"] = product.at["x"]
         product.create("b")
         product.start("b").add("first")

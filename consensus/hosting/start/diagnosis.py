@@ -1,0 +1,130 @@
+"""Explains why a member cannot work with a leader: which address fails, from where, and the fix.
+
+A silent peer explains nothing to a voter, because that peer may be lost. The usual advice about
+quorum loss is then right. It is dangerous in each case that this module recognizes.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from typing import Final, NamedTuple
+
+import attrs
+
+from consensus.engines.native.membership.peers import PeerLink
+from consensus.hosting.start.wildcards import is_remote
+from consensus.transport.handshake import Description
+
+_ADDRESS_ARGUMENT: Final = "address= (--initial-cluster)"
+
+
+class LinkFault(NamedTuple):
+    """A cause and its remedy, without full stops."""
+
+    cause: str
+    remedy: str
+
+
+@attrs.frozen(kw_only=True)
+class Diagnosis:
+    """What a member knows about its connections.
+
+    Args:
+        name, address: those in its settings.
+        links: the other members by name.
+        answers: see ``Survey``.
+        leader: the leader that the member itself knows.
+        is_joining: it does not vote yet.
+        has_moved: the group has not confirmed its new address yet.
+    """
+
+    name: str
+    address: str
+    links: Mapping[str, PeerLink]
+    answers: Mapping[str, Description]
+    leader: str | None = None
+    is_joining: bool = False
+    has_moved: bool = False
+
+    def finding(self) -> LinkFault | None:
+        """Return the most relevant fault. If a leader is known, only its connections matter."""
+        leader = self._known_leader()
+        for peer in [leader] if leader else sorted(self.links):
+            if found := self._outgoing(peer, bool(leader)) or self._incoming(peer, bool(leader)):
+                return found
+        if self.has_moved and not leader:
+            cause = f"this member has moved to {self.address}, and finds no leader"
+            return LinkFault(cause, self.remedy_for_move())
+        if leader and not (self.leader or self.is_joining):
+            cause = f"{leader} leads, but its messages do not reach this member at {self.address}"
+            return LinkFault(cause, "If that lasts, check the firewall and the leader's log")
+        return None
+
+    def remedy_for_move(self) -> str:
+        """Return the advice for a member whose new address no leader has stored."""
+        return (
+            f"Start a majority of the voters, each with {self._members_argument()}. In that list, "
+            "correct the address of each member that has moved too"
+        )
+
+    def _members_argument(self) -> str:
+        members = {peer: link.announced or link.address for peer, link in self.links.items()}
+        members[self.name] = self.address
+        listed = json.dumps(members, sort_keys=True, separators=(",", ":"), ensure_ascii=False)
+        return f"members={listed} (--initial-cluster)"
+
+    def _known_leader(self) -> str | None:
+        """The answer of a peer that has disconnected since then is out of date."""
+        lost = {peer for peer, link in self.links.items() if not link.is_connected}
+        told = [it.leader for it in self.answers.values() if self.is_joining or it.name not in lost]
+        return next((leader for leader in (self.leader, *told) if leader in self.links), None)
+
+    def _outgoing(self, peer: str, leads: bool) -> LinkFault | None:
+        link = self.links[peer]
+        if not link.failure or not (self.is_joining or link.is_heard or leads):
+            return None
+        if link.announced and not self.is_joining:
+            return LinkFault(
+                f"{peer} does not answer at {link.address}, and announces {link.announced}",
+                f"If it has moved, restart this member with {self._members_argument()}. If it is "
+                "a copy, stop it",
+            )
+        cause = f"this member cannot connect to {peer} at {link.address}: {link.failure}"
+        if is_remote(self.address) and not is_remote(link.address):
+            remedy = f"Restart {peer} with its real {_ADDRESS_ARGUMENT} instead of loopback"
+        elif link.is_refused:
+            remedy = "Correct that, and restart the member"
+        else:
+            remedy = (
+                f"Check that {peer} runs and that the firewall allows that port, or restart it "
+                f"with the right {_ADDRESS_ARGUMENT}"
+            )
+        return LinkFault(cause, remedy)
+
+    def _incoming(self, peer: str, leads: bool) -> LinkFault | None:
+        link = self.links[peer]
+        answer = self.answers.get(link.address)
+        if answer is None or link.is_heard or not link.is_connected:
+            return None
+        listed = next((it.address for it in answer.members if it.id == self.name), self.address)
+        cause = f"{peer} at {link.address} cannot connect to this member at {listed}"
+        if listed != self.address:
+            cause += f", and this member's settings have {self.address}"
+            if not leads:
+                return LinkFault(cause, self.remedy_for_move())
+            if self.is_joining or self.has_moved:
+                return LinkFault(cause, "Wait until the leader has stored the new address")
+            return LinkFault(
+                cause,
+                f"Stop any copy that runs at {listed}. Then call update_member({self.name!r}, "
+                f"{self.address!r}) on another member (`raftyard member update`)",
+            )
+        if is_remote(link.address) and not is_remote(self.address):
+            remedy = f"Restart this member with its real {_ADDRESS_ARGUMENT} instead of loopback"
+        else:
+            remedy = (
+                "Open that port in the firewall, and check listen= and the secret. If the address "
+                f"is wrong, restart this member with the right {_ADDRESS_ARGUMENT}"
+            )
+        return LinkFault(cause, remedy)

@@ -1,0 +1,40 @@
+"""The explanations of a member that cannot work with a leader."""
+
+import itertools
+
+from consensus.engines.native.membership.peers import PeerLink
+from consensus.hosting.start.diagnosis import Diagnosis
+from consensus.hosting.start.joining import NOT_JOINED
+from consensus.transport.handshake import Description
+from consensus.types import Member
+from tests.test_messages import WORDS_MAX
+
+OWN, PEER = "10.0.0.2:7001", "10.0.0.1:7001"
+LINKS = (
+    PeerLink(PEER, is_connected=True),
+    PeerLink(PEER, is_heard=True, failure="X"),
+    PeerLink(PEER, is_heard=True, failure="X", is_refused=True),
+    PeerLink(PEER, is_heard=True, failure="X", announced="10.0.9.1:7001"),
+)
+
+
+def test_a_silent_peer_leaves_a_voter_with_the_advice_about_quorum_loss():
+    outdated = {PEER: Description((), {}, name="a", leader="a")}
+    links = {"a": PeerLink(PEER, failure="X")}
+    assert Diagnosis(name="b", address=OWN, links=links, answers=outdated).finding() is None
+
+
+def test_each_fault_beside_a_running_peer_has_a_short_message_with_its_address():
+    cases = itertools.product(LINKS, [OWN, "10.0.0.9:7001"], ["", "a"], ["joins", "moved", ""])
+    for link, listed, leader, state in cases:
+        answer = Description((Member("b", listed),), {}, name="a", leader=leader)
+        cause, remedy = Diagnosis(
+            name="b",
+            address=OWN,
+            links={"a": link},
+            answers={PEER: answer},
+            is_joining=state == "joins",
+            has_moved=state == "moved",
+        ).finding()
+        assert (PEER if link.failure else listed) in cause
+        assert len(f"{NOT_JOINED} {cause} {remedy}".split()) <= WORDS_MAX
