@@ -71,7 +71,7 @@ async def _serve(config: ServerConfig) -> int:
         return EXIT_FAILED
     except ConsensusError as error:
         print_failure(f"cannot start: {error}")
-        return EXIT_FAILED
+        failure = error
     finally:
         await tasks.stop()
     return 0 if failure is None or isinstance(failure, Removed) else EXIT_FAILED

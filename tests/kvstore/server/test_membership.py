@@ -212,7 +212,7 @@ async def refused(cluster: Changing, command: list[str]) -> None:
         check=False,
         text=True,
     )
-    assert ended.returncode == 1
+    assert ended.returncode == 0, "a supervisor must not restart it"
     last = ended.stderr.strip().splitlines()[-4:]
     said = next(line for line in last if line.startswith("kvstore: "))
     assert "was removed from its group for good" in said
