@@ -53,7 +53,8 @@ class Code(enum.StrEnum):
         '"Recover from a lost majority" in the manual.',
     )
     """The member that was asked reaches no majority, so the group answers no calls there. The
-    members' logs name each peer that cannot be reached, and the reason.
+    members' logs name each peer that cannot be reached, and the reason. If the member finds that a
+    port is closed or an address has changed, it reports that with another remedy.
 
     See [Recover from a lost majority](MEMBERS.md#recover-from-a-lost-majority).
     """
@@ -73,7 +74,8 @@ class Code(enum.StrEnum):
         "Correct the cause that the text names, and restart the member.",
     )
     """A process answers at the member's address, but it and its peers refuse each other, for
-    example because of another secret, an earlier release or another data directory.
+    example because of another secret, an earlier release or another data directory. A follower also
+    reports this problem if it cannot connect to a member that the leader reaches.
     """
     MEMBER_REPLACED = (
         "member-replaced",
@@ -116,9 +118,10 @@ class Code(enum.StrEnum):
     NOT_JOINED = "not-joined", _ERROR, "Start or remove the members that are down, and wait."
     """The group cannot add or promote this member, and the text says why.
 
+    - If an address cannot be reached, [correct the join](MEMBERS.md#correct-a-failed-join).
     - If a peer refuses the member, see [the errors at the start](#a-member-does-not-start).
     - If all members that it knew were removed, restart it with the address of a current member in
-      `join`. To join another group instead, delete the new member's directory first.
+      `join`. It can join another group instead until it has received data.
     - If it `waits for the state of the leader`, a large state may be under way. If the problem
       stays, read the leader's status and log.
     - If the leader is [paused](#paused-members), apply the remedy in the leader's status.
