@@ -105,6 +105,9 @@ EXTENDED_VIEWS: Final = Behaviour((0, 8))
 and returned, and the undo of a command does not turn them into a ``dict``."""
 ISSUED_CURSORS: Final = Behaviour((0, 8))
 """A cursor names its table and version, so that an outdated cursor is rejected."""
+BATCHED_INDEX_BUILDS: Final = Behaviour((0, 8))
+"""A defect: a command fails if it changes all rows of an indexed table, and their class has a
+non-ASCII name. It ends with ``NON_ASCII_INDEX_BUILDS``."""
 UUID7: Final = Behaviour((0, 8))
 """``context.uuid7()`` exists."""
 
@@ -116,6 +119,8 @@ UNDO_LIKE_SNAPSHOT: Final = Behaviour((0, 9))
 TUPLE_AND_FRACTION_LOOKUPS: Final = Behaviour((0, 9))
 """Lookups match the items of plain tuples and treat a ``Fraction`` as a number, instead of missing
 those rows."""
+NON_ASCII_INDEX_BUILDS: Final = Behaviour((0, 9))
+"""A command can again change all rows of an indexed table whose row class has a non-ASCII name."""
 VARIED_UUID7: Final = Behaviour((0, 9))
 """The counter in ``context.uuid7()`` does not start at zero, so that the last digits vary."""
 REJECTED_LOOKUP_OPERATORS: Final = Behaviour((0, 9))
