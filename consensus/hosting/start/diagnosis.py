@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 
 import attrs
 
-from consensus.engines.native.membership.peers import PeerLink
+from consensus.engines.native.membership.peers import LinkState
 from consensus.hosting.start.wildcards import is_remote
 from consensus.transport.handshake import Description
 
@@ -41,7 +41,7 @@ class Diagnosis:
 
     name: str
     address: str
-    links: Mapping[str, PeerLink]
+    links: Mapping[str, LinkState]
     answers: Mapping[str, Description]
     leader: str | None = None
     is_joining: bool = False

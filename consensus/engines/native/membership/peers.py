@@ -38,7 +38,7 @@ UNKNOWN_PEERS_MAX: Final = 16
 """Connected peers that are in no configuration. The oldest is replaced by a new one."""
 
 
-class PeerLink(NamedTuple):
+class LinkState(NamedTuple):
     """The two connections between this member and another member.
 
     Args:
@@ -114,13 +114,13 @@ class Peers:
     def leader(self) -> NodeId | None:
         return self._core.leader
 
-    def links(self) -> dict[NodeId, PeerLink]:
+    def links(self) -> dict[NodeId, LinkState]:
         """Return the state of the connections with each known member."""
         transport, links = self._transport, {}
         refusals = transport.refusals()
         for node, address in self._wanted().items():
             announced = self._announced.get(node, "") if transport.hears(node) else ""
-            links[node] = PeerLink(
+            links[node] = LinkState(
                 address,
                 transport.connected(node),
                 transport.hears(node),

@@ -2,7 +2,7 @@
 
 import itertools
 
-from consensus.engines.native.membership.peers import PeerLink
+from consensus.engines.native.membership.peers import LinkState
 from consensus.hosting.start.diagnosis import Diagnosis
 from consensus.hosting.start.joining import NOT_JOINED
 from consensus.transport.handshake import Description
@@ -11,16 +11,16 @@ from tests.test_messages import WORDS_MAX
 
 OWN, PEER = "10.0.0.2:7001", "10.0.0.1:7001"
 LINKS = (
-    PeerLink(PEER, is_connected=True),
-    PeerLink(PEER, is_heard=True, failure="X"),
-    PeerLink(PEER, is_heard=True, failure="X", is_refused=True),
-    PeerLink(PEER, is_heard=True, failure="X", announced="10.0.9.1:7001"),
+    LinkState(PEER, is_connected=True),
+    LinkState(PEER, is_heard=True, failure="X"),
+    LinkState(PEER, is_heard=True, failure="X", is_refused=True),
+    LinkState(PEER, is_heard=True, failure="X", announced="10.0.9.1:7001"),
 )
 
 
 def test_a_silent_peer_leaves_a_voter_with_the_advice_about_quorum_loss():
     outdated = {PEER: Description((), {}, name="a", leader="a")}
-    links = {"a": PeerLink(PEER, failure="X")}
+    links = {"a": LinkState(PEER, failure="X")}
     assert Diagnosis(name="b", address=OWN, links=links, answers=outdated).finding() is None
 
 
