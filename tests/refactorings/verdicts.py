@@ -30,6 +30,10 @@ from tests.refactorings.programs import REFACTORINGS, sources_of
 from tests.refactorings.releases import BLOCKER, BROKEN, DEPLOYABLE, ERROR, PASSES, Release
 
 DIRECTIONS = ("forwards", "rollback")
+_STORE_NOTHING = ("remove a machine", "remove a command")
+"""The new release cannot store the value, so there is nothing to roll back."""
+_OTHER_KEYS = ("remove a field", "remove a member")
+"""The releases build different keys for one number, so after a rollback the test lists the keys."""
 _numbers = itertools.count()
 
 
@@ -42,20 +46,23 @@ class Cell(NamedTuple):
         return f"{self.release.name} / {self.place} / verdict / {self.direction}"
 
 
-def _release_of(refactoring, place):
-    forwards = PASSES if place in refactoring.allowed else None
-    return Release(refactoring.name, *sources_of(place, refactoring), forwards)
+def _release_of(refactoring, place, direction):
+    sources = sources_of(place, refactoring)
+    if direction == "rollback" and refactoring.name in _OTHER_KEYS:
+        sources = [source.replace(" if found == numbers else found", "") for source in sources]
+    return Release(refactoring.name, *sources, PASSES if place in refactoring.allowed else None)
 
 
 CELLS = [
     *(Cell(release, "attribute", way) for release in DEPLOYABLE for way in DIRECTIONS),
     *(Cell(release, "attribute", "forwards") for release in BROKEN),
     *(
-        Cell(_release_of(refactoring, place), place, direction)
+        Cell(_release_of(refactoring, place, direction), place, direction)
         for refactoring in REFACTORINGS
         for place in refactoring.places
         if place != "log"  # no release applies the log of another label
         for direction in DIRECTIONS
+        if direction == "forwards" or refactoring.name not in _STORE_NOTHING
     ),
 ]
 
@@ -200,7 +207,5 @@ def run(cell):
             if _by_rollout(new, trial) == PASSES:
                 return _judge(cell, old, trial, backup)
         # Only a group that was installed with the new release can need this rollback.
-        if new.SHOP not in new.MACHINES:  # such a group stores nothing
-            return Outcome("refused", "the new release is never deployed")
         with _serving(new, cell.place) as trial:
             return _judge(cell, old, trial, backup)
