@@ -116,3 +116,8 @@ def _bind(machine: Any, owner: type, name: str) -> Callable[..., Any]:
     """Return an override as a function that also follows a mock in its class."""
     members, kind, found = vars(owner), type(machine), vars(owner)[name]
     return lambda *args: members.get(name, found).__get__(machine, kind)(*args)
+
+
+def is_method(member: Any) -> bool:
+    """Return whether a class attribute binds like a function, as a wrapped or compiled one does."""
+    return callable(member) and hasattr(type(member), "__get__")

@@ -15,6 +15,7 @@ from click.testing import CliRunner
 
 from consensus import ConsensusError, SyncClient, proxy, with_options
 from consensus.cli import main
+from consensus.machines.source import sources
 from consensus.testing import ReplicaGroup
 from tests.waiting import wait_until_sync
 
@@ -147,6 +148,7 @@ class Drill:
 
     def under_label(self, *changes, **options):
         """Return a release that has the group's label, although its code may differ."""
+        sources._FILES.pop(self.label, None)  # a new process would not have computed that label
         return self.release((SOURCE_LABEL, repr(self.label)), *changes, **options)
 
     def found(self, release, options_of_a=(), **options):

@@ -20,8 +20,7 @@ from consensus.codec.state.sharing import is_mutable
 from consensus.errors import InvalidCommand
 from consensus.machines.calls.contradictions import AnnotatedArguments
 from consensus.machines.calls.encoding import Call, decode_call, encode_call
-from consensus.machines.overrides import MARK
-from consensus.machines.source.code import is_method
+from consensus.machines.overrides import MARK, is_method
 from consensus.runtime.annotations import (
     alternatives_of,
     complete_hints_of,

@@ -16,6 +16,7 @@ from typing import Any, Final, NamedTuple
 
 from consensus.codec.kinds.classes import own_bases
 from consensus.codec.kinds.modules import package_of
+from consensus.machines.overrides import is_method
 from consensus.runtime.imports import resolve_lazy
 
 _SYMBOL_OPERATIONS: Final = frozenset(dis.opname[each] for each in dis.hasname)
@@ -47,11 +48,6 @@ def names_in(code: CodeType) -> list[tuple[str, str, tuple[str, str]]]:
 
 def _symbols(function: FunctionType) -> list[str]:
     return [name for kind, name, _ in names_in(function.__code__) if kind in _SYMBOL_OPERATIONS]
-
-
-def is_method(member: Any) -> bool:
-    """Return whether a class attribute binds like a function, as a wrapped or compiled one does."""
-    return callable(member) and hasattr(type(member), "__get__")
 
 
 def functions_of(member: Any) -> list[FunctionType]:
