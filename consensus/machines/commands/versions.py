@@ -22,8 +22,9 @@ from consensus.machines.calls.encoding import Call, decode_call
 from consensus.machines.commands.prepared import PreparedCommand, needs_thread, prepare_steps
 from consensus.machines.outcomes.exceptions import Origin, origin_of
 from consensus.machines.outcomes.tracebacks import announce_failure, last_own_line
+from consensus.machines.overrides import is_method
 from consensus.machines.running import RUNNING
-from consensus.machines.source.code import calls_id, is_method
+from consensus.machines.source.code import calls_id
 from consensus.machines.source.fingerprints import fingerprint, has_changed
 from consensus.problems import Code, Problem, advised
 from consensus.runtime import fast_paths
