@@ -62,6 +62,9 @@ ALLOWED_READINGS = {
     "damage.rstrip('.')": "the quoted texts of LMDB and of the system",
     "msg.rstrip('.')": "the quoted text of uvicorn",
     "remedy_of(code).removesuffix('.')": "``advised`` ends each text without a full stop",
+    "text.replace(str(error), f'an error at {frame.f_code.co_filename}:{line}')": (
+        "removes a quoted message of the program from a text that a command may have stored"
+    ),
 }
 
 
