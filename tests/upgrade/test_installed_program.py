@@ -102,7 +102,7 @@ def test_the_check_finds_each_module_of_the_commands(tmp_path):
 
 def test_a_repair_runs_the_commands_of_both_releases(tmp_path, previous):
     buy(tmp_path, tree=previous.tree)
-    assert "no obstacle found for a rolling restart" in check(tmp_path)
+    assert "no obstacle found for a restart under the same label" in check(tmp_path)
     assert "billed 444" in buy(tmp_path)
     data = "--data-dir", tmp_path / "data"
     first = raftyard(tmp_path, "log", *data, "--command=buy").split()[0]

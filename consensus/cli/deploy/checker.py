@@ -36,7 +36,7 @@ class CheckOutcome(enum.StrEnum):
     NEEDS_SWITCH = "needs a switch or a version"
     BLOCKED = "blocked"
     FITS_SWITCH = "no obstacle found for a switch to the new label"
-    FITS_RESTART = "no obstacle found for a rolling restart"
+    FITS_RESTART = "no obstacle found for a restart under the same label"
 
 
 class CheckResult(NamedTuple):

@@ -26,7 +26,7 @@ def test_the_last_line_is_the_verdict(member, release):
     first = release()
     member(first).keep(first.Person("ann@"))
     member.stop()
-    assert check(strict=True) == (0, "no obstacle found for a rolling restart")
+    assert check(strict=True) == (0, "no obstacle found for a restart under the same label")
     assert check(OTHER_EFFECT) == (0, "needs a switch or a version")
     assert check(OTHER_EFFECT, strict=True) == (1, "needs a switch or a version")
     labelled = check(OTHER_EFFECT, LABEL, strict=True)
