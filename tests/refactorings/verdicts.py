@@ -161,6 +161,7 @@ def _serving(release, place):
         if place in ("event", "consumer"):
             list(subscribe(trial.shop("a"), name=CONSUMER, idle_s=0.01))
         trial.store("a")
+        group.settle()  # the first member to restart must have the value
         yield trial
         group.stop()
         group.problems()  # a member that rejects a release reports that
