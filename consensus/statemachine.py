@@ -24,6 +24,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 import attrs
 
 from consensus.errors import SnapshotFailed
+from consensus.runtime.logerrors import without_program_messages
 from consensus.runtime.releases import NEWEST_RELEASE, Release
 from consensus.types import Entry, Position
 
@@ -391,7 +392,8 @@ def failed_entry(error: BaseException) -> FailedEntry | None:
 def snapshot_error(machine: str, error: Exception) -> SnapshotFailed:
     """Return the error of a failed snapshot. It is logged, so it must not quote the state."""
     frame = traceback.extract_tb(error.__traceback__)[-1]
-    detail = error if isinstance(error, TypeError | OSError) else f"{frame.filename}:{frame.lineno}"
+    has_reason = isinstance(error, TypeError | OSError)
+    detail = without_program_messages(error) if has_reason else f"{frame.filename}:{frame.lineno}"
     return SnapshotFailed(f"{machine}.snapshot: {type(error).__name__}: {detail}")
 
 

@@ -10,13 +10,13 @@ from consensus.errors import (
     ConsensusError,
     DataDamaged,
     Halted,
-    Refused,
     Removed,
     Stopped,
     StorageError,
     Unsupported,
 )
 from consensus.problems import Code, advised, cause_of
+from consensus.runtime.logerrors import loggable_summary, without_program_messages
 from consensus.runtime.logs import get_logger
 
 log = get_logger("consensus.node.node")
@@ -68,20 +68,19 @@ class RunState:
     def halt_after(self, error: BaseException, template: str, remedy: str = "") -> None:
         """Halt because of an error of the machine, which replaces the ``{}`` in ``template``.
 
-        The error's message may quote user data. So it is logged only if it comes from the system
-        or from this library, or if the error has a true attribute ``is_loggable``.
+        The error's message may quote user data. So the log has only its ``loggable_summary``,
+        unless it is an error of this library.
         """
         log.error("the state machine failed", exc_info=error)
         kind = type(error).__name__
-        is_of_system = isinstance(error, OSError) and error.errno is not None
-        is_of_library = isinstance(error, ConsensusError) and not isinstance(error, Refused)
-        is_own = is_of_library or getattr(error, "is_loggable", False)
+        is_own = isinstance(error, ConsensusError)
+        logged = f"{kind}: {without_program_messages(error)}" if is_own else loggable_summary(error)
 
         def reason(detail: str) -> str:
             cause = template.format(detail)
             return advised(Code.MEMBER_HALTED, cause, remedy=remedy) if remedy else cause
 
-        self.halt(reason(f"{kind}: {error}"), "" if is_of_system or is_own else reason(kind))
+        self.halt(reason(f"{kind}: {error}"), reason(logged))
 
     def rebuild(self, reason: str) -> None:
         """Halt because the machine's data are damaged, and let the next start replace them."""

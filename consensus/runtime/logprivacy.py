@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import contextlib
 import functools
-import os
 import sys
 import traceback
 from collections.abc import Iterator, Mapping
@@ -17,8 +16,7 @@ from contextvars import ContextVar
 from types import FrameType, FunctionType, TracebackType
 from typing import Any, Final
 
-RELATED_DEPTH_MAX: Final = 10
-"""The longest chain of causes that is logged. A chain can be a cycle."""
+from consensus.runtime.logerrors import RELATED_DEPTH_MAX, loggable_summary
 
 _IS_LOGGING: Final = ContextVar("raftyard_is_logging", default=False)
 """True while handlers process one of the library's events."""
@@ -45,16 +43,10 @@ def without_user_data(fields: Mapping[str, Any]) -> Iterator[dict[str, Any]]:
 def _redacted(error: BaseException, depth: int = RELATED_DEPTH_MAX) -> MessageWithheld:
     """Return an exception with the type names, files and lines of ``error`` and its causes.
 
-    It has no reference to ``error`` or its frames, and omits the message and notes, which may quote
-    keys, values or passwords. The message is kept if the error has a true attribute
-    ``is_loggable``. The first exception of a group takes the place of its cause.
+    It has no reference to ``error`` or its frames, and ``loggable_summary`` replaces the message
+    and notes. The first exception of a group takes the place of its cause.
     """
-    text = type(error).__name__
-    if getattr(error, "is_loggable", False):
-        text += f": {error}"
-    elif isinstance(error, OSError) and isinstance(error.errno, int):
-        text += f": {os.strerror(error.errno)}"
-    copy = MessageWithheld(text)
+    copy = MessageWithheld(loggable_summary(error))
     for frame, line in reversed([*traceback.walk_tb(error.__traceback__)]):
         empty = _empty_frame(frame, max(line or 0, 0))
         copy.__traceback__ = TracebackType(copy.__traceback__, empty, empty.f_lasti, empty.f_lineno)

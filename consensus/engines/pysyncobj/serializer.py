@@ -33,6 +33,7 @@ from consensus.engines.pysyncobj.snapshot_file import (
 from consensus.engines.replay_cost import ReplayCost
 from consensus.errors import OutcomeUnknown, SnapshotFailed, StorageError
 from consensus.runtime.concurrency.steps import wait_steps
+from consensus.runtime.logerrors import loggable_summary
 from consensus.runtime.logs import get_logger
 from consensus.runtime.system.files import sync_data
 from consensus.statemachine import StateSnapshot
@@ -193,7 +194,8 @@ class Serializer:
         self._state = SERIALIZER_STATE.FAILED
         self.failure = str(error) or type(error).__name__
         self._retry_at = time.monotonic() + RETRY_S
-        log.error("snapshot failed; the log keeps growing", error=str(error))
+        reason = str(error) if isinstance(error, SnapshotFailed) else loggable_summary(error)
+        log.error("snapshot failed; the log keeps growing", error=reason)
 
     def _set_last(self, header: DumpHeader) -> None:
         size = self._path.stat().st_size

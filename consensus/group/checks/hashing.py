@@ -19,6 +19,7 @@ from consensus.codec.state.hashing import DeferredHashes
 from consensus.errors import DataDamaged
 from consensus.group.reports.table import StateHashes
 from consensus.runtime.concurrency.steps import wait_step
+from consensus.runtime.logerrors import without_program_messages
 from consensus.runtime.logs import get_logger
 from consensus.statemachine import Hashes, StateSnapshot, Steps, T, digest_steps
 
@@ -197,7 +198,7 @@ class StateHasher:
 
     def _failed(self, name: str, error: Exception) -> None:
         if self._router.adapters[name].storage.is_unstorable(error):
-            self._storable(name, str(error))
+            self._storable(name, without_program_messages(error))
         else:
             log.info("a state was not hashed", machine=name, error=type(error).__name__)
 

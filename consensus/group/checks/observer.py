@@ -19,6 +19,7 @@ from consensus.machines.outcomes.results import ErrorResult, failure_result
 from consensus.machines.state.attributes import lost_slots, renamed_attributes
 from consensus.problems import Code, Problem, advised
 from consensus.runtime.behaviours import ALL_SLOTS_STORED
+from consensus.runtime.logerrors import without_program_messages
 from consensus.runtime.logs import get_logger
 from consensus.statemachine import Hashes, StateSnapshot, Step, Steps, digest_steps, snapshot_error
 
@@ -112,7 +113,7 @@ class MachineObserver(AdapterObserver):
             if is_first or not (own.snapshot or own.dump_state):
                 self._adapter.check_state()
         except TypeError as error:
-            return str(error)
+            return without_program_messages(error)
         except Exception:  # the next snapshot reports it
             pass
         return ""

@@ -1,12 +1,19 @@
 """Tools that print local variables find no arguments or stored values in the library's events."""
 
+import contextlib
 import errno
+import functools
 import io
+import itertools
 import json
 import logging
 import secrets
+import socket
+import sqlite3
+import ssl
 import traceback
 
+import lmdb
 import pytest
 import structlog
 
@@ -14,6 +21,7 @@ from consensus import ConsensusError, MethodMachine, Refused, Replica, command, 
 from consensus.launcher.ports import free_addresses
 from consensus.runtime.concurrency.loopthread import LoopThread
 from consensus.runtime.logs import get_logger
+from consensus.statemachine import run_steps
 from consensus.testing.machines import RecordingMachine
 from tests.interop import unavailable
 from tests.waiting import wait_until_sync
@@ -171,3 +179,75 @@ def test_the_events_of_the_program_keep_their_variables(sentry):
     assert "declined" in sentry() and CARD not in sentry()
     report(logging.getLogger("shop"), CARD)
     assert CARD in sentry()
+
+
+def logged_summary(caplog, function, *arguments, is_internal):
+    """Log the error of a function that the library calls, either directly or from a program."""
+    with pytest.raises(Exception) as raised:
+        run_steps(itertools.starmap(function, [arguments]))
+    log.error(
+        "failed",
+        exc_info=raised.value.with_traceback(raised.tb.tb_next if is_internal else raised.tb),
+    )
+    return str(caplog.records[-1].exc_info[1])
+
+
+@pytest.mark.parametrize("is_internal", [False, True])
+def test_errors_of_the_host_keep_their_reason(caplog, tmp_path, is_internal):
+    summary = functools.partial(logged_summary, caplog, is_internal=is_internal)
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        text = summary(socket.create_server, taken.getsockname())
+    assert "already in use" in text and ("127.0.0.1" in text) == is_internal
+    text = summary(open, tmp_path / CARD)
+    assert "No such file" in text and (CARD in text) == is_internal
+    assert "no_such_module" in summary(__import__, "no_such_module")
+    with contextlib.closing(sqlite3.connect(":memory:")) as database:
+        database.execute("PRAGMA max_page_count = 1")
+        assert "SQLITE_FULL" in summary(database.execute, "CREATE TABLE cards (number)")
+    with lmdb.open(str(tmp_path), map_size=2**16) as store:
+        text = summary(store.begin(write=True).put, CARD.encode(), bytes(2**20))
+    assert text.startswith("MapFullError") and ("limit reached" in text) == is_internal
+    text = summary(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain, __file__)
+    assert "PEM" in text if is_internal else text == "SSLError"
+    assert summary(int, f"card {CARD}") == "ValueError"
+
+
+class Card:
+    def __init__(self, number, failing_hook):
+        self.number, self.failing_hook = number, failing_hook
+
+    def check(self, hook):
+        if hook == self.failing_hook:
+            raise TypeError(self.number)
+
+    def __getstate__(self):
+        self.check("__getstate__")
+        return [self.number, self.failing_hook]
+
+    def __setstate__(self, state):
+        self.number, self.failing_hook = state
+        self.check("__setstate__")
+
+
+class CardWallets(Wallets, halt_on_error=True):
+    @command
+    def add(self, card: str, failing_hook: str):
+        self.cards.append(Card(card, failing_hook))
+        if failing_hook == "command":
+            charge(card)
+
+    def dump_state(self):
+        for card in self.cards:
+            card.check("dump_state")
+        return self.cards
+
+    def load_state(self, state):
+        self.cards = state
+
+
+@pytest.mark.parametrize("hook", ["__getstate__", "__setstate__", "dump_state", "command"])
+def test_problems_and_halts_do_not_quote_the_errors_of_hooks(caplog, tmp_path, hook):
+    replica, wallets = member(CardWallets(), tmp_path, *free_addresses(1))
+    with replica, pytest.raises((TypeError, ConsensusError)):
+        wallets.add(CARD, hook)
+    assert __file__ in caplog.text and CARD not in caplog.text
