@@ -52,6 +52,9 @@ class TableUser:
         """Return the active version of the machine."""
         raise NotImplementedError
 
+    def check_all_rows_used(self, table: Any, old: Any, new: Any) -> None:
+        """Let a command reject the new ``Rows`` of a table with several rows, all of them open."""
+
     def check_closed_rows(self, rows: list[Any]) -> None:
         """Let the machine check that its attributes keep none of the rows that this call closed."""
         raise NotImplementedError

@@ -28,7 +28,7 @@ from consensus.machines.calls.encoding import decode_call
 from consensus.machines.calls.signatures import MethodTable
 from consensus.machines.timers.pending import CHANGE, Duration, Timers, duration_ms
 from consensus.machines.timers.pending import EPOCH as EPOCH
-from consensus.runtime.behaviours import VARIED_UUID7
+from consensus.runtime.behaviours import BATCHED_INDEX_BUILDS, NON_ASCII_INDEX_BUILDS, VARIED_UUID7
 from consensus.statemachine import GroupTime, T
 from consensus.types import Entry
 
@@ -80,6 +80,9 @@ class RunningCall(TableUser):
     def version(self) -> int:
         return int(self.machine._raftyard_adapter.versions.active)
 
+    def is_migration(self) -> bool:
+        return bool(self.machine._raftyard_adapter.versions.is_migrating)
+
     def check_closed_rows(self, rows: list[Any]) -> None:
         self.machine._raftyard_adapter.kept_rows.check(self.machine, rows)
 
@@ -109,6 +112,14 @@ class RunningCommand(RunningCall):
 
     def clock_ms(self) -> int:
         return self.entry.clock_ms
+
+    def check_all_rows_used(self, table: Any, old: Any, new: Any) -> None:
+        release = self.time.release
+        fails = BATCHED_INDEX_BUILDS.applies_in(release) and not NON_ASCII_INDEX_BUILDS.applies_in(
+            release
+        )
+        if fails and not self.is_migration():  # members close its rows at different times
+            self.machine._raftyard_adapter.indexes.reject_escaped_names(table, old, new)
 
     def random(self) -> Random:
         # The seed is part of the log's meaning and must never change.

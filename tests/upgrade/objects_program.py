@@ -43,6 +43,11 @@ class Inventar(MethodMachine):
     def füge_hinzu(self, nummer: int, gerät: Gerät) -> None:
         self.geräte[nummer] = gerät
 
+    @command
+    def importiere(self, geräte: dict[int, Gerät]) -> tuple[int, ...]:
+        self.geräte.update(geräte)
+        return context.release()
+
     @query
     def finde(self, werte: dict) -> dict[int, Gerät]:
         return dict(self.geräte.where(**werte))

@@ -7,9 +7,11 @@ import pytest
 
 from consensus import Refused, SyncClient, proxy
 from consensus.launcher.cluster import Cluster, Program
+from tests.upgrade.defects_program import outcomes
 from tests.upgrade.hashes import index_and_hash
 from tests.upgrade.objects_program import Gerät, Inventar, Shop
-from tests.upgrade.releases import RELEASE_0_8, ROOT, released
+from tests.upgrade.outputs import output_of
+from tests.upgrade.releases import PRESENT, RELEASE_0_7, RELEASE_0_8, ROOT, released
 from tests.waiting import wait_until_sync
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
@@ -63,3 +65,32 @@ def test_members_undo_alike_before_and_after_the_activation(tmp_path):
         wait_until_sync(lambda: shop.note() >= (0, 9), 60)
         first, *others = messages_after_undo()
         assert (first, {*others}) == ("tea is sold out is sold out", {"tea is sold out"})
+
+
+@pytest.mark.parametrize(("commit", "active"), [(RELEASE_0_7, "7"), (RELEASE_0_8, "8")])
+def test_seeded_commands_keep_the_defects_of_the_active_release(commit, active):
+    arguments = "-m", "tests.upgrade.defects_program", "300", active
+    found = output_of(PRESENT, *arguments)
+    assert found.splitlines() == output_of(released(commit), *arguments).splitlines()
+    assert ("does not know the class" in found) == (commit == RELEASE_0_8)
+
+
+def test_all_rows_can_change_after_the_activation():
+    assert [line for line in outcomes(50, 9) if "failed" in line] == []
+
+
+def test_a_failed_import_stays_failed_in_a_mixed_group_and_in_a_replay(tmp_path):
+    rows = {1: Gerät("Dach", 1), 2: Gerät("Küche", 2)}
+    cluster = cluster_with_old_member(Inventar, tmp_path, 2)
+    with cluster, SyncClient(cluster.endpoints) as client:
+        inventar = proxy(client, Inventar, timeout_s=60)
+        wait_until_sync(lambda: inventar.importiere({}) == (0, 8), 60)
+        with pytest.raises(TypeError, match="does not know the class"):
+            inventar.importiere(rows)
+        wait_until_sync(lambda: len({*map(index_and_hash, cluster.endpoints)}) == 1, 60)
+        upgrade(cluster, signal.SIGKILL)
+        wait_until_sync(lambda: inventar.importiere({}) >= (0, 9), 60)
+        wait_until_sync(lambda: len({*map(index_and_hash, cluster.endpoints)}) == 1, 60)
+        assert inventar.finde({}) == {}
+        inventar.importiere(rows)
+        assert inventar.finde({}) == rows

@@ -467,7 +467,10 @@ class UsedTables:
         codec = self._running.row_codec()
         for table in self.tables:  # grows with the tables inside rows
             table._codec = table._codec or codec
-            table._rows = table._with_open_rows(table._codec)
+            rows = table._with_open_rows(table._codec)
+            if len(table._open) == rows.size > 1:
+                self._running.check_all_rows_used(table, table._rows, rows)
+            table._rows = rows
         self._is_encoded = True
 
     def close(self) -> None:

@@ -106,7 +106,7 @@ def _run_on_copy(adapter: MethodAdapter, original: RunningCommand, call: Call) -
     """Return the hashes and the outcome of a command that runs on a copy of the machine."""
     kind = type(adapter.machine)
     twin = object.__new__(kind)
-    adapter.for_copy(twin)
+    adapter.for_copy(twin).indexes.indexed_attributes = adapter.indexes.indexed_attributes
     saved = copy_state(adapter.machine, twin)
     put_back(twin, saved._replace(in_class=copy_state(twin).in_class))
     running = original.repetition(twin)

@@ -28,6 +28,7 @@ from consensus.machines.source.code import calls_id
 from consensus.machines.source.fingerprints import fingerprint, has_changed
 from consensus.problems import Code, Problem, advised
 from consensus.runtime import fast_paths
+from consensus.runtime.logerrors import without_program_messages
 from consensus.runtime.logs import get_logger
 from consensus.statemachine import Steps
 from consensus.types import Entry, MachineVersion
@@ -154,7 +155,8 @@ def _run(machine: Any, name: str) -> None:
     try:
         adapter.storage.check_completely()
     except (SnapshotFailed, TypeError) as error:  # the latter at the beginning of a state
-        raise _Unstorable(f"a state that cannot be stored ({error})") from None
+        reason = without_program_messages(error)
+        raise _Unstorable(f"a state that cannot be stored ({reason})") from None
 
 
 def _describe(error: BaseException, machine: type) -> str:
@@ -273,7 +275,8 @@ class Versions:
         return is_next and type(code) is str and not has_changed(code, self.code(version))
 
     def _migrate_copy(self, version: int, copy: Any) -> None:
-        copy._raftyard_adapter.versions.active = version
+        versions = copy._raftyard_adapter.versions
+        versions.active, versions.is_migrating = version, True
         with logged_migration(self._kind.__name__, version):
             _run(copy, self._migrations[version])
 

@@ -13,6 +13,7 @@ from contextvars import Context
 from typing import TYPE_CHECKING, Any
 
 from consensus.codec import ValueCodec
+from consensus.codec.current import active_release
 from consensus.codec.state import completion
 from consensus.codec.state.hashing import hash_steps
 from consensus.codec.state.reader import read_steps
@@ -196,18 +197,19 @@ class AttributeState:
         """Call the function of a command; an exception undoes its changes."""
         # A large migration runs on a copy and needs no undo. Members can disagree on whether a
         # state is large, so the undo of a migration must not alter objects in any release.
-        adapter = self._adapter
-        if adapter.versions.is_migrating or UNDO_LIKE_SNAPSHOT.applies_in(adapter.time.release):
+        # The running call decides, because a machine inside another machine belongs to no group.
+        running = RUNNING.get()
+        if (running and running.is_migration()) or UNDO_LIKE_SNAPSHOT.applies_in(active_release()):
             saved = copy_state(machine)
         else:
             saved = deepcopy_state(machine)
         try:
             result = function(machine, **arguments)
-            if (running := RUNNING.get()) and running.tables and running.machine is machine:
+            if running and running.tables and running.machine is machine:
                 running.tables.encode()  # a row that cannot be encoded undoes the command
             return result
         except BaseException:
-            if (running := RUNNING.get()) and running.tables and running.machine is machine:
+            if running and running.tables and running.machine is machine:
                 running.tables.undo()
             put_back(machine, saved)
             raise

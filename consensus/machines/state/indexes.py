@@ -10,7 +10,9 @@ from consensus.codec import Table
 from consensus.codec.kinds.records import stored_attributes, with_stored_names
 from consensus.codec.table.mapping import declared_indexes
 from consensus.codec.table.parts import FieldPath, Fields
+from consensus.codec.table.rows import Rows
 from consensus.machines.state.attributes import attributes_of
+from consensus.machines.state.escaped_names import unreadable_class
 from consensus.machines.state.row_types import row_types_of
 from consensus.runtime.logs import get_logger
 from consensus.statemachine import Steps
@@ -36,6 +38,8 @@ class MachineIndexes:
         self._machine = machine
         self.declared: dict[str, list[Fields]] = {}
         """By attribute."""
+        self.indexed_attributes: list[str] | None = None
+        """The attributes with declarations. Unlike ``declared``, a trial has them too."""
         self.row_types = row_types_of(type(machine))
         self.is_of_trial = False
         """A trial builds only the indexes that it uses."""
@@ -51,12 +55,24 @@ class MachineIndexes:
             is_checked: whether the checking mode is on, which also names a quick build.
         """
         self._is_checked = is_checked
-        if self._is_attached or self.is_of_trial:
+        if self.indexed_attributes is not None:
             return
-        self._is_attached = True
-        for name, value in attributes_of(self._machine).items():
-            if type(value) is Table and (indexes := declared_indexes(value)):
-                self.declared[name] = indexes
+        declared = {
+            name: indexes
+            for name, value in attributes_of(self._machine).items()
+            if type(value) is Table and (indexes := declared_indexes(value))
+        }
+        self.indexed_attributes = [*declared]
+        if not self.is_of_trial:
+            self._is_attached, self.declared = True, declared
+
+    def reject_escaped_names(self, table: object, old: Rows, new: Rows) -> None:
+        """Raise the ``TypeError`` of release 0.8, if it has one; see ``escaped_names``."""
+        if self._machine._raftyard_adapter.own.apply_batch:
+            return  # a table that a command has assigned may have no index
+        tables = (getattr(self._machine, name, None) for name in self.indexed_attributes or ())
+        if any(each is table for each in tables) and (name := unreadable_class(old, new)):
+            raise type(self._machine)._raftyard_methods.codec.classes.unknown_class(name)
 
     def steps(self) -> Steps[None]:
         """Build the declared indexes of the tables that commands have assigned to attributes."""
