@@ -16,7 +16,7 @@ __all__ = ["Code", "Problem", "Severity"]
 
 _WARNING_PREFIX: Final = "warning: "
 
-HOW_TO_DEPLOY: Final = "Deploy the correction (without auto_switch: `raftyard switch --machine`)."
+HOW_TO_DEPLOY: Final = "Deploy the correction."
 """Part of each remedy that changes the code. ``labels.how_to_deploy_fix`` has the exception."""
 _HOW_TO_SWITCH: Final = "Deploy corrected code with `raftyard switch --machine`."
 """No switch begins by itself while the states differ."""
@@ -332,7 +332,7 @@ class Code(enum.StrEnum):
         "code-differs",
         _WARNING,
         "If an effect has changed, a call makes the states differ: give the program a new label, "
-        "and deploy it (without auto_switch: `raftyard switch --machine`).",
+        "and deploy it.",
     )
     """Two members run different code for one command. That is expected during an upgrade, and ends
     with the upgrade.
@@ -362,7 +362,8 @@ class Code(enum.StrEnum):
     SWITCH_OPEN = "switch-open", _WARNING, "Wait for the end of the switch."
     """Commands wait for a [switch](DEPLOYMENTS.md#what-happens-during-a-switch).
 
-    If the switch waits for you, the status names the members to restart, and the way back.
+    If the switch waits for you, the status names the members to restart, and how to roll back.
+    The problem is an error if commands cannot resume until you start a member.
     """
     LABEL_DIFFERS = "label-differs", _ERROR, "Start the member with the group's program."
     """The member's program has another label than the group, so the member applies no commands. It
@@ -499,9 +500,12 @@ class Code(enum.StrEnum):
         _ERROR,
         f"Undo the edit, and append a new migration. {HOW_TO_DEPLOY}",
     )
-    """A SQL script runs once, so a later edit has no effect."""
-    MIGRATION_UNKNOWN = "migration-unknown", _ERROR, "Upgrade this member."
-    """The database has more migrations than this member's program."""
+    """A SQL script runs once, so a later edit has no effect. An edited comment is a warning."""
+    MIGRATION_UNKNOWN = "migration-unknown", _ERROR, "Deploy a release that has all scripts."
+    """The database has more migrations than this member's program. That is a warning if the
+    missing scripts only add tables, columns, views or non-unique indexes. See
+    [Roll back](CHANGING.md#roll-back).
+    """
 
     # -- Clocks and timers
     # The clocks concern the dates of `context.now()`, and not the order of commands.
@@ -603,6 +607,17 @@ class Code(enum.StrEnum):
 
 COMMANDS_WAIT_CODES = (Code.SWITCH_OPEN, Code.LABEL_DIFFERS, Code.ROLLOUT_OPEN, Code.ROLLOUT_FAILED)
 """A member with one of these problems has its state, but applies no commands."""
+NEEDS_RELEASE_CODES = (
+    Code.RULE_BROKEN,
+    Code.CODE_DIFFERS,
+    Code.PROGRAM_CHANGED,
+    Code.TYPE_NOT_RESTORED,
+    Code.MIGRATION_FAILED,
+    Code.MIGRATION_EDITED,
+    Code.TIMER_FAILING,
+    Code.QUERY_STUCK,
+)
+"""Their remedies deploy a new release. A member without ``auto_switch`` adds how to do that."""
 NEEDS_LOG_CODES = (Code.STATE_UNSTORABLE, Code.ATTRIBUTE_NOT_STORED)
 """With one of these problems, only the log has all data of a machine in memory."""
 

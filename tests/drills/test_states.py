@@ -237,7 +237,7 @@ def test_a_script_is_edited_and_a_member_is_rolled_back(drill):
     drill.ends_well()
     assert drill.shop().query("SELECT count(size) FROM items") == [(0,)]
     drill.restart("a", drill.under_label(source=ON_DISK))
-    drill.advice("migration-unknown", "Upgrade this member")
+    drill.advice("migration-unknown", "Deploy a release that has all scripts")
     drill.restart("a", appended)
     drill.ends_well()
 
