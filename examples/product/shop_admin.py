@@ -11,10 +11,24 @@ from consensus import ConsensusError, Replica, check_release
 from statemachines import Locks
 
 
+def data_directory() -> Path:
+    return Path(os.environ["SHOP_HOME"], "data")
+
+
+def check(against: Path, accept_warnings: bool) -> None:
+    warnings = check_release([Shop(), Locks()], against)  # raises an exception for errors
+    for warning in warnings:
+        print(f"warning: {warning}", file=sys.stderr)
+    if warnings and not accept_warnings:
+        sys.exit("Resolve these warnings before you upgrade, or pass --accept-warnings.")
+
+
 def main() -> None:
     parser = argparse.ArgumentParser()
     commands = parser.add_subparsers(dest="command", required=True)
-    commands.add_parser("check").add_argument("backup")
+    checker = commands.add_parser("check")
+    checker.add_argument("backup", nargs="?", type=Path, help="default: the stopped server's data")
+    checker.add_argument("--accept-warnings", action="store_true")
     create = commands.add_parser("create")
     create.add_argument("address")
     create.add_argument("--join")
@@ -23,9 +37,8 @@ def main() -> None:
     options = vars(parser.parse_args())
     try:
         if options.pop("command") == "check":
-            print(*check_release([Shop(), Locks()], options["backup"]), sep="\n")
+            check(options["backup"] or data_directory(), options["accept_warnings"])
         else:
-            data = Path(os.environ["SHOP_HOME"], "data")
-            Replica.create(data, secret=os.environ["SHOP_SECRET"], **options)
+            Replica.create(data_directory(), secret=os.environ["SHOP_SECRET"], **options)
     except ConsensusError as error:
         sys.exit(str(error))

@@ -21,7 +21,7 @@ from tests.examples.reader import blocks
 from tests.waiting import wait_until_sync
 
 GUIDE = (ROOT / "docs/library/PRODUCT.md").read_text()
-COMMANDS = re.findall(r"\b(?:shop-admin|uvicorn) \w[^`\n]+", GUIDE)
+COMMANDS = re.findall(r"(?<=[`\n])(?:shop-admin|uvicorn) \w[^`\n]+", GUIDE)
 PASSWORD = "the password of these tests"
 SNAPSHOT_OPTION = 'snapshot_entries=int(os.environ["SNAPSHOT_ENTRIES"])'
 """The only change of the example, so that a test needs fewer commands for a compaction."""
@@ -29,6 +29,13 @@ TIMEOUT_S = 180
 PROBE_INTERVAL_S = 0.3
 ORDER_INTERVAL_S = 0.25
 """The pause of the load, unless the test waits for orders."""
+THIRD_MIGRATION = """
+    @migration(3)
+    def charge_delivery(self) -> None:
+        for order in self.orders.values():
+            order.postage += 5 * order.has_delivery
+
+"""
 
 
 def replace_in(path, old, new):
@@ -43,13 +50,15 @@ class Versions:
     Attributes:
         first, second: the environment variables with which a version runs.
         failing: those of a version 2 whose migration raises an exception.
+        third: those of a version 3, whose migration uses the result of version 2's.
+        environment: the virtual environment.
     """
 
     def __init__(self, directory):
         checkout = copy_checkout(directory / "checkout")
         server = checkout / "examples/product/shop_server.py"
         replace_in(server, "secret=secret", f"secret=secret, {SNAPSHOT_OPTION}")
-        environment = Environment(directory / "env")
+        environment = self.environment = Environment(directory / "env")
         environment.install(checkout, *pip_arguments("PRODUCT"))
 
         shop = checkout / "examples/shop/shop.py"
@@ -64,8 +73,12 @@ class Versions:
 
         failing = shutil.copytree(second, directory / "failing")
         replace_in(failing / "shop.py", "order.has_delivery = True", "order.lines[1].count = 0")
+        third = shutil.copytree(second, directory / "third")
+        replace_in(third / "shop.py", "version=2):\n", f"version=3):{THIRD_MIGRATION}")
+        replace_in(third / "shop.py", "    paid: bool", "    postage: int = 0\n    paid: bool")
         self.first = environment.variables
         self.second = self.first | {"PYTHONPATH": str(second)}
+        self.third = self.first | {"PYTHONPATH": str(third)}
         self.failing = self.first | {"PYTHONPATH": str(failing)}
 
 
@@ -94,6 +107,9 @@ class Server:
         line = line.replace("--port 8080", f"--port {port}")
         if other:
             line = line.replace("$OTHER:7001", other.address)
+        if executable := version.get("FROZEN_SHOP"):
+            line = line.replace("shop-admin", executable)
+            line = line.replace("uvicorn shop_server:app", f"{executable} serve")
         return {"args": shlex.split(line), "cwd": self.home, "env": version | self._settings}
 
     def admin(self, pattern, version, other=None):
@@ -110,6 +126,22 @@ class Server:
     def stop(self):
         self.process.terminate()
         assert self.process.wait(TIMEOUT_S) in (0, -signal.SIGTERM)  # uvicorn repeats the signal
+
+    def upgrade(self, old, new):
+        """Follow the installer's numbered steps; return the output of each check that failed."""
+        failures = []
+        for _ in range(2):
+            if self.process.poll() is None:
+                self.stop()
+            failure = self.admin("check$", new)
+            if failure is None:
+                self.start(new)
+                self.wait_for("ready")
+                break
+            failures.append(failure)
+            self.start(old)
+            self.wait_for("serving")
+        return failures
 
     def kill(self):
         if self.process:

@@ -88,6 +88,7 @@ def servers(tmp_path, snapshot_entries):
         yield servers
     for log in (path.read_text() for path in tmp_path.glob("*/server.log")):
         assert "Traceback" not in log or "timeout graceful shutdown exceeded" in log, log
+        assert "SIGTERM" not in log, log
 
 
 @pytest.fixture
@@ -135,7 +136,7 @@ def pause_until_the_logs_are_compacted(servers, load):
 
 def upgrade(servers, order, versions, load):
     first, second, third = (servers[index] for index in order)
-    restart(first, versions.second)
+    assert first.upgrade(versions.first, versions.second) == []
     pause_until_the_logs_are_compacted(servers, load)
     assert refuses_calls(first)
     second.wait_for("serving")
@@ -143,14 +144,14 @@ def upgrade(servers, order, versions, load):
     earlier_orders = third.orders()
     assert "has_delivery" not in earlier_orders[0]
 
-    restart(second, versions.second)
+    assert second.upgrade(versions.first, versions.second) == []
     first.wait_for("serving")
     second.wait_for("serving")
     load.wait_for_orders()
     third.wait_for("serving", problem="label-differs")
     assert refuses_calls(third)
 
-    restart(third, versions.second)
+    assert third.upgrade(versions.first, versions.second) == []
     third.wait_for("serving")
     load.stop()
     load.verify(*servers)
@@ -237,7 +238,7 @@ def test_the_orders_survive_each_step_of_the_guide(versions, servers, load):
 
     # A release whose migration fails stops at the first server.
     a.request("POST", "/admin/backup").raise_for_status()
-    assert "IndexError" in a.admin("check", versions.failing)
+    assert "IndexError" in a.admin("check shop.backup", versions.failing)
     b.stop()
     b.start(versions.failing)
     b.wait_for("ready", problem="rollout-failed")
@@ -246,7 +247,7 @@ def test_the_orders_survive_each_step_of_the_guide(versions, servers, load):
     restart(b, versions.first)
     b.log.write_text("")  # it has the traceback of the migration
 
-    assert a.admin("check", versions.second) is None
+    assert a.admin("check shop.backup", versions.second) is None
     upgrade(servers, FIRST_ORDER, versions, load)
     reports = reports_of(servers)
     wait_until_sync(lambda: reports_of(servers) > reports, TIMEOUT_S)
@@ -285,3 +286,58 @@ def test_an_upgrade_after_a_crash_needs_the_former_version_once(versions, server
     load.stop()
     load.verify(*group)
     assert last.orders()[0]["has_delivery"]
+
+
+@pytest.mark.slow
+@pytest.mark.drill("PRODUCT.md#after-an-unclean-shutdown")
+@pytest.mark.parametrize("snapshot_entries", [10_000])
+@pytest.mark.parametrize(
+    ("is_killed", "release"), [(False, "second"), (True, "third")], ids=["clean", "killed-skipping"]
+)
+def test_a_single_server_upgrades_in_place(versions, servers, load, is_killed, release):
+    server, new = servers[0], getattr(versions, release)
+    if is_killed:
+        server.kill()
+        assert "did not shut down cleanly" in server.admin("--accept-warnings", new)
+    failures = server.upgrade(versions.first, new)
+    assert len(failures) == is_killed, failures
+    load.stop()
+    load.verify(server)
+    oldest, *_, newest = server.orders()
+    assert oldest["has_delivery"] and not newest["has_delivery"]
+    if release == "third":
+        assert (oldest["postage"], newest["postage"]) == (5, 0)
+
+
+@pytest.mark.slow
+def test_the_installer_keeps_the_old_version_if_a_migration_fails(versions, servers, load):
+    _, failure = servers[0].upgrade(versions.first, versions.failing)
+    assert "IndexError" in failure
+    load.stop()
+    load.verify(servers[0])
+    assert "has_delivery" not in servers[0].orders()[0]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("snapshot_entries", [10_000])
+def test_a_group_skips_a_release_although_servers_are_killed(versions, servers, load):
+    a, b, c = servers
+    for server in b, c:
+        install(server, JOIN, versions.first, a)
+    wait_until_sync(lambda: tolerated_failures(a) == 1, TIMEOUT_S)
+    load.wait_for_orders()
+    a.kill()
+    assert a.admin("--accept-warnings", versions.third) is None
+    (failure,) = a.upgrade(versions.first, versions.third)
+    assert "warning: the member did not shut down cleanly" in failure
+    assert b.upgrade(versions.first, versions.third) == []
+    b.wait_for("serving")
+
+    c.kill()
+    assert c.admin("--accept-warnings", versions.third) is None
+    c.start(versions.third)
+    for server in servers:
+        server.wait_for("serving")
+    load.stop()
+    load.verify(*servers)
+    assert [server.orders()[0]["postage"] for server in servers] == [5, 5, 5]

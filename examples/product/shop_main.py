@@ -1,0 +1,11 @@
+"""The entry point of a PyInstaller build, which has one executable for both programs."""
+
+import sys
+
+import shop_admin
+import uvicorn
+
+if sys.argv[1:2] == ["serve"]:
+    uvicorn.main(["shop_server:app", *sys.argv[2:]])
+else:
+    shop_admin.main()

@@ -1,0 +1,80 @@
+"""The product is built without sources, with the guide's commands, and upgraded under load."""
+
+import contextlib
+import os
+import shutil
+import subprocess
+from pathlib import Path
+
+import httpx
+import pytest
+
+from tests.docs.manual import ROOT
+from tests.examples.product import Load, Server, Versions
+from tests.examples.reader import blocks
+from tests.interop import require_program
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(1200), pytest.mark.new_interpreter]
+
+WRITE_LABEL, CYTHON, PYINSTALLER = blocks("PRODUCT", "Ship without sources")
+
+
+def build(directory, shop, variables, commands):
+    """Build one release, and delete its sources. Return the variables with which it runs."""
+    directory.mkdir()
+    for source in shop, *ROOT.glob("examples/product/*.py"):
+        shutil.copy(source, directory)
+    options = {"CFLAGS": "-O0", "PYINSTALLER_CONFIG_DIR": str(directory / "cache")}
+    script = WRITE_LABEL + commands
+    subprocess.run(["sh", "-ec", script], cwd=directory, env=variables | options, check=True)
+    for source in directory.glob("*.py"):
+        source.unlink()
+    assert not list(directory.rglob("shop.py"))
+    if commands == PYINSTALLER:
+        return {"PATH": os.defpath, "FROZEN_SHOP": str(directory / "dist/shop/shop")}
+    return variables | {"PYTHONPATH": str(directory)}
+
+
+@pytest.fixture(params=[CYTHON, PYINSTALLER], ids=["cython", "pyinstaller"])
+def releases(request, tmp_path):
+    require_program("gcc" if request.param == CYTHON else "objdump")
+    versions = Versions(tmp_path)
+    tools = Path(__file__).with_name("build_tools.txt")
+    versions.environment.install(tmp_path, "--requirement", tools)
+    (first,) = tmp_path.glob("env/lib/*/site-packages/shop.py")
+    second = tmp_path / "second/shop.py"
+    old = build(tmp_path / "old", first, versions.first, request.param)
+    new = build(tmp_path / "new", second, versions.second, request.param)
+    for source in first, second:  # so that no server can fall back to them
+        source.unlink()
+    return old, new
+
+
+def test_a_build_without_sources_is_upgraded_with_a_migration(releases, tmp_path):
+    old, new = releases
+    limits = httpx.Limits(max_keepalive_connections=0)
+    with contextlib.ExitStack() as running:
+        http = running.enter_context(httpx.Client(timeout=90, trust_env=False, limits=limits))
+        servers = a, b, c = [Server(tmp_path / name, http, 10_000) for name in "abc"]
+        for server in servers:
+            running.callback(server.kill)
+            assert server.admin(r"create \S+$" if server is a else r"--join \S+$", old, a) is None
+            server.start(old)
+            server.wait_for("ready")
+        stock = {"item": "tea", "count": 10**9}
+        a.request("POST", "/admin/stock", "stock", json=stock).raise_for_status()
+        load = running.enter_context(Load(servers))
+        load.start()
+        load.wait_for_orders()
+
+        assert a.upgrade(old, new) == []
+        assert not a.passes("serving"), "the two builds have different labels"
+        for server in b, c:
+            assert server.upgrade(old, new) == []
+        load.stop()
+        for server in servers:
+            server.wait_for("serving")
+            load.verify(server)
+            oldest, *_, newest = server.orders()
+            assert oldest["has_delivery"] and not newest["has_delivery"]
+            assert "label-" not in server.request("GET", "/admin/diagnosis").raise_for_status().text
