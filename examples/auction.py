@@ -3,6 +3,7 @@
 python -m examples.auction 127.0.0.1:7001 127.0.0.1:7002 127.0.0.1:7003
 """
 
+import signal
 import sys
 import threading
 from pathlib import Path
@@ -39,6 +40,7 @@ def read_bids() -> None:
     sales.close()
 
 
+signal.signal(signal.SIGTERM, lambda *_: sys.exit())  # shut down cleanly
 replica = Replica(sys.argv[1], sys.argv[2:])
 auction = replica.replicate(Auction())
 sales = subscribe(auction, name="billing", ttl_s=5)

@@ -4,7 +4,9 @@
 ``raftyard serve examples.bank:Bank`` runs one as a server.
 """
 
+import signal
 import sqlite3
+import sys
 import tempfile
 from contextlib import closing
 
@@ -44,6 +46,7 @@ class Bank(SqliteMachine):
 def main() -> None:
     from consensus.testing import ReplicaGroup
 
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit())
     with ReplicaGroup(Bank) as group, tempfile.TemporaryDirectory() as directory:
         bank = group.proxy(Bank, member="a")
         bank.open("ann", 100)

@@ -3,12 +3,14 @@
 python -m examples.workers 127.0.0.1:7001 127.0.0.1:7002 127.0.0.1:7003
 """
 
+import signal
 import sys
 import threading
 
 from consensus import Replica
 from statemachines import Lease, Locks, Queue, consume, hold, singleton
 
+signal.signal(signal.SIGTERM, lambda *_: sys.exit())  # shut down cleanly
 replica = Replica(sys.argv[1], sys.argv[2:])
 jobs, locks = replica.replicate(Queue()), replica.replicate(Locks())
 consumer = consume(jobs)

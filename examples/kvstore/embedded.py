@@ -18,6 +18,7 @@ from __future__ import annotations
 import argparse
 import asyncio
 import contextlib
+import signal
 import sys
 from collections.abc import Awaitable, Callable
 
@@ -77,6 +78,9 @@ async def repeat(work: Callable[[], Awaitable[None]]) -> None:
 
 async def run(name: str, peers: dict[str, str]) -> None:
     """Run one copy. Its data are in the directory NAME.etcd."""
+    loop, task = asyncio.get_running_loop(), asyncio.current_task()
+    assert task is not None
+    signal.signal(signal.SIGTERM, lambda *_: loop.call_soon_threadsafe(task.cancel))
     member = EmbeddedMember(
         name=name,
         initial_cluster=peers,
@@ -96,14 +100,14 @@ async def run(name: str, peers: dict[str, str]) -> None:
 
 
 def main() -> None:
-    """Run the copy that the command line names, until Ctrl-C."""
+    """Run the copy that the command line names, until Ctrl-C or SIGTERM."""
     parser = argparse.ArgumentParser(description="One of three copies that embed kvstore.")
     parser.add_argument("name", choices=NAMES)
     parser.add_argument("--peers", nargs=3, default=PEERS, metavar="HOST:PORT")
     arguments = parser.parse_args()
     urls = [f"http://{address}" for address in arguments.peers]
     try:
-        with contextlib.suppress(KeyboardInterrupt):
+        with contextlib.suppress(KeyboardInterrupt, asyncio.CancelledError):
             asyncio.run(run(arguments.name, dict(zip(NAMES, urls, strict=True))))
     except ConsensusError as error:
         sys.exit(str(error))

@@ -11,6 +11,7 @@ import argparse
 import asyncio
 import contextlib
 import logging
+import signal
 import sys
 import tempfile
 from collections.abc import Callable, Coroutine
@@ -30,6 +31,7 @@ def run(machine: type[M], example: Callable[[M, M, M], Coroutine[Any, Any, None]
     parser.add_argument("--engine", choices=("native", "pysyncobj", "local"), default="native")
     engine = parser.parse_args().engine
     logging.basicConfig(level=logging.ERROR)
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit())
     with tempfile.TemporaryDirectory() as directory, contextlib.ExitStack() as running:
         names = NAMES[:1] if engine == "local" else NAMES
         members = dict(zip(names, free_addresses(len(names)), strict=True))

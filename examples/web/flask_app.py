@@ -16,7 +16,7 @@ from examples.web.visits import Visits
 
 replica = Replica(os.environ["ADDRESS"], os.environ["MEMBERS"].split(","))
 visits = replica.replicate(Visits())
-replica.start()
+replica.start()  # gunicorn handles SIGTERM, and the member stops when the worker exits
 
 app = Flask(__name__)
 

@@ -60,3 +60,6 @@ def test_two_copies_continue_when_the_leader_is_killed(tmp_path):
         share("again")
         keys = control("get", "--prefix", "--keys-only", "/app/copies/").split()
         assert keys == [f"/app/copies/{name}" for name in copies]
+        for copy in copies.values():  # the last one has no quorum
+            copy.terminate()
+            assert copy.wait(60) == 0
