@@ -15,7 +15,7 @@ import click
 from consensus.cli.deploy.progress import erase_progress, shown_progress
 from consensus.errors import ConsensusError, IncompatibleProgram
 from consensus.group.descriptions.findings import Findings
-from consensus.group.descriptions.severities import Kind
+from consensus.group.descriptions.severities import FindingKind
 from consensus.hosting.program.child import run_in_child
 from consensus.hosting.program.compatibility import check_against, program_has_auto_switch
 from consensus.hosting.program.loading import load_machines
@@ -114,11 +114,11 @@ def _result_of(
 ) -> CheckResult:
     warnings = findings.warnings()
     blocker = findings.blocker_summary()
-    if findings.has(Kind.NOT_CHECKED):
-        return CheckResult(CheckOutcome.NOT_CHECKED, Kind.NOT_CHECKED.summary, warnings)
+    if findings.has(FindingKind.NOT_CHECKED):
+        return CheckResult(CheckOutcome.NOT_CHECKED, FindingKind.NOT_CHECKED.summary, warnings)
     if blocker:
         verdict = CheckOutcome.BLOCKED
-        if findings.has(Kind.CHANGED_CODE):
+        if findings.has(FindingKind.CHANGED_CODE):
             verdict = CheckOutcome.NEEDS_SWITCH
     elif findings.changes_label:
         verdict = CheckOutcome.FITS_SWITCH

@@ -21,9 +21,9 @@ from uuid import UUID
 
 from consensus.codec.kinds import models, records
 from consensus.codec.kinds.conversions import CONVERSIONS
+from consensus.codec.ownership import are_private, each_is_private
 from consensus.codec.state.children import CONTAINERS, MAPPINGS
 from consensus.codec.state.copying import has_own_hooks
-from consensus.codec.table.ownership import are_private, each_is_private
 from consensus.codec.values import SETS, ValueCodec
 
 Path = tuple[Hashable, ...]

@@ -8,11 +8,11 @@ from itertools import islice
 from typing import Any, Final
 
 from consensus.codec.kinds.records import layout_of
+from consensus.codec.ownership import ONE_PLACE, reference_counts
 from consensus.codec.plain import SCALARS
 from consensus.codec.state.batches import ValueBatch
 from consensus.codec.state.children import Siblings, grouped, has_children, known_children
 from consensus.codec.table.mapping import Table
-from consensus.codec.table.ownership import ONE_PLACE, reference_counts
 from consensus.codec.values import ValueCodec
 from consensus.runtime import fast_paths
 

@@ -18,10 +18,10 @@ from itertools import compress, count
 from operator import call, is_not, not_
 from typing import Any, Final
 
+from consensus.codec.ownership import are_private
 from consensus.codec.plain import SCALARS
 from consensus.codec.table import rowtree
 from consensus.codec.table.index import Indexes, TextReader
-from consensus.codec.table.ownership import are_private
 from consensus.codec.table.parts import Entry, FieldPath, field_part, part_of
 from consensus.codec.table.paths import follows
 from consensus.codec.table.probes import (

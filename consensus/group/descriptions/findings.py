@@ -8,7 +8,7 @@ from collections import Counter, defaultdict
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from consensus.group.descriptions.severities import Kind, Severity
+from consensus.group.descriptions.severities import FindingKind, FindingSeverity
 from consensus.machines.method_adapter import MethodAdapter
 
 CHANGES_MAX: Final = 5
@@ -70,7 +70,7 @@ class Findings:
 
     def __init__(self) -> None:
         self._places: defaultdict[Change, Counter[str]] = defaultdict(Counter)
-        self._kinds: dict[Change, Kind] = {}
+        self._kinds: dict[Change, FindingKind] = {}
         self._unsettled: Counter[tuple[Change, str]] = Counter()
         self.count = 0
         """Rises with each call of ``add``."""
@@ -85,18 +85,20 @@ class Findings:
         self.states: dict[MethodAdapter, Any] = {}
         """The states that the check has decoded. They are complete unless there are errors."""
 
-    def add(self, change: Change, place: str = "", kind: Kind = Kind.CHANGED_DATA) -> None:
+    def add(
+        self, change: Change, place: str = "", kind: FindingKind = FindingKind.CHANGED_DATA
+    ) -> None:
         """Count one value; ``place`` is empty if the finding is not about particular values."""
         self.count += 1
         self._places[change][place] += 1
         self._unsettled[change, place] += 1
         self.escalate(change, kind)
 
-    def note(self, text: str, kind: Kind = Kind.INTENDED_EFFECT) -> None:
+    def note(self, text: str, kind: FindingKind = FindingKind.INTENDED_EFFECT) -> None:
         """Add a finding without a remedy."""
         self.add(Change(text, ""), kind=kind)
 
-    def escalate(self, change: Change, kind: Kind) -> None:
+    def escalate(self, change: Change, kind: FindingKind) -> None:
         """Give a finding this kind, unless it has a more severe kind in another place."""
         known = self._kinds.setdefault(change, kind)
         if known is not kind:
@@ -118,33 +120,33 @@ class Findings:
                     del self._places[change], self._kinds[change]
 
     def is_error(self, change: Change) -> bool:
-        return change in self._with(Severity.ERROR)
+        return change in self._with(FindingSeverity.ERROR)
 
-    def has(self, kind: Kind) -> bool:
+    def has(self, kind: FindingKind) -> bool:
         return kind in self._kinds.values()
 
     def changes_in(self, place: str) -> list[Change]:
         return [change for change, places in self._places.items() if place in places]
 
     def errors(self) -> list[str]:
-        return list(map(self._text, self._with(Severity.ERROR)))
+        return list(map(self._text, self._with(FindingSeverity.ERROR)))
 
     def blockers(self) -> list[str]:
-        return list(map(self._text, self._with(Severity.BLOCKER)))
+        return list(map(self._text, self._with(FindingSeverity.BLOCKER)))
 
     def blocker_summary(self) -> str:
         """Return in a few words why a deployment requires ``--force``, or ""."""
-        kinds = dict.fromkeys(self._kinds[change] for change in self._with(Severity.BLOCKER))
+        kinds = dict.fromkeys(self._kinds[change] for change in self._with(FindingSeverity.BLOCKER))
         return "; ".join(kind.summary for kind in kinds)
 
     def warnings(self) -> list[str]:
         """Return what a check shows as warnings, which includes the blockers."""
-        return list(map(self._text, self._with(Severity.WARNING, Severity.BLOCKER)))
+        return list(map(self._text, self._with(FindingSeverity.WARNING, FindingSeverity.BLOCKER)))
 
     def notes(self) -> list[str]:
-        return list(map(self._text, self._with(Severity.NOTE)))
+        return list(map(self._text, self._with(FindingSeverity.NOTE)))
 
-    def causes(self, *kinds: Kind, except_in: str | None = None) -> dict[Change, str]:
+    def causes(self, *kinds: FindingKind, except_in: str | None = None) -> dict[Change, str]:
         """Return the findings of some kinds without remedies, unless they are only in one place."""
         return {
             change: self._cause(change)
@@ -152,15 +154,17 @@ class Findings:
             if kind in kinds and self._places[change].keys() != {except_in}
         }
 
-    def _severity(self, kind: Kind) -> Severity:
+    def _severity(self, kind: FindingKind) -> FindingSeverity:
         return kind.severity(changes_label=self.changes_label)
 
-    def _with(self, *severities: Severity) -> list[Change]:
+    def _with(self, *severities: FindingSeverity) -> list[Change]:
         kinds = self._kinds.items()
         return [change for change, kind in kinds if self._severity(kind) in severities]
 
     def _text(self, change: Change) -> str:
-        is_missing_declarations = self.is_rollback and self._kinds[change] is Kind.UNUSABLE_DATA
+        is_missing_declarations = (
+            self.is_rollback and self._kinds[change] is FindingKind.UNUSABLE_DATA
+        )
         remedy = HOW_TO_ROLL_BACK if is_missing_declarations else change.remedy
         return str(Change(self._cause(change), remedy))
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import enum
 
 
-class Severity(enum.IntEnum):
+class FindingSeverity(enum.IntEnum):
     """What a finding stops."""
 
     NOTE = enum.auto()
@@ -18,18 +18,20 @@ class Severity(enum.IntEnum):
     """The release cannot start or cannot serve. It stops every deployment."""
 
 
-_NOTE, _WARNING, _BLOCKER, _ERROR = Severity
+_NOTE, _WARNING, _BLOCKER, _ERROR = FindingSeverity
 
 
 @enum.unique
-class Kind(enum.Enum):
+class FindingKind(enum.Enum):
     """A kind of finding: its severity under a new label and under the same label, and a summary."""
 
-    def __init__(self, under_new_label: Severity, under_same_label: Severity, summary: str) -> None:
+    def __init__(
+        self, under_new_label: FindingSeverity, under_same_label: FindingSeverity, summary: str
+    ) -> None:
         self._severities = {True: under_new_label, False: under_same_label}
         self.summary = summary
 
-    def severity(self, *, changes_label: bool) -> Severity:
+    def severity(self, *, changes_label: bool) -> FindingSeverity:
         return self._severities[changes_label]
 
     # -- The program and the stored values

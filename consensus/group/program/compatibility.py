@@ -38,7 +38,7 @@ from consensus.group.descriptions.programs import (
     changed_classes,
     describe_program,
 )
-from consensus.group.descriptions.severities import Kind
+from consensus.group.descriptions.severities import FindingKind
 from consensus.group.descriptions.shapes import replacement, stored_names_of
 from consensus.group.events.consumers import CONSUMERS
 from consensus.group.events.history import UNCONSUMED_MAX, EventHistory
@@ -260,7 +260,7 @@ class CompatibilityCheck:
                 inspectors = [values for machine, values in self._inspectors if machine == name]
                 stored = {kind for values in inspectors for kind in values.changed_classes}
                 for change in Obstacles(adapter.table, former, self._program[name], stored):
-                    self.findings.add(change, kind=Kind.CHANGED_CODE)
+                    self.findings.add(change, kind=FindingKind.CHANGED_CODE)
 
     def check_types(self) -> None:
         """Note whether a state keeps values of a former type for good. Call it after ``run``."""
@@ -279,7 +279,7 @@ class CompatibilityCheck:
                 changes += self.findings.changes_in(f"the state of {name}")
         for change in changes:
             if change.needs_migration:
-                self.findings.escalate(change, Kind.OLD_TYPE)
+                self.findings.escalate(change, FindingKind.OLD_TYPE)
 
     def check_clients(self) -> None:
         """Warn of changes that need an earlier release of the clients. Call it after ``run``."""
@@ -289,7 +289,7 @@ class CompatibilityCheck:
                 events = self._events.read(name, 0, UNCONSUMED_MAX)
                 emitted = {each for _, text in events for each in class_names_in(text)}
                 for change in ClientChanges(adapter.table, former, self._program[name], emitted):
-                    self.findings.add(change, kind=Kind.BROKEN_CLIENTS)
+                    self.findings.add(change, kind=FindingKind.BROKEN_CLIENTS)
 
     def _by_current_names(self, program: Program) -> Program:
         return {self._router.current_name(name): each for name, each in program.items()}
@@ -305,7 +305,9 @@ class CompatibilityCheck:
             impact = Impact.HARMFUL
         is_harmful = impact is Impact.HARMFUL and is_described and self._is_new
         is_unusable = is_harmful or impact is Impact.FATAL
-        self.findings.add(change, place, Kind.UNUSABLE_DATA if is_unusable else Kind.CHANGED_DATA)
+        self.findings.add(
+            change, place, FindingKind.UNUSABLE_DATA if is_unusable else FindingKind.CHANGED_DATA
+        )
 
     def _inspector(
         self, name: str, place: str, if_undecodable: Impact, *, in_log: bool = False

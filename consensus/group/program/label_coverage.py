@@ -10,7 +10,7 @@ from typing import Final
 from consensus.codec.kinds.classes import own_bases
 from consensus.codec.kinds.modules import has_stable_commands
 from consensus.group.descriptions.findings import Change, first_few
-from consensus.group.descriptions.severities import Kind
+from consensus.group.descriptions.severities import FindingKind
 from consensus.machines.labels import label_of
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.router import Router
@@ -27,7 +27,7 @@ _WRITE_THE_LABEL: Final = (
 )
 
 
-def label_gaps(router: Router, *, may_import: bool) -> Iterator[tuple[Change, Kind]]:
+def label_gaps(router: Router, *, may_import: bool) -> Iterator[tuple[Change, FindingKind]]:
     """Yield nothing for a hand-written label. ``may_import`` follows imports inside commands."""
     label = label_of(router.adapters.values())
     hashed = {file.real_path for file in source_files(label)}
@@ -40,7 +40,7 @@ def label_gaps(router: Router, *, may_import: bool) -> Iterator[tuple[Change, Ki
         text = f"source_label finds no source for {names}, so changes there keep the label"
         classes = [base for adapter in adapters for base in own_bases(type(adapter.machine))]
         homes = {source_path(sys.modules.get(kind.__module__)) for kind in classes}
-        kind = Kind.OUTSIDE_LABEL if homes & hashed else Kind.UNHASHED_MACHINES
+        kind = FindingKind.OUTSIDE_LABEL if homes & hashed else FindingKind.UNHASHED_MACHINES
         yield Change(text, _WRITE_THE_LABEL), kind
     reported = {file.real_path for file in missing}
     outside = {
@@ -51,10 +51,13 @@ def label_gaps(router: Router, *, may_import: bool) -> Iterator[tuple[Change, Ki
     }
     if outside:
         text = f"commands use {', '.join(sorted(outside))}, whose changes do not change the label"
-        yield Change(text, "Add each of these modules to source_label"), Kind.OUTSIDE_LABEL
+        yield Change(text, "Add each of these modules to source_label"), FindingKind.OUTSIDE_LABEL
     if ignored := ignored_files(label):
         text = f"changes of {', '.join(ignored)} do not change the label"
-        yield Change(text, "Write the suffixes .py and .sql in lower case"), Kind.OUTSIDE_LABEL
+        yield (
+            Change(text, "Write the suffixes .py and .sql in lower case"),
+            FindingKind.OUTSIDE_LABEL,
+        )
 
 
 def _command_modules(adapter: MethodAdapter, may_import: bool) -> Iterator[ModuleType]:

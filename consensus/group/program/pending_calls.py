@@ -16,7 +16,7 @@ from consensus.errors import InvalidCommand
 from consensus.group.checks.monitor import Monitor
 from consensus.group.descriptions.findings import Change, Findings, or_drop
 from consensus.group.descriptions.programs import Program, changed_classes, missing_part
-from consensus.group.descriptions.severities import Kind
+from consensus.group.descriptions.severities import FindingKind
 from consensus.group.program.passed_calls import PassedCalls
 from consensus.group.service import AppliedState
 from consensus.group.time.schedule import Schedule
@@ -132,7 +132,7 @@ class PendingCallWatch:
                     findings.add(change, PENDING_TIMERS)
                 if not changes:
                     passed.add(timer.call)
-        return findings.causes(Kind.CHANGED_DATA)
+        return findings.causes(FindingKind.CHANGED_DATA)
 
     def _changes(
         self, adapter: MethodAdapter, name: str, text: str, others: dict[NodeId, Program]

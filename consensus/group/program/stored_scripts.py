@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
 from consensus.group.descriptions.findings import Change
-from consensus.group.descriptions.severities import Kind
+from consensus.group.descriptions.severities import FindingKind
 from consensus.group.discarded import MACHINES_DIRECTORY
 from consensus.group.program.compatibility import CompatibilityCheck, StoredData
 from consensus.machines.router import Router
@@ -85,15 +85,15 @@ class ScriptCheck:
             text = f"the applied SQL scripts of {name} cannot be read: {error}"
             if self._stored.directory and not self._check.is_preview:
                 # The member replaces a damaged database, and checks the state that it receives.
-                self._check.findings.note(text, Kind.NOT_APPLICABLE)
+                self._check.findings.note(text, FindingKind.NOT_APPLICABLE)
             else:
                 change = Change(text, "Correct that, and try again")
-                self._check.findings.add(change, kind=Kind.NOT_CHECKED)
+                self._check.findings.add(change, kind=FindingKind.NOT_CHECKED)
 
 
 def _differences(
     machine: str, scripts: Scripts, applied: Sequence[str], running: Sequence[str]
-) -> Iterator[tuple[Change, Kind]]:
+) -> Iterator[tuple[Change, FindingKind]]:
     """Yield each edited or missing script. ``running`` has the digests of the running release."""
     for number, script in enumerate(applied, 1):
         if number > len(scripts.declared):
@@ -109,4 +109,7 @@ def _differences(
             remedy = "A script runs only once. Undo the edit, and append a new script"
         else:
             continue
-        yield Change(text, remedy), Kind.COMPATIBLE_SCRIPTS if is_compatible else Kind.OTHER_SCRIPTS
+        yield (
+            Change(text, remedy),
+            FindingKind.COMPATIBLE_SCRIPTS if is_compatible else FindingKind.OTHER_SCRIPTS,
+        )

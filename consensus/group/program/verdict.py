@@ -16,7 +16,7 @@ from typing import cast
 
 from consensus.codec.table.mapping import Table, declared_indexes
 from consensus.group.descriptions.findings import Change, Findings
-from consensus.group.descriptions.severities import Kind
+from consensus.group.descriptions.severities import FindingKind
 from consensus.group.descriptions.shapes import stored_names_of
 from consensus.group.program.compatibility import CompatibilityCheck, StoredData
 from consensus.group.program.label_coverage import label_gaps
@@ -66,13 +66,13 @@ def judge(
     _try_loading(findings)
     findings.has_pending_migrations = check.has_pending_version or scripts.has_pending
     if trial is None:
-        findings.note("a member tries the migrations in the background", Kind.NOT_APPLICABLE)
+        findings.note("a member tries the migrations in the background", FindingKind.NOT_APPLICABLE)
     elif not findings.errors():
         trial(findings)
     if check.is_preview:
         _check_indexes(findings)
     else:
-        findings.note("a member checks the indexes when it builds them", Kind.NOT_APPLICABLE)
+        findings.note("a member checks the indexes when it builds them", FindingKind.NOT_APPLICABLE)
     return findings
 
 
@@ -89,7 +89,7 @@ def check_declarations(router: Router, findings: Findings, *, may_import: bool =
                     "If the data need it, give it a version that the group has not activated. "
                     "Otherwise delete it",
                 )
-                findings.add(change, kind=Kind.UNUSED_MIGRATION)
+                findings.add(change, kind=FindingKind.UNUSED_MIGRATION)
 
 
 def _check_initial_states(router: Router, findings: Findings) -> None:
@@ -100,7 +100,7 @@ def _check_initial_states(router: Router, findings: Findings) -> None:
             adapter.check_state()
         except TypeError as error:
             text = f"a new {type(adapter.machine).__name__} cannot be stored: {error}"
-            findings.add(Change(text, ""), kind=Kind.UNSTORABLE_STATE)
+            findings.add(Change(text, ""), kind=FindingKind.UNSTORABLE_STATE)
 
 
 def _check_shutdown(stored: StoredData, findings: Findings) -> None:
@@ -110,17 +110,17 @@ def _check_shutdown(stored: StoredData, findings: Findings) -> None:
         return
     if unsaved is None:
         text = "only a check of a stopped member's directory shows whether it shut down cleanly"
-        findings.note(text, Kind.NOT_APPLICABLE)
+        findings.note(text, FindingKind.NOT_APPLICABLE)
     elif unsaved.first_index and unsaved.is_running:
         text = "the member is running and has unsaved commands. Stop it cleanly, and check again"
-        findings.note(text, Kind.UNSAVED_RUNNING)
+        findings.note(text, FindingKind.UNSAVED_RUNNING)
     elif unsaved.first_index:
         change = Change(
             f"the member did not shut down cleanly, and only the previous release can apply its "
             f"log from index {unsaved.first_index}",
             "Start that release, wait until it serves, and stop it cleanly",
         )
-        kind = Kind.UNSAVED_WITH_PEERS if unsaved.has_peers else Kind.UNSAVED_ALONE
+        kind = FindingKind.UNSAVED_WITH_PEERS if unsaved.has_peers else FindingKind.UNSAVED_ALONE
         findings.add(change, kind=kind)
 
 
@@ -140,7 +140,7 @@ def _try_loading(findings: Findings) -> None:
                     "for the stored state",
                     "Let it accept what the previous dump_state returned",
                 )
-                findings.add(change, kind=Kind.UNUSABLE_DATA)
+                findings.add(change, kind=FindingKind.UNUSABLE_DATA)
                 findings.exception = error
 
 
@@ -157,4 +157,4 @@ def _check_indexes(findings: Findings) -> None:
                 if error := wrong_name(stored, fields, row_types_of(kind).by_attribute.get(name)):
                     text = f"no lookup can use an index of {kind.__name__}.{name}: {error}"
                     change = Change(text, "Correct the index and its lookups")
-                    findings.add(change, kind=Kind.UNUSABLE_INDEX)
+                    findings.add(change, kind=FindingKind.UNUSABLE_INDEX)

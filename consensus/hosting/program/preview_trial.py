@@ -7,7 +7,7 @@ from pathlib import Path
 
 from consensus.errors import ConsensusError
 from consensus.group.descriptions.findings import Change, Findings
-from consensus.group.descriptions.severities import Kind
+from consensus.group.descriptions.severities import FindingKind
 from consensus.hosting.program.stored_directory import StoredDirectory
 from consensus.machines.adapter import Adapter
 from consensus.problems import Code, Problem, cause_of
@@ -41,7 +41,7 @@ def run_trial(
         findings.note(
             "the migrations were not tried, because the member has not saved its latest state. "
             "Check against the running group or a backup, or after a clean shutdown",
-            Kind.NOT_APPLICABLE,
+            FindingKind.NOT_APPLICABLE,
         )
         return
     try:
@@ -49,22 +49,22 @@ def run_trial(
     except ConsensusError as error:
         text = f"the migrations could not be tried: {cause_of(error)}"
         change = Change(text, "Try them in a group that is restored from a backup")
-        findings.add(change, kind=Kind.NOT_CHECKED)
+        findings.add(change, kind=FindingKind.NOT_CHECKED)
         return
     if not trial.is_complete:
         causes = "; ".join(map(cause_of, trial.problems)) or "a migration has had no effect"
         text = f"this program cannot migrate a copy of the data: {causes}"
-        findings.add(Change(text, "Correct the program or the data"), kind=Kind.FAILED_TRIAL)
+        findings.add(Change(text, "Correct the program or the data"), kind=FindingKind.FAILED_TRIAL)
         return
     for problem in map(Problem.of, trial.problems):
         if problem.code not in (Code.MIGRATION_EDITED, Code.MIGRATION_UNKNOWN):  # see ScriptCheck
             text = f"in a copy of the data, {cause_of(problem)}"
             change = Change(text, "The members would report that error")
-            findings.add(change, kind=Kind.TRIAL_PROBLEM)
+            findings.add(change, kind=FindingKind.TRIAL_PROBLEM)
     if trial.difference:
         change = Change(
             f"a second run of the migrations on the same data {trial.difference}",
             "Each member runs them twice. Change no variable of a module, copy a template with "
             "copy.deepcopy, and take the time and random values from context",
         )
-        findings.add(change, kind=Kind.UNSTABLE_TRIAL)
+        findings.add(change, kind=FindingKind.UNSTABLE_TRIAL)

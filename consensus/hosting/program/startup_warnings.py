@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from consensus.group.checks.problems import Problems
 from consensus.group.descriptions.findings import Findings
-from consensus.group.descriptions.severities import Kind
+from consensus.group.descriptions.severities import FindingKind
 from consensus.group.program.pending_calls import PENDING_TIMERS
 from consensus.problems import Code, advised
 from consensus.runtime.logs import get_logger
@@ -15,14 +15,16 @@ log = get_logger("consensus.hosting.program")
 
 def report_findings(findings: Findings, reported: Problems) -> None:
     """Show lasting findings in the status, and log those that concern only this deployment."""
-    about_data = findings.causes(Kind.CHANGED_DATA, Kind.OLD_TYPE, except_in=PENDING_TIMERS)
+    about_data = findings.causes(
+        FindingKind.CHANGED_DATA, FindingKind.OLD_TYPE, except_in=PENDING_TIMERS
+    )
     if findings.has_data:  # they replace what the monitor has found without the data
         reported.warn("class", about_data)
-    gaps = findings.causes(Kind.OUTSIDE_LABEL, Kind.UNHASHED_MACHINES)
+    gaps = findings.causes(FindingKind.OUTSIDE_LABEL, FindingKind.UNHASHED_MACHINES)
     reported.replace(
         "label", {gap: advised(Code.LABEL_INCOMPLETE, gap.text, remedy=gap.remedy) for gap in gaps}
     )
-    for change in findings.causes(Kind.UNUSED_MIGRATION, Kind.BROKEN_CLIENTS):
+    for change in findings.causes(FindingKind.UNUSED_MIGRATION, FindingKind.BROKEN_CLIENTS):
         log.warning(str(change))
 
 

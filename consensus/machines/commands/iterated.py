@@ -22,7 +22,7 @@ from operator import itemgetter
 from types import CodeType, FunctionType
 from typing import Any, Final, NamedTuple
 
-from consensus.codec.table.ownership import are_private
+from consensus.codec.ownership import are_private
 from consensus.machines.calls.encoding import Call
 from consensus.machines.source.code import calls_id
 from consensus.runtime import fast_paths
