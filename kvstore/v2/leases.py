@@ -12,6 +12,7 @@ from typing import Final
 
 _RANDOM_BITS: Final = 40
 _PREFIX: Final = int.from_bytes(b"dir")
+DIRECTORY_LEASES: Final = range(_PREFIX << _RANDOM_BITS, (_PREFIX + 1) << _RANDOM_BITS)
 
 
 def new_directory_lease() -> int:
@@ -21,4 +22,4 @@ def new_directory_lease() -> int:
 
 def is_directory_lease(lease: int) -> bool:
     """Return whether ``new_directory_lease`` could have returned this ID."""
-    return lease >> _RANDOM_BITS == _PREFIX
+    return lease in DIRECTORY_LEASES

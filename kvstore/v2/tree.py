@@ -17,7 +17,7 @@ from kvstore.errors import EtcdError
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.v2 import errors
 from kvstore.v2.errors import ErrorCode, PermanentDirectory, V2Error
-from kvstore.v2.leases import new_directory_lease
+from kvstore.v2.leases import DIRECTORY_LEASES, new_directory_lease
 from kvstore.v2.nodes import Event, TreeNode
 from kvstore.v2.paths import ROOT, ancestors, marker, range_end, to_text
 
@@ -179,9 +179,6 @@ class Tree:
         writes, and members of all releases apply it equally.
         """
         await self._refuse_root(key)
-        has_ttl = pb.Compare(
-            key=marker(key), target=pb.Compare.LEASE, result=pb.Compare.NOT_EQUAL, lease=0
-        )
         contents = marker(key) + b"\0", range_end(key)
         required = [_absent(key), *_no_files_above(key)] if create else [_exists(marker(key))]
         async with self._lease(ttl_s, is_directory=True) as lease:
@@ -189,7 +186,7 @@ class Tree:
             if_empty = pb.TxnRequest(
                 compare=[_absent(*contents), *required], success=[put], failure=[_first(*contents)]
             )
-            done = await self._txn([has_ttl], [put], [pb.RequestOp(request_txn=if_empty)])
+            done = await self._txn(_has_ttl(key), [put], [pb.RequestOp(request_txn=if_empty)])
             inner = done if done.succeeded else done.responses[0].response_txn
             if inner.succeeded:
                 return _written("set", put, inner, done.header.revision)
@@ -296,6 +293,15 @@ def _exists(key: bytes, end: bytes = b"") -> pb.Compare:
 
 def _absent(key: bytes, end: bytes = b"") -> pb.Compare:
     return pb.Compare(key=key, range_end=end, target=pb.Compare.CREATE, create_revision=0)
+
+
+def _has_ttl(directory: bytes) -> list[pb.Compare]:
+    """Any other lease of the marker does not count, because it leaves the keys permanent."""
+    key, target, ids = marker(directory), pb.Compare.LEASE, DIRECTORY_LEASES
+    return [
+        pb.Compare(key=key, target=target, result=pb.Compare.GREATER, lease=ids.start - 1),
+        pb.Compare(key=key, target=target, result=pb.Compare.LESS, lease=ids.stop),
+    ]
 
 
 def _no_directory(key: bytes) -> pb.Compare:

@@ -139,10 +139,13 @@ async def test_a_refresh_fails_if_the_directory_gets_a_key_meanwhile(member, mon
     assert not list(member.server.machine.lessor.leases())
 
 
-async def test_the_lease_of_a_v3_client_removes_only_its_own_keys(member):
-    await post(member.http, "/v3/lease/grant", {"ID": 7, "TTL": LONG})
-    await post(member.http, "/v3/kv/put", {"key": b64("/d/"), "lease": 7})
+@pytest.mark.parametrize("lease", [7, 2**63 - 1])
+async def test_the_lease_of_a_v3_client_removes_only_its_own_keys(member, lease):
+    await post(member.http, "/v3/lease/grant", {"ID": lease, "TTL": LONG})
+    await post(member.http, "/v3/kv/put", {"key": b64("/d/"), "lease": lease})
     await member.put("d/a")
+    assert not await refresh(member, "d")
+    assert not await setdir(member, "d")
     await pass_time(member.server, LONG)
     assert await member.keys() == [b64("/d/a")]
 
