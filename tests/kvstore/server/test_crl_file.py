@@ -1,5 +1,6 @@
 """A CRL file is read completely, or rejected."""
 
+import base64
 import codecs
 import itertools
 
@@ -27,6 +28,8 @@ FORMATS = (
     lambda der: "# Zürich\n-----\nCertificate Revocation List (CRL):\n".encode() + pem(der),
     lambda der: codecs.BOM_UTF8 + pem(der).replace(b"\n", b"\r\n"),
     lambda der: pem_of(ROOT) + pem(der).rstrip(),
+    lambda der: b"# ---Root CRL---\n" + pem(der),
+    lambda der: pem(der).replace(b"X509 CRL", b"CERTIFICATE"),
 )
 UNREADABLE = {
     "truncated DER": LISTS[1][:-1],
@@ -34,6 +37,8 @@ UNREADABLE = {
     "truncated PEM": pem(LISTS[1])[:100],
     "PEM without its start": pem(LISTS[1])[30:],
     "only base64": b"\n".join(pem(LISTS[1]).splitlines()[1:-1]),
+    "indented base64": b"  " + base64.b64encode(LISTS[1]),
+    "base64 with a BOM": codecs.BOM_UTF8 + base64.b64encode(LISTS[1]),
     "another label": pem(LISTS[1]).replace(b"X509 CRL", b"PKCS7"),
     "UTF-16": pem(LISTS[1]).decode().encode("utf-16"),
     "zeros": bytes(512),
@@ -67,3 +72,14 @@ def test_an_unreadable_part_prevents_startup_and_readmits_nobody(tmp_path, damag
     assert admitted(running) == []
     load(path, *LISTS)
     assert admitted(running) == [GOOD]
+
+
+@pytest.mark.parametrize("encode", [bytes, pem])
+def test_a_file_that_ends_within_a_list_readmits_nobody(tmp_path, encode):
+    path = tmp_path / "crl"
+    running = load(path, *LISTS)
+    lists = LISTS[1], pem(LISTS[1]).rstrip()
+    starts = [each[:size] for each in lists for size in range(1, len(each))]
+    for start in (b"Certificate Revocation List (CRL):\n    Version 2 (0x1)\n", *starts):
+        path.write_bytes(encode(LISTS[0]) + start)
+        assert admitted(running) == [], start
