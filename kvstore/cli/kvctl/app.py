@@ -187,7 +187,8 @@ def run(arguments: list[str] | None = None) -> NoReturn:
 def _status(given: list[str], api: str) -> int:
     try:
         root = program(api)
-        outcome = root.main(normalize(root, given), prog_name=PROGRAM, standalone_mode=False)
+        words = normalize(root, given, is_v2=api == "2")
+        outcome = root.main(words, prog_name=PROGRAM, standalone_mode=False)
         sys.stdout.flush()
     except Failure as failure:
         if str(failure):

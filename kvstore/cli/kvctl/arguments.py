@@ -35,11 +35,13 @@ class _Int64(click.ParamType):  # type: ignore[type-arg]  # generic since click 
 INT64: Final = _Int64()
 
 
-def normalize(command: click.Command, arguments: Sequence[str]) -> list[str]:
+def normalize(
+    command: click.Command, arguments: Sequence[str], *, is_v2: bool = False
+) -> list[str]:
     """Return the arguments in click's syntax. Mistakes remain for click to report."""
+    options = _options_of(command, is_v2=is_v2)
     if not isinstance(command, click.Group):
-        return _respelled(_options_of(command), arguments)
-    options = _options_of(command)
+        return _respelled(options, arguments)
     own: list[str] = []
     early: list[str] = []
     words = iter(arguments)
@@ -50,13 +52,16 @@ def normalize(command: click.Command, arguments: Sequence[str]) -> list[str]:
             name, subcommand = _subcommand(command, word)
             if subcommand is None:
                 break
-            return [*_respelled(options, own), name, *normalize(subcommand, [*early, *words])]
+            rest = normalize(subcommand, [*early, *words], is_v2=is_v2)
+            return [*_respelled(options, own), name, *rest]
+        # Subcommands have the group's options too. The order must stay, as the last value counts.
+        shared = early or own
         if word in ("-h", "--help"):
             own.append(word)
         elif option := _find(options, word):
-            own += [word] if option.is_flag else _with_value(word, words)
+            shared += [word] if option.is_flag else _with_value(word, words)
         elif word[:2] in options:  # -wjson
-            own.append(word)
+            shared.append(word)
         else:  # Like etcdctl, assume that an option of the subcommand has a value.
             early += _with_value(word, words)
     return _respelled(options, arguments)
@@ -73,14 +78,16 @@ def _subcommand(group: click.Group, word: str) -> tuple[str, click.Command | Non
     return name, group.get_command(ctx, name)
 
 
-def _options_of(command: click.Command) -> dict[str, click.Option]:
+def _options_of(command: click.Command, *, is_v2: bool) -> dict[str, click.Option]:
     options = (each for each in command.params if isinstance(each, click.Option))
-    return {name: each for each in options for name in (*each.opts, *each.secondary_opts)}
+    named = {name: each for each in options for name in (*each.opts, *each.secondary_opts)}
+    if is_v2:  # In v3, `lock NAME find -user ann` must fail, not run `find` without its condition.
+        named |= {name[1:]: each for name, each in named.items() if name.startswith("--")}
+    return named
 
 
 def _find(options: Mapping[str, click.Option], word: str) -> click.Option | None:
-    name = word.partition("=")[0]
-    return (options.get(name) or options.get(f"-{name}")) if name.startswith("-") else None
+    return options.get(word.partition("=")[0])
 
 
 def _respelled(options: Mapping[str, click.Option], arguments: Sequence[str]) -> list[str]:
@@ -94,8 +101,8 @@ def _respelled(options: Mapping[str, click.Option], arguments: Sequence[str]) ->
         elif option is None or name in option.secondary_opts or f"-{name}" in option.secondary_opts:
             parts.append([word])
         elif not option.is_flag:
-            name = name if name in options else f"-{name}"
-            parts.append([name, value] if equals else _with_value(name, words))
+            name = max(option.opts, key=len)  # click reads `=` only after a long name.
+            parts.append(_with_value(name + equals + value, words))
         elif not equals or _is_true(option, value):
             parts.append(option.opts[:1])
         else:

@@ -26,13 +26,19 @@ def rewritten(their_edits, our_edits=None):
     return lambda theirs, ours: (edit(theirs, their_edits), edit(ours, our_edits or {}))
 
 
-def exits(their_status, our_status, error=""):
-    """Accept these exit codes, if one of the programs prints the error."""
+def exits(their_status, our_status, error="", *, changes_state=False):
+    """Accept these exit codes, if one of the programs prints the error.
+
+    If kvctl fails, it must not have written. If it succeeds, the states must still be equal, unless
+    the command ``changes_state``.
+    """
 
     def remove(theirs, ours):
         is_expected = (theirs.status, ours.status) == (their_status, our_status)
         has_error = re.search(error, theirs.errors + ours.errors)
-        return (ours if is_expected and has_error else theirs), ours
+        if not (is_expected and has_error) or (ours.status and ours.has_written):
+            return theirs, ours
+        return (ours if ours.status or changes_state else ours._replace(state=theirs.state)), ours
 
     return remove
 
@@ -51,11 +57,6 @@ def interrupted(theirs, ours):
     ), ours
 
 
-def misplaced(theirs, ours):
-    """etcdctl's v2 commands reject or ignore a flag outside its section of the line."""
-    return (ours if theirs.status and ours.status in (0, 130) else theirs), ours
-
-
 CELL = r"[^|\n]*\|"
 STATUS_OF_3_4 = rewritten(
     {
@@ -67,8 +68,6 @@ STATUS_OF_3_4 = rewritten(
     {r'("RaftIndex".*\n)"RaftTerm".*\n': r"\1"},
 )
 LAST_COLUMN = {r", [^,\n]*$": "", rf"(?<=\|){CELL}$": ""}
-V2_GLOBAL = r"--(debug|no-sync|output|\S*discovery|peers|endpoint|\w+-file|username|\S*timeout)"
-V2_OWN = r"(-p\b|--(ttl|\S*with-|in-order|dir|recursive|sort|quorum|forever|after-index))"
 ABSENT = "|".join(f"^{tool} {name} " for tool, names in MISSING.items() for name in names)
 
 DIFFERENCES = [
@@ -100,7 +99,7 @@ DIFFERENCES = [
     Difference(
         "derives `--initial-cluster`",
         "^(?!.*--initial-cluster=).*restore",
-        exits(1, 0, "find local name|initial-cluster"),
+        exits(1, 0, "find local name|initial-cluster", changes_state=True),
     ),
     Difference("`get --count-only`", "count-only", exits(128, 0, "count-only is only for")),
     Difference("`auth status -w fields`", "auth status -w fields", exits(4, 0)),
@@ -115,14 +114,19 @@ DIFFERENCES = [
         "--endpoints.*--endpoints",
         rewritten({"^127.* is healthy.*\n": ""}),
     ),
+    Difference("the last one counts", "--endpoints.*--peers", exits(0, 1, "127.0.0.1:1: conn")),
+    Difference("does not enable TLS", "address.*skip-tls-verify get", exits(1, 0, "handshake")),
     Difference("password in `--user`", "root:secret --password", exits(2, 0)),
-    Difference("reads a new password once", "interactive", exits(128, 0, "passwords are diff")),
-    Difference("surplus arguments", "surplus", exits(0, 1, "extra argument")),
-    Difference("surplus arguments", "surplus", exits(0, 128)),
-    Difference("exit code 130", "etcdctl2 watch|elect", interrupted),
+    Difference(
+        "reads a new password once",
+        "interactive",
+        exits(128, 0, "passwords are diff", changes_state=True),
+    ),
+    Difference("surplus arguments", "(options|version) surplus", exits(0, 1, "extra argument")),
+    Difference("surplus arguments", "etcdctl (put|get|del) .*surplus", exits(0, 128)),
+    Difference("exit code 130", "etcdctl2.* watch|elect", interrupted),
     Difference("withdraws", "elect.* table", other_state(r', \["L2VsZWN0.*?\]')),
-    Difference("in any position", f"etcdctl2 ('?{V2_OWN}|.*set .*{V2_GLOBAL})", misplaced),
-    Difference("surplus arguments", "set /f v --version", exits(0, 1)),
+    Difference("except `--version`", "set .*--version", exits(0, 1, "No such option")),
     Difference("an empty `--with-value`", "with-value=$", exits(0, 4, "Compare failed")),
     Difference("`setdir` on a directory", r"setdir /(d|empty)$", exits(4, 0, "102")),
     Difference("directory in place of a file", "(set|update)dir /f", exits(0, 4, "102")),

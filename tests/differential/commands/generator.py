@@ -9,13 +9,17 @@ from tests.differential.commands.tools import TOOLS, V2, V3, commands, global_fl
 
 
 class Line(NamedTuple):
-    """A command line. ``flag`` is the long name of the flag that it varies, if any."""
+    """A command line. ``flag`` is the long name of the flag that it varies, if any.
+
+    If only kvctl accepts the position of a flag, etcd's tool gets the words of ``equivalent``.
+    """
 
     tool: str
     command: str
     words: tuple[str, ...]
     variables: tuple[tuple[str, str], ...] = ()
     flag: str = ""
+    equivalent: tuple[str, ...] = ()
 
     def __str__(self):
         return " ".join([*map("=".join, self.variables), self.tool, shlex.join(self.words)])
@@ -85,16 +89,22 @@ def _forms(base, flag, *, is_global):
     group = next((each for each in samples.TOGETHER if flag.name in each), {})
     base = base._replace(flag=flag.name)
     home = 0 if is_global else base.end
+    companions = [f"{name}={text}" for name, text in group.items() if name != flag.name]
     lines = []
     for at in sorted({*range(len(base.command.split()) + 1), base.end}):
-        lines.append(base.add(f"{flag.name}={value}", at=at))
-        lines.append(base.add(flag.name, *[value] * bool(flag.kind), at=at))
+        is_misplaced = base.tool == V2 and (at == 0) != is_global
+        for words in ([f"{flag.name}={value}"], [flag.name, *[value] * bool(flag.kind)]):
+            line = base.add(*words, at=at)
+            # Both programs reject a command's boolean before its name, unless it has a value.
+            if is_misplaced and (is_global or words != [flag.name]):
+                usual = base.add(*words, at=0 if is_global else 1).add(*companions, at=0)
+                line = line._replace(equivalent=usual.words)
+            lines.append(line)
     spellings = [*_spellings(base.tool, flag, value), *([f"{flag.name}={v}"] for v in others)]
     lines += [base.add(*words, at=home) for words in spellings]
     lines += [base.add(flag.name, other, at=home) for other in others if other.startswith("-")]
     inherited = base._replace(variables=((flag.variable, value),))
     lines += [inherited, *[inherited.add(_usual(flag), at=0)] * is_global]
-    companions = [f"{name}={text}" for name, text in group.items() if name != flag.name]
     return [line.add(*companions, at=0) for line in lines]
 
 

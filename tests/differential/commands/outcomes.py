@@ -5,7 +5,6 @@ import re
 from typing import NamedTuple
 
 from tests.differential.commands.states import LEASE
-from tests.differential.commands.tools import V2
 
 REVISION = re.compile(r'((?<!auth)revision"? ?[:= ] ?)([1-9]\d*)', re.IGNORECASE)
 ID = re.compile(r" *\b[0-9a-f]{11,20}\b")
@@ -25,15 +24,19 @@ VARYING = {
 
 
 class Outcome(NamedTuple):
-    """``errors`` is not compared, because kvctl has its own messages."""
+    """``errors`` is not compared, because kvctl has its own messages.
+
+    Nor is ``has_written``, which tells whether the program has changed a key.
+    """
 
     status: int
     output: str
     state: str
     errors: str
+    has_written: bool = False
 
     def agrees_with(self, other):
-        return self._replace(errors="") == other._replace(errors="")
+        return (self.status, self.output, self.state) == (other.status, other.output, other.state)
 
 
 def normalized(line, outcome, initial):
@@ -44,7 +47,8 @@ def normalized(line, outcome, initial):
     if outcome.status and re.search("^usage:", text, re.IGNORECASE | re.MULTILINE):
         outcome, text = outcome._replace(errors=text + outcome.errors), ""
     text = _masked(text, known)
-    if line.command.startswith("member") or (line.command == "ls" and line.tool == V2):
+    is_sorted = "--sort" in line.words and "--sort=false" not in line.words
+    if line.command.startswith("member") or (line.command == "ls" and not is_sorted):
         text = _unordered(text)
     return outcome._replace(output=text, state=_masked(outcome.state, known))
 

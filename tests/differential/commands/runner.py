@@ -68,7 +68,8 @@ class Runner:
 
     def outcomes(self, line):
         """Return the outcomes of etcd's tool and of kvctl."""
-        return self._run(line, is_kvctl=False), self._run(line, is_kvctl=True)
+        theirs = line._replace(words=line.equivalent or line.words)
+        return self._run(theirs, is_kvctl=False), self._run(line, is_kvctl=True)
 
     def _run(self, line, *, is_kvctl):
         has_tls = line.has("--cert", "--cert-file")
@@ -80,6 +81,7 @@ class Runner:
         values = state.reset(group) | self._files
         values["url"] = https(server.spare) if has_tls else server.client
         values["address"] = server.endpoint
+        values["tls_address"] = server.spare.removeprefix("http://")
         values["token"] = self._v3.enable_auth() if has_auth else ""
         program = [KVCTL] if is_kvctl else _their_program(line)
         words = [*program, *(word.format(**values) for word in line.words)]
@@ -90,8 +92,9 @@ class Runner:
             status, output, errors = execute(line, words, variables, directory)
             files = sorted(os.listdir(directory))
         is_enabled = (has_auth or group == "auth") and self._v3.disable_auth()
+        has_written = state.has_changed()
         left = json.dumps([files, is_enabled, state.collect(group)])
-        return normalized(line, Outcome(status, output, left, errors), values)
+        return normalized(line, Outcome(status, output, left, errors, has_written), values)
 
 
 def _their_program(line):

@@ -139,6 +139,7 @@ TOGETHER = [
 ]
 """A flag is accompanied by the other flags of the first group that has it."""
 
+EXPECTS_TIMEOUT = " --command-timeout=1s --dial-timeout=1s"
 MANUALS = {
     V3: [
         "--endpoints={address} get /a",
@@ -146,11 +147,18 @@ MANUALS = {
         "--endpoints {address} endpoint health --endpoints {url}",
         "--user=root:secret --password=other get /a",
         "--cert={cert} --key={key} --insecure-skip-tls-verify get /a",
+        "--endpoints={tls_address} --cacert={ca} --cert={cert} --key={key} put /a b",
+        "--endpoints={address} --cacert={ca} put /a b" + EXPECTS_TIMEOUT,
+        "--endpoints={address} --insecure-transport=false put /a b" + EXPECTS_TIMEOUT,
+        "--endpoints={address} --insecure-skip-tls-verify get /a",
+        "del /a -prefix",
+        "lock /lock echo -ttl 5",
         "get / --prefix --count-only -w fields",
     ],
     UTL: ["--data-dir directory snapshot restore {snapshot}"],
     V2: [
         "--no-sync -C {url} ls / --recursive --sort",
+        "--endpoints={url} --peers=http://127.0.0.1:1 set /f v",
         "rm /d -r --with-value=x",
         "rm /f --dir --with-index=1",
     ],

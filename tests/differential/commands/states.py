@@ -56,13 +56,16 @@ class V3State:
         values["member"] = f"{int(header['member_id']):x}"
         return values
 
+    def has_changed(self):
+        """Return whether a key was written since ``reset``."""
+        return int(self.call("kv/range", key=b"/")["header"]["revision"]) != self._values.get("r4")
+
     def reset(self, group):
         """Return the values for the placeholders of the samples.
 
         Unchanged keys are not written again, so that hashes and log indexes are comparable.
         """
-        revision = int(self.call("kv/range", key=b"/")["header"]["revision"])
-        if revision != self._values.get("r4"):
+        if self.has_changed():
             self._values = self._reset_keys()
         values = dict(self._values)
         if group in ("user", "role", "auth"):
@@ -142,6 +145,11 @@ class V3State:
         return [names, roles, passwords]
 
 
+def _rough_ttl(node):
+    """Round the TTL, which decreases during the test."""
+    return round(node["ttl"] / 300) if "ttl" in node else None
+
+
 class V2State:
     """The tree of a server's v2 API."""
 
@@ -152,11 +160,14 @@ class V2State:
     def _node(self, method, path):
         return _request(self._connection, method, f"/v2/keys{path}")[0]["node"]
 
+    def has_changed(self):
+        _, headers = _request(self._connection, "GET", "/v2/keys/")
+        return int(headers["X-Etcd-Index"]) != self._values.get("r4")
+
     def reset(self, group):
-        root, headers = _request(self._connection, "GET", "/v2/keys/")
-        if int(headers["X-Etcd-Index"]) == self._values.get("r4"):
+        if not self.has_changed():
             return self._values
-        for key in {node["key"] for node in root["node"].get("nodes", ())}:
+        for key in {node["key"] for node in self._node("GET", "/").get("nodes", ())}:
             self._node("DELETE", f"{key}?recursive=true")
         writes = "/empty?dir=true", "/d/a?value=1", "/d/e/b?value=2", "/f?value=last"
         for number, write in enumerate(writes, 1):
@@ -167,4 +178,4 @@ class V2State:
         nodes = [self._node("GET", "/?recursive=true&sorted=true")]
         for node in nodes:  # grows with the children
             nodes += node.get("nodes", ())
-        return [[node["key"], node.get("value"), "ttl" in node] for node in nodes[1:]]
+        return [[node["key"], node.get("value"), _rough_ttl(node)] for node in nodes[1:]]

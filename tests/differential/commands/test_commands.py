@@ -18,7 +18,7 @@ ROOT = Path(__file__).resolve().parents[3]
 CORRECTED = (
     r"member \w+ .*json --hex|(list|abc) -w fields --hex|^etcdutl --data-dir|ttl=-1|txn$|9{20}"
     r"|^ETCDCTL_(ENDPOINT|PEERS|\w+_FILE|USERNAME|CLUSTER)=|rm /. (-r|--dir) --with|setdir /d"
-    r"|endpoint status -w \w+$"
+    r"|endpoint status -w \w+$| -prefix|echo -ttl|put /a b"
 )
 
 
@@ -52,6 +52,17 @@ def test_a_documented_difference_hides_no_other(change):
     ours = theirs._replace(output="Finished\n")
     assert [each.words for each in explain(line, theirs, ours)] == ["no duration"]
     assert explain(line, theirs, ours._replace(**change)) is None
+
+
+def test_a_documented_exit_code_hides_no_write():
+    line = Line(V3, "del", ("del", "/a", "surplus"))
+    deleted, rejected = Outcome(0, "1", "[]", ""), Outcome(128, "", "[1]", "")
+    assert explain(line, deleted, rejected)
+    assert explain(line, deleted, rejected._replace(has_written=True)) is None
+    line = Line(V3, "get", ("get", "--count-only"))
+    rejected = rejected._replace(errors="count-only is only for")
+    assert explain(line, rejected, deleted._replace(state="[1]"))
+    assert explain(line, rejected, deleted) is None
 
 
 def test_normalization_keeps_revisions_and_the_base_of_ids():
