@@ -329,7 +329,10 @@ def _explain_open(path: Path, error: BaseException) -> str:
             f"{path} needs {map_size_bytes() >> 20} MiB of address space (not of memory), or its "
             "own size if that is larger: raise `ulimit -v` or systemd's LimitAS"
         )
-    return f"{path} cannot be opened: {error}. Check that it is a file of this user, and the disk"
+    return (
+        f"{path} cannot be opened: {error}. Check that it and {path}-lock are files of this user, "
+        "and check the disk"
+    )
 
 
 def _wrong_format(path: Path, found: bytes | None) -> StorageError:

@@ -59,6 +59,12 @@ def check_capabilities(config: ServerConfig) -> None:
         raise ConfigError(f"--leader-priority: {engine} cannot transfer the leadership")
     if config.leader_priority and config.engine == "pysyncobj":
         raise ConfigError(f"--leader-priority: {engine} has no priorities")
+    if config.peer_password_file is not None and config.engine == "native":
+        raise ConfigError(
+            "--peer-password-file is for --engine pysyncobj; the native engine encrypts peer "
+            "connections with https:// peer URLs and --peer-cert-file, --peer-key-file, "
+            "--peer-trusted-ca-file"
+        )
     # Discovery runs once, so a restart must find the members in the log.
     if config.discovery is not None and not capabilities.membership_change:
         raise ConfigError(
@@ -104,12 +110,6 @@ def build_engine(
         options.update(tls_server=certificates.peers_in, tls_client=certificates.peers_out)
     if config.has_plugin_engine:
         return _plugin_engine(config, identity, options)
-    if config.peer_password_file is not None:
-        raise ConfigError(
-            "--peer-password-file is for --engine pysyncobj; the native engine encrypts peer "
-            "connections with https:// peer URLs and --peer-cert-file, --peer-key-file, "
-            "--peer-trusted-ca-file"
-        )
     from consensus.engines.native import NativeEngine
     from kvstore.server.native_policy import KvstorePolicy
 

@@ -4,16 +4,18 @@ import contextlib
 import re
 import shutil
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 
 from kvstore.server.datadir import RESTORE_PART
+from tests.certificates import Authority
 from tests.interop import require_program
 from tests.kvstore.cli.kvctl.running import clean_environment
 from tests.kvstore.embed.test_engines import SHARED_LOG, WRAPPED
 from tests.kvstore.mvcc.test_fileheader import development_format, other_byte_order
-from tests.kvstore.processes import READY, TIMEOUT_S, Processes, assert_one_cluster, listed
+from tests.kvstore.processes import READY, TIMEOUT_S, Processes, assert_one_cluster, https, listed
 from tests.kvstore.server.commands import command
 from tests.waiting import wait_until_sync
 
@@ -306,6 +308,83 @@ def test_a_store_of_another_architecture_is_restored(members):
         advised(a, "Save a snapshot .* and restore it here")
         restore(snapshot, cluster)
         ends_well(cluster)
+
+
+def kvstore_after(code):
+    """Return a command that runs Python code, and then kvstore in the same process."""
+    script = str(Path(sys.executable).with_name("kvstore"))
+    return (
+        sys.executable,
+        "-c",
+        f"{code}\nimport runpy; runpy.run_path({script!r}, {{}}, '__main__')",
+    )
+
+
+def limited(limit, program):
+    return "sh", "-c", f'{limit}; exec "$@"', "-", *program
+
+
+def test_a_host_gets_disk_space_and_address_space(members):
+    (a,) = cluster = members("a")
+    usual = a.command
+    a.command = limited("ulimit -f 32", usual)
+    start(a, cluster)
+    advised(a, "Check the disk's free space and the system log, then restart")
+    a.command = usual
+    found(cluster)
+    large = kvstore_after("import mmap; used = mmap.mmap(-1, 24 << 30, mmap.MAP_PRIVATE, prot=0)")
+    a.command = limited(f"ulimit -v {32 << 20}", large)
+    start(a, cluster)
+    needed_mib, ulimit = advised(a, r"needs (\d+) MiB of address space.* raise `(.*?)`")
+    a.command = limited(f"{ulimit} {(32 << 20) + (int(needed_mib) << 10)}", large)
+    start(a, cluster)
+    ends_well(cluster)
+
+
+def test_the_newer_kvstore_is_started_again(members):
+    (a,) = cluster = members("a")
+    older = a.command
+    a.command = newer = kvstore_after("from kvstore.mvcc import backend; backend.FORMAT += b'0'")
+    found(cluster)
+    a.command = older
+    start(a, cluster)
+    advised(a, "Start the newer kvstore that wrote it")
+    a.command = newer
+    start(a, cluster)
+    ends_well(cluster)
+
+
+def test_a_lone_member_gets_its_file_and_settings_back_and_then_another_directory(members):
+    (a,) = cluster = members("a")
+    found(cluster)
+    start(a, cluster, "--initial-cluster-token=other")
+    advised(a, "otherwise check .* --initial-cluster-token")
+    lock = data_of(a) / f"{STORE}-lock"
+    lock.unlink()
+    lock.mkdir()
+    start(a, cluster)
+    delete_as_advised(a, r"Check that it and (\S+) are files of this user")
+    start(a, cluster)
+    ends_well(cluster)
+    snapshot = save(a)
+    restart_with_damage(a, STORE)
+    flag = advised(a, r"check the disk, and restore a snapshot into another ([\w-]+)")
+    restore(snapshot, cluster, f"{flag}={a.directory / 'another'}", deletes=False)
+    ends_well(cluster)
+
+
+@pytest.mark.parametrize("uses_tls", [False, True])
+def test_a_peer_password_gets_its_engine_or_is_replaced_by_tls(members, tmp_path, uses_tls):
+    (a,) = cluster = members("a")
+    (tmp_path / "password").write_text("secret")
+    start(a, cluster, "--peer-password-file=password")
+    engine, *flags = advised(a, r"is for (.*?); .* https:// peer URLs and (\S+), (\S+), ([\w-]+)")
+    if uses_tls:
+        a.peer, authority = https(a.peer), Authority(tmp_path)
+        found(cluster, *map("{}={}".format, flags, (*authority.sign("a"), authority.file)))
+    else:
+        found(cluster, *a.flags[1:], *engine.split())
+    ends_well(cluster)
 
 
 def test_the_engine_is_changed_and_renamed(members, monkeypatch):

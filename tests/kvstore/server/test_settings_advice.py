@@ -4,6 +4,7 @@ tests/drills/test_kvstore.py follows the advice about data directories and membe
 """
 
 import re
+import shlex
 
 import pytest
 
@@ -20,6 +21,10 @@ SRV = "--discovery-srv=example.test"
 HTTP = "--listen-client-http-urls=http://127.0.0.1"
 PEERS = "--listen-peer-urls="
 OWN = "--initial-advertise-peer-urls="
+SECURE = PEERS + "https://127.0.0.1:1"
+RETENTION = "--auto-compaction-retention="
+ROTATED = "--enable-log-rotation --log-outputs=a.log"
+ROTATION = "--log-rotation-config-json="
 
 # The flags that stay, the wrong flag, the advice, and the replacement with the advice's groups.
 REPAIRS = [
@@ -42,12 +47,64 @@ REPAIRS = [
     (f"--name=a {ALONE}", SRV, "Choose one of", ""),
     ("--name=a --engine=pysyncobj", SRV, "use --initial-cluster", ALONE),
     ("--discovery-token=t", "", r"and (\S+) must be set", r"\1=127.0.0.1:1"),
+    (SRV, "--initial-cluster=default=http://localhost:2380", "Choose one of", ""),
+    (
+        "--peer-cert-allowed-cn=a --peer-auto-tls",
+        "",
+        r"\(http://(\S+)\); use (\S+),",
+        PEERS + r"\2\1",
+    ),
+    (SECURE, "", r"\((\S+), (\S+)\) must be provided", r"\1=a.crt \2=a.key"),
+    (
+        "--peer-auto-tls",
+        f"{SECURE},http://127.0.0.1:1",
+        "need different ports",
+        f"{SECURE},http://127.0.0.1:2",
+    ),
+    ("", PEERS + "tcp://127.0.0.1:1", r"scheme must be (\w+)", PEERS + r"\1://127.0.0.1:1"),
+    ("", PEERS + "http://127.0.0.1", r'"host:port": (\S+)', PEERS + r"\1:1"),
+    ("", PEERS + "http://127.0.0.1:1/a", r"not contain a path: (\S+)/a", PEERS + r"\1"),
+    ("", PEERS + "http://a@127.0.0.1:1", r"not contain a user name: (\S+)a@(\S+)", PEERS + r"\1\2"),
+    ("", "name=a", r"'(\S+)' .*flags begin with a dash", r"-\1"),
+    ("", "--name", r"needs an argument: (\S+)", r"\1 a"),
+    ("", "--pre-vote=maybe", r"expected true or (\w+)", r"--pre-vote=\1"),
+    ("", "--workers=many", r"from 0 to (\d+)", r"--workers=\1"),
+    ("", "--heartbeat-interval=0", r"(\S+) must be >0", r"\1=1"),
+    ("", "--election-timeout=60000", "less than 50000ms", "--election-timeout=49999"),
+    ("", "--tls-min-version=1", r"one of (TLS[\d.]+)", r"--tls-min-version=\1"),
+    ("", "--auth-token=x", r"one of (\w+)", r"--auth-token=\1"),
+    ("", "--auth-token=jwt,ttl", "as NAME=VALUE", "--auth-token=jwt,ttl=5m"),
+    ("", RETENTION + "x", "or a number of hours", RETENTION + "2"),
+    ("--auto-compaction-mode=revision", RETENTION + "x", "a number of revisions", RETENTION + "2"),
+    (ROTATED, ROTATION + "[]", r"such as (\{.*\})", ROTATION + r"'\1'"),
+    (
+        ROTATED,
+        ROTATION + """'{"compress":1}'""",
+        r"expected (\w+)",
+        ROTATION + r"""'{"compress":\1}'""",
+    ),
 ]
 
 
 @pytest.mark.parametrize(("kept", "wrong", "advice", "repair"), REPAIRS)
 def test_the_advice_repairs_the_settings(kept, wrong, advice, repair):
     with pytest.raises((ConfigError, UsageError), match=advice) as error:
-        check_capabilities(load_config(f"{kept} {wrong}".split(), {}))
+        check_capabilities(load_config(shlex.split(f"{kept} {wrong}"), {}))
     repair = re.search(advice, str(error.value)).expand(repair)
-    check_capabilities(load_config(f"{kept} {repair}".split(), {}))
+    check_capabilities(load_config(shlex.split(f"{kept} {repair}"), {}))
+
+
+@pytest.mark.parametrize(
+    ("wrong", "advice", "repaired"),
+    [
+        ("name: a\n  data-dir: b", "in the same column", "name: a\ndata-dir: b"),
+        ("name: a\ndata-dir: b: c", "in quotes", "name: a\ndata-dir: 'b: c'"),
+    ],
+)
+def test_the_advice_repairs_the_file(tmp_path, wrong, advice, repaired):
+    path = tmp_path / "kvstore.yml"
+    path.write_text(wrong)
+    with pytest.raises(ConfigError, match=advice):
+        load_config([f"--config-file={path}"], {})
+    path.write_text(repaired)
+    assert load_config([f"--config-file={path}"], {}).name == "a"
