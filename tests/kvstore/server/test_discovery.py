@@ -190,6 +190,19 @@ def test_etcd_as_the_service(members: Processes, tmp_path: Path, api: str) -> No
 
 
 @pytest.mark.slow
+async def test_a_new_token_bootstraps_another_cluster(tmp_path):
+    async with running_member(tmp_path) as (_, address), AsyncClient(address) as client:
+        service = f"--discovery-endpoints={address}"
+        late = service, "--name=late", "--initial-advertise-peer-urls=http://127.0.0.1:1"
+        await client.put(SIZE, "1")
+        assert await discover(tmp_path, service, "--discovery-token=token") == ["default"]
+        with pytest.raises(ConfigError, match="a new token for a new cluster"):
+            await discover(tmp_path, *late, "--discovery-token=token")
+        await client.put(SIZE.replace("token", "other"), "1")
+        assert await discover(tmp_path, *late, "--discovery-token=other") == ["late"]
+
+
+@pytest.mark.slow
 async def test_a_service_with_tls_and_users(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     cert, key = authority.sign("service")
