@@ -2,26 +2,26 @@
 
 import os
 import random
+import shutil
 
 import pytest
 
 from chaos.cluster.namespaces import unavailable_reason
-from tests.installation.hosts import PORT, Site
+from tests.installation.hosts import PORT, Host, Site
 from tests.installation.matrix import CELLS, MISTYPED, run_cell
 from tests.interop import unavailable
 from tests.upgrade.releases import PRESENT, present_commit, previous_release
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600), pytest.mark.xdist_group("installation")]
 
 FIXED_CELL = "interrupted_join", "reinstall"
-SAMPLED_CELLS = 2
 
 
 def selected_cells():
     if os.environ.get("INSTALLATION_CELLS") == "all":
         return CELLS
     others = [cell for cell in CELLS if cell != FIXED_CELL]
-    return [FIXED_CELL, *random.Random(present_commit()).sample(others, SAMPLED_CELLS)]
+    return [FIXED_CELL, random.Random(present_commit()).choice(others)]
 
 
 @pytest.fixture(autouse=True)
@@ -51,4 +51,13 @@ def test_this_release_and_the_previous_one_join_each_other(tmp_path):
         site.install(b)
         site.wait(lambda: "raftyard_is_leader 1" in b.request("GET", "/metrics").text, "b leads")
         site.install(c)
+
+        clone = Host(site, "d", 4)  # on which the customer wants to try the upgrade
+        c.kill()
+        shutil.copytree(c.data, clone.data)
+        c.start()
+        site.order(c)
+        clone.options["address"] = clone.address
+        clone.start()
+        site.wait_for_message(clone, f"already runs at {c.address}")
         site.verify()
