@@ -54,7 +54,7 @@ def test_a_failed_probe_has_the_remedy(tmp_path):
 @pytest.mark.parametrize(
     ("checker", "path_variable"),
     [
-        (["mypy", "--strict"], "MYPYPATH"),
+        (["mypy", "--strict", "--explicit-package-bases"], "MYPYPATH"),
         (["pyright", "--pythonpath", sys.executable], "PYTHONPATH"),
     ],
     ids=["mypy", "pyright"],
@@ -62,7 +62,7 @@ def test_a_failed_probe_has_the_remedy(tmp_path):
 def test_the_types_are_correct(checker, path_variable):
     command = [sys.executable, "-m", *checker, *EXAMPLE.glob("*.py")]
     variables = os.environ | {"PYRIGHT_PYTHON_IGNORE_WARNINGS": "1"}
-    variables[path_variable] = str(ROOT / "examples/shop")
+    variables[path_variable] = os.pathsep.join(map(str, [EXAMPLE, ROOT / "examples/shop"]))
     done = subprocess.run(command, cwd=ROOT, env=variables, capture_output=True, text=True)
     assert done.returncode == 0, done.stdout + done.stderr
 
