@@ -126,7 +126,7 @@ class GroupMember(Layer):
         self.failures = FailureService(parts, pause_at, self.time)
         self._create_services(checking)
         self.admit = self.admission.admit  # type: ignore[method-assign]
-        parts.proposals.header = lambda: self.activation.header() + self.gate.header()
+        parts.proposals.header = self._header
         self._stores = durable_adapters(self.router.adapters)
         parts.proposals.can_wait = self._can_wait
         self._failure: ConsensusError | None = None
@@ -259,6 +259,11 @@ class GroupMember(Layer):
             ),
             on_set_back=self.monitor.hasher.schedule,
         )
+
+    def _header(self) -> bytes:
+        """A program that the group has not taken activates nothing, so it can be rolled back."""
+        may_activate = self.gate.is_current or self.gate.is_founding
+        return (self.activation.header() if may_activate else b"") + self.gate.header()
 
     def _changed_index(self) -> int:
         return max(self.machine.changed_at.get(name, 0) for name in self.router.adapters)

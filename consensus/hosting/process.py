@@ -61,7 +61,7 @@ async def _notify_when_ready(runner: Runner, systemd: ServiceNotifier) -> None:
     """Let ``systemctl restart`` return when the next member may stop, or fail with the rollout."""
     operations = LocalOperations(runner)
     status = ""
-    while not runner.node.group.readiness.leaves_start_to_operator():
+    while not await runner.node.group.readiness.leaves_start_to_operator():
         health = await operations.health()
         if health.ready:
             break

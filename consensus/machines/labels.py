@@ -8,6 +8,7 @@ from typing import Final
 
 from consensus.errors import ConfigError
 from consensus.machines.adapter import Adapter
+from consensus.machines.source.distributions import distribution_of
 from consensus.machines.source.sources import require_sources
 
 LABEL_CHARACTERS_MAX: Final = 100
@@ -78,3 +79,9 @@ def label_of(adapters: Iterable[Adapter]) -> str:
 def has_auto_switch(adapters: Iterable[Adapter]) -> bool:
     """Return whether a rolling restart deploys the program with these machines."""
     return any(type(adapter.machine)._raftyard_options.auto_switch for adapter in adapters)
+
+
+def release_name_of(adapters: Iterable[Adapter]) -> str:
+    """Return the distribution and version of the machine that declares the label, or ""."""
+    kinds = [type(adapter.machine) for adapter in adapters]
+    return next((distribution_of(it.__module__) for it in kinds if it._raftyard_options.label), "")

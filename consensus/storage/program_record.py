@@ -62,7 +62,9 @@ class ProgramRecord:
         switches: the state of the switch from each index on; None if the member does not know it.
         preparation: releases before 0.8 ignore it, and omit it when they write the file.
         computed_labels: the labels that ``source_label`` has given this member's programs. Releases
-            before 0.9 ignore and omit them.
+            before 0.9 ignore and omit this field and the following ones.
+        had_auto_switch: whether the program of the last period had ``auto_switch``.
+        release_names: the distribution and version of this member's last programs, by label.
     """
 
     periods: tuple[Period, ...] = ()
@@ -70,6 +72,8 @@ class ProgramRecord:
     switches: dict[int, SwitchFields | None] = attrs.Factory(dict)
     preparation: PreparationNote | None = None
     computed_labels: tuple[str, ...] = ()
+    had_auto_switch: bool = False
+    release_names: dict[str, str] = attrs.Factory(dict)
 
     @property
     def last_label(self) -> str | None:
@@ -93,13 +97,22 @@ class ProgramRecord:
         note = stored.get("preparation")
         preparation = PreparationNote(*note[: len(PreparationNote._fields)]) if note else None
         computed = tuple(map(str, stored.get("computed_labels", ())))
-        return cls(periods, int(stored["complete_after"]), switches, preparation, computed)
+        return cls(
+            periods,
+            int(stored["complete_after"]),
+            switches,
+            preparation,
+            computed,
+            bool(stored.get("had_auto_switch")),
+            dict(stored.get("release_names", {})),
+        )
 
     def write(self, directory: Path | None) -> None:
         """Replace the file. It blocks, and raises ``OSError`` if the disk fails."""
         fields = attrs.asdict(self, recurse=False)
-        if not self.computed_labels:
-            del fields["computed_labels"]
+        for optional in ("computed_labels", "had_auto_switch", "release_names"):
+            if not fields[optional]:
+                del fields[optional]
         FILE.write(directory, {"format": 1, **fields})
 
     def with_program(self, program: Digests, after_index: int) -> ProgramRecord:

@@ -18,6 +18,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
+from typing import Final
 
 from consensus.errors import ConsensusError, ReadFailed
 from consensus.group.program.rollout import rules
@@ -29,6 +30,11 @@ from consensus.group.program.switch.reports import SwitchReports
 from consensus.group.program.switch.rules import Trial, latest_state, leading_label
 from consensus.group.reports.exchange import Exchange
 from consensus.node.parts import NodeParts
+
+FIND_GROUP_S: Final = 10.0
+"""A member that takes no part assumes that nobody serves if no leader answers for this long."""
+STUCK_S: Final = 10.0
+"""A startup fails after it has needed another restart for this long. That may be under way."""
 
 
 class DeploymentReadiness:
@@ -50,6 +56,7 @@ class DeploymentReadiness:
         self._advisor = advisor
         self._rollout = rollout
         self._exchange = exchange
+        self._unstuck_s: float | None = None
 
     # -- startup -------------------------------------------------------------------------------
 
@@ -204,16 +211,32 @@ class DeploymentReadiness:
 
     # -- systemd -------------------------------------------------------------------------------
 
-    def leaves_start_to_operator(self) -> bool:
-        """Return whether the member has found that no rollout leads to its label."""
+    async def leaves_start_to_operator(self) -> bool:
+        """Return whether the member takes no part, and further restarts cannot cause an outage."""
         rollout = self._rollout
-        is_known = rollout.knows_group or rules.is_operators_switch(self._gate.state.value)
-        return rollout.has_new_label and is_known and not rollout.preparation
+        if rollout.preparation or not rollout.is_running:
+            return False
+        if rollout.knows_group and not rollout.has_new_label:  # the group has taken its label
+            return False
+        if rules.is_operators_switch(self._reports.latest_state()):
+            return True
+        if rollout.has_new_label and not rollout.knows_group:
+            return False
+        try:
+            await rollout.refresh(self._engine.scaled_timeout_s(FIND_GROUP_S))
+        except ConsensusError:
+            return rollout.is_running
+        return not rules.is_stranded(self._engine.node_id, rollout.reports.group())
 
     def ends_start(self) -> bool:
         """Return whether the member should end its process; see ``rules.ends_start``."""
         rollout = self._rollout
-        if not (rollout.is_running and rollout.preparation and rollout.has_reports):
+        if not rollout.is_running or (rollout.has_new_label and not rollout.has_reports):
+            self._unstuck_s = None
             return False
-        name = self._engine.node_id
-        return rules.ends_start(name, rollout.reports.group(), is_repeated=rollout.is_repeated)
+        name, group = self._engine.node_id, rollout.reports.group()
+        now_s = time.monotonic()
+        if self._unstuck_s is None or not rules.needs_restart(name, group):
+            self._unstuck_s = now_s
+        is_stuck = now_s - self._unstuck_s > self._engine.scaled_timeout_s(STUCK_S)
+        return rules.ends_start(name, group, is_repeated=rollout.is_repeated, is_stuck=is_stuck)

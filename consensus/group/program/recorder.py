@@ -6,6 +6,7 @@ import asyncio
 import hashlib
 from collections import defaultdict
 from collections.abc import Callable, Iterable
+from typing import Final
 
 import attrs
 
@@ -15,6 +16,7 @@ from consensus.group.descriptions.programs import Program
 from consensus.group.program.switch.entries import digest_of
 from consensus.group.program.switch.gate import ProgramGate
 from consensus.group.service import AppliedState, Service
+from consensus.machines.source.distributions import RELEASE_NAMES
 from consensus.machines.source.sources import source_files
 from consensus.runtime.logs import get_logger
 from consensus.storage.program_record import (
@@ -26,6 +28,8 @@ from consensus.storage.program_record import (
 )
 
 log = get_logger("consensus.group.recorder")
+
+REPORTED_LABELS: Final = 20
 
 
 def digests_of(program: Program, label: str | None) -> Digests:
@@ -106,6 +110,30 @@ class ProgramRecorder(Service):
         self._gate.listeners.append(self._update_soon)
         self._update()
         self._check_origin_of_label()
+        self._record_release_name()
+        self._monitor.exchange.listeners.append(self._learn_release_names)
+
+    def _record_release_name(self) -> None:
+        gate = self._gate
+        names = [item for item in self._record.release_names.items() if item[0] != gate.label]
+        if gate.release_name:
+            names.append((gate.label, gate.release_name))
+        self._write(attrs.evolve(self._record, release_names=dict(names[-REPORTED_LABELS:])))
+        self._monitor.exchange.table.own["release_names"] = self._record.release_names
+        self._learn_release_names()
+
+    def _learn_release_names(self) -> None:
+        table = self._monitor.exchange.table
+        for report in (*table.others.values(), table.own):
+            RELEASE_NAMES.update(report.get("release_names", {}))
+
+    def _report_group_labels(self) -> None:
+        states = filter(None, reversed(self._record.switches.values()))
+        labels = [*dict.fromkeys(state[0] for state in states if state[0])][:REPORTED_LABELS]
+        own = self._monitor.exchange.table.own
+        if labels != own.get("group_labels", []):
+            own["group_labels"] = labels
+            own["version"] += 1
 
     def _check_origin_of_label(self) -> None:
         """Warn of a label that was pinned for a fix, because the next release may still have it."""
@@ -148,6 +176,7 @@ class ProgramRecorder(Service):
         elif self._gate.is_current:
             record = self._with_own_program(record)
         self._write(record)
+        self._report_group_labels()
 
     def _write(self, record: ProgramRecord) -> None:
         if record == self._record:
@@ -166,4 +195,5 @@ class ProgramRecorder(Service):
         if self._monitor.previous and not record.periods:  # the last run has left no record
             record = record.with_program(digests_of(self._monitor.previous, None), 0)
             record = attrs.evolve(record, complete_after=index)
+        record = attrs.evolve(record, had_auto_switch=self._gate.has_auto_switch)
         return record.with_program(self._program, index)

@@ -54,6 +54,10 @@ class MemberReport(TypedDict):
     """The fields of the member's ``SwitchProgress``. The file omits them."""
     rollout: NotRequired[Sequence[Any]]
     """The fields of the member's ``RolloutProgress``. The file omits them."""
+    group_labels: NotRequired[list[str]]
+    """The last labels of the group that the member has seen. The file omits them."""
+    release_names: NotRequired[dict[str, str]]
+    """See ``ProgramRecord``. The file omits them."""
 
 
 class ReportTable:
@@ -118,8 +122,8 @@ class ReportTable:
             for name, report in self._reports().items()
         }
         for report in reports.values():
-            report.pop("switch", None)
-            report.pop("rollout", None)
+            for key in ("switch", "rollout", "group_labels", "release_names"):
+                report.pop(key, None)
         return {
             "format": 1,
             "upgraded": True,

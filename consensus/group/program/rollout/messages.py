@@ -11,6 +11,8 @@ from consensus.group.program.rollout.rules import AbortCause, Group, Wait
 from consensus.group.program.switch.messages import (
     after_migrate,
     has_migrated,
+    outage,
+    outdated,
     program,
     without_program,
 )
@@ -32,7 +34,7 @@ def problem(name: str, group: Group, wait: Wait | None, cause: str) -> Problem |
     if wait is Wait.NO_SOURCE and (holders := group.holders(label)):
         text = f"commands wait, because {holders[0]} has the latest commands, but is not prepared"
         remedy = f"Start {holders[0]} with {_former(group)}, and follow its status"
-        return advised(Code.SWITCH_OPEN, text, holders[:1], remedy=remedy)
+        return outage(text, holders[:1], remedy=remedy)
     if wait is Wait.NO_SOURCE or (wait is Wait.SILENT_VOTERS and not group.has_state):
         return _no_source(group)
     if wait is Wait.PREPARING:
@@ -40,9 +42,28 @@ def problem(name: str, group: Group, wait: Wait | None, cause: str) -> Problem |
         return advised(Code.ROLLOUT_OPEN, text, remedy=_WAIT)
     if wait is Wait.UNCHECKED:
         text = f"this member is new, and no voter has checked {program(label)} with its data"
-        remedy = f"Restart a voter with that program, or start this member with {_former(group)}"
+        if label in group.earlier_labels:
+            text = f"this member is new, and has {outdated(label)}"
+        remedy = f"Start this member with {_former(group)}, which the group runs"
         return advised(Code.ROLLOUT_OPEN, text, remedy=remedy)
+    if wait is Wait.UPGRADES:
+        text = "commands wait until all members have connected with the new version of Raftyard"
+        return outage(text, remedy=f"Start the remaining members with {program(label)}")
     return _prepared(label, group, wait)
+
+
+def without_part(name: str, group: Group) -> Problem | None:
+    """Return the problem of a member that takes no part; None if that of the switch says more."""
+    label, state = group.switches[name].label, group.state
+    if state.is_automatic and label in (state.label, state.next_label):
+        return handover(name, group)
+    if state.is_open or label == state.label or name not in rules.kept_voters(label, group):
+        return None
+    prepared = rules.prepared_voters(label, group)
+    if not (prepared and rules.serving_voters(group)):
+        return None
+    text = f"this member has kept {program(label)}, and serves once the group has returned to it"
+    return advised(Code.LABEL_DIFFERS, text, remedy=f"Follow the status of {prepared[0]}")
 
 
 def _former(group: Group) -> str:
@@ -71,6 +92,8 @@ def _prepared(label: str, group: Group, wait: Wait | None) -> Problem:
     else:
         members = rules.idle_voters(label, group) or serving
         text += ", which the group takes when a majority is prepared"
+        if label in group.earlier_labels:
+            text += ". That is a rollback"
         remedy = f"Restart {members[0]} with that program, or this member with {_former(group)}"
     return advised(Code.ROLLOUT_OPEN, text, members, remedy=remedy)
 
@@ -91,9 +114,8 @@ def _failure(name: str, group: Group, wait: Wait, cause: str) -> Problem:
     if wait is Wait.FAILED:
         remedy = f"Start this member with a corrected program, or with {_former(group)}"
     elif wait is Wait.NO_RELEASE:
-        cause = "auto_switch needs the activation of Raftyard 0.8"
-        remedy = f"First upgrade all members with {_former(group)} and run a command, "
-        remedy += "or use `raftyard switch --machine`"
+        cause = "a rolling restart needs a group that has activated Raftyard 0.8"
+        remedy = f"Stop all members, and then start them together with that program. Or {go_back}"
     elif wait is Wait.OBSTACLE:
         members = rules.obstructed_voters(group)
         differs = group.rollouts[members[0]].problem_code == Code.STATE_DIFFERS
@@ -158,8 +180,7 @@ def _no_source(group: Group) -> Problem | None:
     # A member can be blocked at Migrate, and does not know the later label of its group then.
     is_latest = furthest.is_blocked and furthest.state == group.state
     needed = furthest.needed_label if is_latest else group.state.label
-    return advised(
-        Code.SWITCH_OPEN,
+    return outage(
         "commands wait, because no member that answers has applied all commands. Nothing is lost",
         silent,
         remedy=f"Start {_names(silent)}. After a crash, a member needs {program(needed)}"

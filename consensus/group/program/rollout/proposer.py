@@ -94,7 +94,7 @@ class RolloutProposer(Service):
     async def _begin(self, label: str, state: SwitchState) -> None:
         gate = self._gate
         can_activate = ROLLOUTS.applies_in(self._activation.next_release())
-        if gate.is_settled and can_activate and not gate.supports_rollouts:
+        if can_activate and not (gate.supports_rollouts or gate.is_blocked):
             # No command has run since the last member's upgrade. Keep only activates the release.
             await self._coordinator.propose_step(Action.KEEP, state.label)
         else:

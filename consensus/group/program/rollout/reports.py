@@ -49,4 +49,7 @@ class RolloutReports:
         answering = self._switches.answering()
         rollouts = {name: each for name, each in self._all().items() if name in answering}
         everyone = {name: answering.get(name, SwitchProgress()) for name in self._drops.members()}
-        return Group(self._switches.members(), rollouts, self._switches.voters(), everyone)
+        switches = self._switches
+        return Group(
+            switches.members(), rollouts, switches.voters(), everyone, switches.earlier_labels()
+        )

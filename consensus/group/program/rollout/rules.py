@@ -46,7 +46,7 @@ class RolloutProgress(NamedTuple):
         preparation: its ``Preparation``.
         began_index: the group's commit index at the beginning of that preparation.
         is_new: it has never been current, so it has not checked the program with the group's data.
-        has_release: release 0.8 is active, or this member's next command would activate it.
+        has_release: release 0.8 is active, or all members have connected with it or a later one.
         is_paused: it waits before a command, for a vote or on request.
         problem_code: the code of one of its problems in ``OBSTRUCTING_CODES``, or "".
         abort_cause, aborted_begin: why it has last proposed Abort, and the index of that Begin.
@@ -69,12 +69,14 @@ class Group(NamedTuple):
         switches: the last progress of each member that has reported, also if it is down.
         rollouts: the progress of the members that answer the leader, and have reported.
         everyone: the members that could have applied the end of the log; see ``droppable_after``.
+        earlier_labels: labels that the group has moved on from. Only messages use them.
     """
 
     switches: Members
     rollouts: Mapping[str, RolloutProgress]
     voters: Collection[str]
     everyone: Members
+    earlier_labels: Collection[str] = ()
 
     @property
     def state(self) -> SwitchState:
@@ -286,6 +288,9 @@ class Wait(enum.Enum):
 
     FAILED = enum.auto()
     NO_RELEASE = enum.auto()
+    """The group serves with a release of Raftyard that has no rollouts."""
+    UPGRADES = enum.auto()
+    """Such a group has stopped serving, and some members have yet to start with a later release."""
     OBSTACLE = enum.auto()
     NEEDS_RESTORE = enum.auto()
     ABORTED = enum.auto()
@@ -330,7 +335,7 @@ def _own_wait(name: str, group: Group) -> Wait | None:
     if own.preparation == Preparation.RUNNING:
         return Wait.PREPARING
     if not has_release(group):  # the activation may be in the log after the blocked members
-        return Wait.NO_RELEASE if group.holders(label) else Wait.NO_SOURCE
+        return Wait.UPGRADES if group.holders(label) else Wait.NO_SOURCE
     if needs_restore(label, group):
         return Wait.NEEDS_RESTORE
     if own.is_new and not prepared_voters(label, group):
@@ -367,27 +372,78 @@ def preparing_voters(group: Group) -> list[str]:
     return [name for name in voters if group.rollouts[name].preparation == Preparation.RUNNING]
 
 
+def kept_voters(label: str, group: Group) -> list[str]:
+    """Return the voters that have kept a label, if the other voters can roll back to it.
+
+    They have missed the last rollout. A restart would not prepare them (invariant 11), so waiting
+    for them would force the operator to deploy the release that is being rolled back.
+    """
+    kept = [
+        name
+        for name in group.answering_voters
+        if group.switches[name].label == label and not group.rollouts[name].preparation
+    ]
+    return kept if group.is_majority({*group.voters} - {*kept}) else []
+
+
 def idle_voters(label: str, group: Group) -> list[str]:
-    """Return the voters that neither serve nor are prepared with a label. They restart first."""
-    return sorted({*group.voters} - {*serving_voters(group), *prepared_voters(label, group)})
+    """Return the voters that must restart before the last serving voter stops."""
+    done = {*prepared_voters(label, group), *kept_voters(label, group)}
+    return sorted({*group.voters} - {*serving_voters(group)} - done)
 
 
-def ends_start(name: str, group: Group, *, is_repeated: bool) -> bool:
+def is_stranded(name: str, group: Group) -> bool:
+    """Return whether others serve, and no switch or rollout leads to this member's label.
+
+    A rolling restart that went on with that program would stop all commands.
+    """
+    label, state = group.switches[name].label, group.state
+    if group.rollouts[name].preparation or not takes_part(label, state):
+        return False
+    is_awaited = label == state.next_label or bool(prepared_voters(label, group))
+    return bool(serving_voters(group)) and not is_awaited
+
+
+def needs_restart(name: str, group: Group) -> bool:
+    """Return whether a member that takes part stays unready until an operator restarts a voter."""
+    wait = why_not_ready(name, group)
+    if wait is Wait.LAST_SERVING:
+        idle = idle_voters(group.switches[name].label, group)
+        return any(group.switches[voter].label != group.state.label for voter in idle)
+    if wait is not Wait.NO_SOURCE or group.silent_members or preparing_voters(group):
+        return False
+    return all(
+        group.switches[voter].is_blocked or group.rollouts[voter].preparation == Preparation.FAILED
+        for voter in group.voters
+    )
+
+
+def ends_start(name: str, group: Group, *, is_repeated: bool, is_stuck: bool = False) -> bool:
     """Return whether a member ends its process, so that its supervisor reports a failed start.
 
     The supervisor then starts it again and again, so the member stays while the others need its
     vote. ``is_repeated`` says that an earlier run has ended with the same preparation. After an
-    Abort such a member stays too, because only a clean stop renews the preparation.
+    Abort such a member stays too, because only a clean stop renews the preparation. ``is_stuck``
+    says that ``needs_restart`` has lasted. That also fails only once, because the group needs the
+    member's vote during the other restart.
     """
+    if not group.rollouts[name].preparation:
+        return is_stranded(name, group) and _can_spare(name, group)
     wait = why_not_ready(name, group)
-    if wait is None or not wait.is_failure or (wait is Wait.ABORTED and is_repeated):
+    if wait is None or not (wait.is_failure or is_stuck):
         return False
-    if not serving_voters(group):
-        return not is_repeated
+    if is_repeated and (is_stuck or wait is Wait.ABORTED):
+        return False
+    return _can_spare(name, group) if serving_voters(group) else not is_repeated
+
+
+def _can_spare(name: str, group: Group) -> bool:
+    """Return whether a quorum remains, even if all voters exit that have the same reason."""
     staying = [
         voter
         for voter in group.answering_voters
         if voter != name
         and group.rollouts[voter].preparation not in (Preparation.RUNNING, Preparation.FAILED)
+        and not (is_stranded(name, group) and is_stranded(voter, group))
     ]
     return group.is_majority(staying) and group.state.next_label is None

@@ -70,7 +70,7 @@ class RolloutService(Service):
         self.allows_trial = False
         """Whether the host may run the early trial now. The gate wakes it at each change."""
         self.delays_start = False
-        """Whether the member has run another program, so a rolling restart must wait for it."""
+        """Whether the label has changed, and the old or the new program has ``auto_switch``."""
         self.is_running = False
         self._has_auto_switch = False
         self.has_new_label = False
@@ -86,11 +86,14 @@ class RolloutService(Service):
         gate = self._gate
         is_hosted = gate.is_enforced and gate.trials.are_expected
         self._has_auto_switch = is_hosted and gate.has_auto_switch
-        if not self._has_auto_switch:
+        if not is_hosted:
             return
         record = ProgramRecord.read(self._engine.data_directory)
         self._last_label = record.last_label
         was_current = self._was_current(gate.label)
+        if not self._has_auto_switch:
+            self.delays_start = record.had_auto_switch and not was_current
+            return
         self._note = record.preparation
         self.has_new_label = rules.has_new_label(gate.label, self._note, was_current=was_current)
         self.delays_start = self.has_new_label and record.last_label is not None
@@ -223,7 +226,7 @@ class RolloutService(Service):
                 # After a Begin for this label, the trial of that switch takes over.
                 is_early = self.knows_group and state.next_label != gate.label
                 allows_trial = is_early and not gate.trials.has_failed
-        can_activate = gate.is_settled and ROLLOUTS.applies_in(self._activation.next_release())
+        can_activate = ROLLOUTS.applies_in(self._activation.next_release())
         codes = {problem.code for problem in self._monitor.reported.texts()}
         progress = self.reports.own._replace(
             preparation=preparation,
@@ -260,10 +263,7 @@ class RolloutService(Service):
         if not self.is_running:
             return None
         if not self.preparation:
-            state = self._switches.latest_state()
-            is_involved = state.is_automatic and gate.label in (state.label, state.next_label)
-            name = self._engine.node_id
-            return messages.handover(name, self.reports.group()) if is_involved else None
+            return messages.without_part(self._engine.node_id, self.reports.group())
         if self.preparation is not Preparation.FAILED and not self.has_reports:
             return None if self.reports.own.is_new else messages.waits_for_leader(gate.label)
         cause = gate.trials.rejection or messages.trial_failed(gate.trials.cause)

@@ -71,6 +71,7 @@ class SwitchAdvisor(Service):
             has_auto_switch=gate.has_auto_switch,
             has_failed=gate.trials.has_failed,
             lacks_finish=leads and gate.is_blocked and self._log_lacks_finish(),
+            earlier_labels=self._reports.earlier_labels(),
         )
         return messages.problem(members, view)
 

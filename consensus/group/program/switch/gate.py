@@ -30,7 +30,7 @@ from consensus.group.program.switch.rules import (
 from consensus.group.program.switch.trials import LastTrial
 from consensus.group.program.versions.activation import HEADER_KIND
 from consensus.group.service import Service
-from consensus.machines.labels import has_auto_switch, label_of
+from consensus.machines.labels import has_auto_switch, label_of, release_name_of
 from consensus.machines.outcomes.results import refusal_result
 from consensus.machines.router import Router
 from consensus.node.parts import NodeParts
@@ -106,7 +106,9 @@ class ProgramGate(Service):
         self._header = b""
         """Precedes each command of this label in the log."""
         self.has_auto_switch = False
-        """Whether restarts deploy the program. Only the advice of messages depends on it."""
+        """Whether restarts deploy the program. The gate itself does not depend on it."""
+        self.release_name = ""
+        """The program's distribution and version, if it is installed and has a label."""
         self.is_enforced = False
         """False for a plain machine, another engine and a replay, which ignore their labels."""
         self.is_current = True
@@ -132,6 +134,7 @@ class ProgramGate(Service):
         self.has_auto_switch = has_auto_switch(self._router.adapters.values())
         self.is_enforced = self._parts.engine.capabilities.state_transfer
         self.label = label if self.is_enforced else ""
+        self.release_name = release_name_of(self._router.adapters.values()) if self.label else ""
         self._header = formats.command_header(self.label)
         self.promises.load(self._parts.engine.data_directory)
         self.trials.load(self._parts.engine.data_directory)

@@ -15,7 +15,8 @@ from consensus.group.program.switch.rules import (
     leading_label,
     state_holders,
 )
-from consensus.problems import Code, Problem, advised
+from consensus.machines.source.distributions import RELEASE_NAMES
+from consensus.problems import Code, Problem, Severity, advised
 from consensus.quorum import is_quorum
 
 _ANY_DOWN: Final = "the members that are down"
@@ -33,6 +34,7 @@ class Standpoint(NamedTuple):
         has_auto_switch: its program is deployed by restarts.
         has_failed: the last trial of its program has failed.
         lacks_finish: the rest of the log certainly has no Finish, and so no command that runs.
+        earlier_labels: labels that the group has moved on from.
     """
 
     name: str
@@ -42,11 +44,25 @@ class Standpoint(NamedTuple):
     has_auto_switch: bool = False
     has_failed: bool = False
     lacks_finish: bool = False
+    earlier_labels: Collection[str] = ()
 
 
 def program(label: str) -> str:
     """Return the words for the program with this label."""
+    if name := RELEASE_NAMES.get(label):
+        return f"the program {label!r} ({name})"
     return f"the program {label!r}" if label else "the program without a label"
+
+
+def outdated(label: str) -> str:
+    """Return the words for a program that the group ran earlier."""
+    return f"{program(label)}, which the group has moved on from"
+
+
+def outage(cause: str, subjects: Collection[str] = (), *, remedy: str) -> Problem:
+    """Return ``switch-open`` as an error, because commands wait until an operator acts."""
+    problem = advised(Code.SWITCH_OPEN, cause, subjects, remedy=remedy)
+    return Problem.from_json(problem.to_json() | {"severity": Severity.ERROR})
 
 
 def needed_label(members: Members, answering: Collection[str]) -> str | None:
@@ -105,13 +121,14 @@ def _migrating(state: SwitchState, members: Members, view: Standpoint) -> Proble
     if not missing or is_quorum(len(view.voters) - len(missing), len(view.voters)):
         return Problem(Code.SWITCH_OPEN, text)
     remedy = f"Restart {', '.join(missing)} with that program"
-    return advised(Code.SWITCH_OPEN, text, missing, remedy=remedy)
+    return outage(text, missing, remedy=remedy)
 
 
 def _label_differs(own_label: str, state: SwitchState, view: Standpoint) -> Problem:
     wanted = state.label if state.next_label is None else state.next_label
     reason = "which the group runs" if state.next_label is None else "to which a switch has begun"
-    cause = f"this member has {program(own_label)}, so it runs no commands. Its data are intact"
+    own = outdated(own_label) if own_label in view.earlier_labels else program(own_label)
+    cause = f"this member has {own}, so it runs no commands. Its data are intact"
     remedy = f"Start it with {program(wanted)}, {reason}"
     if not (view.has_failed or view.has_auto_switch):
         remedy += ". Only if the group should run this program, deploy it with "
@@ -143,7 +160,7 @@ def without_program(blocked: SwitchProgress) -> str:
         return ""
     is_known = blocked.state_index or not blocked.state.step_index
     index = blocked.state_index + 1 if is_known else "INDEX"
-    command = f"`raftyard backup extract --rerun-from {index}`"
+    command = f"`raftyard backup extract --uncommitted --rerun-from {index}`"
     return f". Without that program, restore the backup of {command}; results can change"
 
 
@@ -152,8 +169,7 @@ def _needs_migrated_state(down: str, way_back: str) -> Problem:
     restart = "the cause of the failed migration, and restart the member on which it has failed"
     remedy = f"Start {down}, or remove {restart}" if down else f"Remove {restart}"
     last_resort = ". As a last resort, restore a backup, which loses later commands"
-    return advised(
-        Code.SWITCH_OPEN,
+    return outage(
         "no member that answers has the group's migrated state",
         remedy=remedy + (way_back or last_resort),
     )
@@ -205,8 +221,7 @@ def _abort(state: SwitchState) -> str:
 def stalled(leader: str, label: str, lagging: Collection[str], absent: Collection[str]) -> Problem:
     """Return the problem of a leader that needs voters to which it cannot send its state."""
     start_absent = f"{', '.join(absent)}, or start " if absent else ""
-    return advised(
-        Code.SWITCH_OPEN,
+    return outage(
         f"commands wait, because only {program(label)} can send the state to {', '.join(lagging)}",
         lagging,
         remedy=f"Start {start_absent}{leader} with {program(label)} and follow its status",

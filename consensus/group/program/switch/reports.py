@@ -184,6 +184,12 @@ class SwitchReports:
         """Return the newest state that any member has reported."""
         return rules.latest_state(self.members())
 
+    def earlier_labels(self) -> set[str]:
+        """Return the labels that the group has moved on from, as far as its members remember."""
+        reports = [self._table.own, *self._table.others.copy().values()]
+        labels = {label for report in reports for label in report.get("group_labels", ())}
+        return labels - {self.latest_state().label}
+
     def open_s(self) -> float:
         """Return for how long the group's commands have waited; 0 without a switch."""
         members = self.members()

@@ -292,7 +292,7 @@ class Walk:
             self.fail("Begin from a voter that is not prepared")
 
     def check_readiness(self):
-        """After any further stop, a voter must still be able to apply the commands."""
+        """After any further stop, a voter must still serve, unless a rollback needs that stop."""
         group = self.group
         prepared = [it for it in group.running() if it.preparation is Preparation.PREPARED]
         if not (prepared and group.has_leader):
@@ -304,8 +304,32 @@ class Walk:
         current = [it for it in group.running_voters() if it.is_current and it.state == view.state]
         applying = [it for it in current if not it.is_blocked]
         is_complete = len(group.running_voters()) == len(group.voters)
-        if not is_complete or (len(applying) == 1 and len(group.voters) > 2):
+        labels = {it.label for it in prepared if not rollouts.why_not_ready(it.name, view)}
+        others = [it for it in group.running_voters() if it not in applying]
+        could_go_first = any(
+            {it.label} != labels or it.preparation is Preparation.FAILED for it in others
+        )
+        if not is_complete or (len(applying) == 1 and len(group.voters) > 2 and could_go_first):
             self.fail("a member is ready too early")
+
+    def check_startups(self):
+        """At rest and with all members up, a startup has ended, or the group needs that vote."""
+        group = self.group
+        view = group.view()
+        voters = group.running_voters()
+        for member in voters:
+            if view.state.is_open or member.preparation is not Preparation.PREPARED:
+                continue
+            name = member.name
+            is_stuck = rollouts.needs_restart(name, view)
+            ends = rollouts.ends_start(name, view, is_repeated=False, is_stuck=is_stuck)
+            others = [it for it in voters if it is not member]
+            staying = [it for it in others if it.preparation is not Preparation.FAILED]
+            is_needed = any(it.is_settled for it in voters) and 2 * len(staying) <= len(voters)
+            if ends and is_needed:
+                self.fail(f"{name} exits although its vote is needed")
+            if rollouts.why_not_ready(name, view) and not (ends or is_needed):
+                self.fail(f"the startup of {name} hangs")
 
     def check_clean_stops(self):
         """Clean stops need no former program, if the members have not been between two labels."""
@@ -357,6 +381,7 @@ class Walk:
             view = group.view()
             if self.is_working(view.state.label):
                 return self.check_end()
+            self.check_startups()
             self.counts["former program"] += not view.has_state
             member, label = self.remedy()
             member.has_bad_host = False

@@ -35,12 +35,11 @@ def problems(group, member):
     if member.is_settled:
         return
     view = group.view()
-    name, state = member.name, view.state
-    problem = None
+    name = member.name
     if member.preparation:
         problem = rollout_messages.problem(name, view, rollouts.why_not_ready(name, view), "X")
-    elif state.is_automatic and member.label in (state.label, state.next_label):
-        problem = rollout_messages.handover(name, view)
+    else:
+        problem = rollout_messages.without_part(name, view)
     standpoint = messages.Standpoint(
         name, view.voters, [*view.rollouts], leads=name == group.leader, has_auto_switch=True
     )

@@ -27,6 +27,8 @@ def test_no_walk_breaks_an_invariant():
         (rules, "fails_trial", False, "despite a failed check", 1406),
         (rollout_rules, "idle_voters", [], "ready too early", 3),
         (rollout_rules, "has_new_label", True, "without a majority of new programs", 1013),
+        (rollout_rules, "needs_restart", False, "hangs", 0),
+        (rollout_rules, "_can_spare", True, "its vote is needed", 0),
         (rollout_rules, "abort_cause", None, "stuck", 4),
         (rollout_rules, "droppable_after", 0, "need the former program", 15),
     ],

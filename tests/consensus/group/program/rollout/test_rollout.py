@@ -96,12 +96,11 @@ def test_a_rolling_restart_is_a_rollback_but_a_stale_member_does_not_count(repli
     redeploy(group, release(1), "c")
     advice(group, "Start it with the program 'v2', which the group runs", "c")
     redeploy(group, release(1), "a")
-    advice(group, "only b can apply commands. Restart c next, with the program 'v2'$", "a")
-    assert not group.replicas["a"].health().ready
-    assert shop_of(group, "b").sell() == 2
-    roll(group, release(2), "c")
+    advice(group, "That is a rollback. Restart b with that program", "a")
+    advice(group, "has kept the program 'v1'.*Follow the status of a$", "c")
     wait_until_ready(group, "a")
-    roll(group, release(1), "b", "c")
+    assert shop_of(group, "b").sell() == 2
+    roll(group, release(1), "b")
     assert_recovered(group, [1, 2, 1])
 
 
@@ -228,6 +227,16 @@ def test_a_new_member_is_ready_with_a_label_that_a_voter_has_prepared(replica_gr
     assert_recovered(group, [1, 2])
 
 
+def test_a_replacement_with_an_old_image_is_told_to_upgrade(replica_group, monkeypatch):
+    monkeypatch.setattr(joining, "READ_TIMEOUT_S", 1)
+    group = started(replica_group, ports=True)
+    roll(group, release(2))
+    group.join("d", machines=[release(1)], wait=False)
+    advice(group, "has moved on from. Start this member with the program 'v2'", "d")
+    roll(group, release(2), "d")
+    assert_recovered(group, [1, 2])
+
+
 def test_one_machine_declares_it_for_a_set(replica_group):
     class Plain(MethodMachine):
         pass
@@ -294,7 +303,7 @@ def test_a_rollout_waits_for_the_upgrade_of_the_library(replica_group, monkeypat
         patch.setattr(Activation, "next_release", lambda _: RELEASE_0_7)
         group = started(replica_group)
         redeploy(group, release(2), "a")
-        advice(group, "needs the activation of Raftyard 0.8. First upgrade all members", "a")
+        advice(group, "has activated Raftyard 0.8. Stop all members", "a")
         assert not group.replicas["a"].health().ready
     wait_until_ready(group, "a")
     roll(group, release(2), "b", "c")  # no command has activated the release

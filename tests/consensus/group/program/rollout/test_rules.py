@@ -28,6 +28,7 @@ MEMBERS = {
     "differing": CURRENT | {"problem_code": "state-differs"},
     "paused": CURRENT | {"is_paused": True},
     "stale": {"label": "v0", "is_blocked": True},
+    "kept": {"label": "v2", "is_blocked": True},
     "prepared": PREPARED,
     "complete": PREPARED | {"is_blocked": False},
     "anew": PREPARED | {"began_index": 30},
@@ -134,6 +135,8 @@ def test_abort(words, is_stalled, cause):
     [
         ("prepared current current", SETTLED, None),
         ("prepared current", SETTLED, None),
+        ("prepared current kept", SETTLED, None),
+        ("prepared current kept kept", SETTLED, Wait.LAST_SERVING),
         ("prepared prepared current current current", SETTLED, None),
         ("anew current current", ABORTED, None),
         ("prepared current current", ABORTED, Wait.ABORTED),
@@ -163,6 +166,10 @@ def test_readiness(words, state, wait):
     [
         ("failed current current", SETTLED, True, True),
         ("failed", SETTLED, True, False),
+        ("stale current current", SETTLED, True, True),
+        ("stale stale current", SETTLED, False, False),
+        ("stale stale stale", SETTLED, False, False),
+        ("stale current current", BEGUN._replace(is_automatic=False), False, False),
         ("prepared prepared current", ABORTED, True, False),
         ("failed failed current", SETTLED, False, False),
         ("failed down current", SETTLED, False, False),
@@ -238,5 +245,28 @@ def test_the_advice_names_the_program_that_continues_the_log(words, state, neede
         group.switches[name] = group.switches[name]._replace(needed_label=needed)
     wait = Wait.NO_SOURCE if state.is_open else rules.why_not_ready("a", group)
     text = messages.problem("a", group, wait, "")
-    assert "commands wait" in text
+    assert "commands wait" in text and not text.is_warning
     assert f"needs the program {needed!r}" in text
+
+
+@pytest.mark.parametrize(
+    ("words", "ends"),
+    [
+        ("prepared", True),
+        ("prepared stale current", True),
+        ("prepared prepared rejecting", True),
+        ("prepared failed current", False),
+        ("prepared paused current", False),
+        ("prepared prepared down", False),
+    ],
+)
+def test_a_startup_that_needs_another_restart_fails_once(words, ends):
+    group = group_of(words)
+    is_stuck = rules.needs_restart("a", group)
+    assert rules.ends_start("a", group, is_repeated=False, is_stuck=is_stuck) is ends
+    assert not rules.ends_start("a", group, is_repeated=True, is_stuck=is_stuck)
+
+
+def test_a_stopped_group_without_rollouts_waits_for_its_last_member():
+    wait = rules.why_not_ready("a", group_of("complete complete down", has_release=False))
+    assert wait is Wait.UPGRADES and not wait.is_failure

@@ -9,6 +9,7 @@ import pytest
 from consensus import SyncClient, proxy
 from consensus.launcher.cluster import Cluster, Program
 from tests.consensus.group.program.switch.processes import MIGRATION, SOURCE, WAIT_S, Shop
+from tests.waiting import wait_until_sync
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
@@ -20,10 +21,10 @@ class Units:
         self.cluster = cluster
         self.sockets = {}
 
-    def restart(self, name, label, convert=""):
+    def restart(self, name, label, convert="", *, auto_switch=True):
         directory = self.cluster.directory / label
         directory.mkdir(exist_ok=True)
-        source = SOURCE.format(label=label, version=f"{2 if convert else 1}, auto_switch=True")
+        source = SOURCE.format(label=label, version=f"{2 if convert else 1}, {auto_switch=}")
         (directory / "shop.py").write_text(source + (MIGRATION.format(convert) if convert else ""))
         self.stop(name)
         self.sockets[name] = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
@@ -63,6 +64,9 @@ def test_a_restart_waits_for_readiness_and_fails_with_the_trial(units):
     with SyncClient(units.cluster.endpoints) as client:
         shop = proxy(client, Shop, timeout_s=WAIT_S)
         assert shop.add() == 1
+        wait_until_sync(lambda: all(client.health().values()), WAIT_S)
+        units.restart("a", "v0", auto_switch=False)
+        assert "`raftyard switch --machine`" in units.wait_for("a", "STOPPING=1")
         units.restart("a", "bad", "raise ValueError")
         assert "'bad' was not deployed: its trial has failed" in units.wait_for("a", "STOPPING=1")
         member = units.cluster.named("a")

@@ -24,7 +24,7 @@ def test_after_a_crash_each_member_names_the_program_and_the_way_without_it():
         text = problem(PAUSED, Standpoint(name, "abc", answering="ab", leads=name == "a"))
         assert NOBODY in text
         assert "Start c, or start a with the program 'v1'" in text
-        assert "`raftyard backup extract --rerun-from 7`" in text
+        assert "`raftyard backup extract --uncommitted --rerun-from 7`" in text
 
 
 def test_no_command_is_advised_where_restarts_do_it():
