@@ -85,6 +85,11 @@ MIGRATION = """
         self.migrated = [*self.migrated, {version}]
         {statement}
 """
+LAUNCHER = f"""#!/bin/sh
+release=$(realpath "$(dirname "$0")/..")
+PYTHONPATH=$release:$release/library exec {sys.prefix}/bin/raftyard "$@"
+"""
+"""A test can link ``library`` to another version of Raftyard."""
 SOURCE_LABEL = "source_label(__name__)"
 PASSES = "pass"
 RAISES = "raise ValueError"
@@ -140,9 +145,10 @@ class Releases:
             assert old in source, old
             source = source.replace(old, new)
         web = f"def build(): return {directory.name.rpartition('-')[2]}"
-        for name, text in {"shop.py": source, "web.py": web, "bin/raftyard": ""}.items():
+        for name, text in {"shop.py": source, "web.py": web, "bin/raftyard": LAUNCHER}.items():
             (directory / name).parent.mkdir(exist_ok=True)
             (directory / name).write_text(text)
+        (directory / "bin/raftyard").chmod(0o700)
         return directory
 
 

@@ -30,7 +30,9 @@ SCRIPTS = {
         line=$(echo "$2" | sed "s|/opt/raftyard/shop/||; s|localhost:9001|$(cat probes)|")
         exec timeout 300 sh -c "$line"
     """,
+    "journalctl": "#!/bin/sh",
     "systemctl": """#!/bin/sh
+        if [ "$1" = status ]; then exec cat status; fi
         rm -f started; touch restart
         until test -s started; do sleep 0.1; done
         exit $(cat started)
@@ -57,7 +59,7 @@ class Units(Hosts):
         self._stopping = threading.Event()
         self._lock = threading.Lock()
         for name, text in SCRIPTS.items():
-            (directory / name).write_text(text)
+            (directory / name).write_text(text.replace(MACHINE, machine))
             (directory / name).chmod(0o700)
         for host in self.names:
             (directory / host).mkdir()
@@ -72,9 +74,14 @@ class Units(Hosts):
         for supervisor in self._supervisors:
             supervisor.result()
 
-    def restart_with(self, release):
+    def restart_with(self, release, *options):
         """Run the guide's script; return its exit code and its output."""
-        return self._run(release, "deploy.sh", release)
+        return self._run(release, "deploy.sh", release, *options)
+
+    def restart_only(self, host, release):
+        """Do one step of the guide's script, as before an interruption; return its exit code."""
+        line = f"ln -sfn {release} current && systemctl restart"
+        return self._run(release, "ssh", host, line)[0]
 
     def deploy(self, release, *options, command=None):
         """Run ``raftyard switch`` from a release; return its exit code and its output."""
@@ -122,7 +129,9 @@ class Units(Hosts):
                     process.terminate()
                     process.wait(60)
                 self._stopping.wait(self.start_delay_s)
-                (home / "started").write_text("0" if self._start(host) else "1")
+                has_started = self._start(host)
+                if not (home / "restart").exists():  # the next restart has its own result
+                    (home / "started").write_text("0" if has_started else "1")
             elif process and process.poll() is not None:
                 if (home / "down").exists() or time.monotonic() < seen_s + RESTART_S:
                     continue
@@ -131,7 +140,12 @@ class Units(Hosts):
 
     def _start(self, host):
         """Start the current release, and return whether it has reported its start."""
-        settings = {"MACHINE": self._machine, "START": "", "PYTHONPATH": str(self.release_of(host))}
+        release = self.release_of(host)
+        settings = {
+            "MACHINE": self._machine,
+            "START": "",
+            "PYTHONPATH": f"{release}:{release}/library",
+        }
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
             manager.bind("")
             manager.settimeout(0.1)
@@ -149,6 +163,7 @@ class Units(Hosts):
                     continue
                 if status := re.search(r"(?m)^STATUS=(.*)", message):
                     self.statuses[host] = status[1]
+                    (self.directory / host / "status").write_text(status[1])
                 if "READY=1" in message:
                     return True
         return False

@@ -13,7 +13,7 @@ import pytest
 from consensus import ConsensusError, with_options
 from tests.deploy.cluster import PAGE, Cluster, block
 from tests.deploy.hosts import TIMEOUT_S
-from tests.deploy.releases import PASSES, RAISES, WITH_LOCKS, LoadWithLocks, Releases
+from tests.deploy.releases import PASSES, RAISES_ON_MEMBERS, WITH_LOCKS, LoadWithLocks, Releases
 from tests.deploy.systemd import Units
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1200)]
@@ -62,11 +62,12 @@ class SystemdSite(Site):
         self.load = self.enter_context(LoadWithLocks(self.units.endpoints))
         return first
 
-    def deploy(self, release):
-        code, output = self.units.restart_with(release)
+    def deploy(self, release, *options):
+        code, output = self.units.restart_with(release, *options)
         assert code == 0, (output, self.units.statuses)
 
-    deploy_fix = deploy
+    def deploy_fix(self, release):
+        self.deploy(release, "--fix")
 
     def deploy_until_failure(self, release):
         """Return the reason that the operator sees."""
@@ -135,7 +136,7 @@ def deploy_releases(site):
     assert_runs(second, price=2)
 
     switch_index = site.load.client.report().switch_index
-    failing = site.release(3, RAISES)
+    failing = site.release(3, RAISES_ON_MEMBERS)
     assert "ValueError" in site.deploy_until_failure(failing)
     assert (site.members_with(failing), site.load.price()) == (1, 2)
     assert site.load.client.report().switch_index == switch_index  # so no command has waited
@@ -160,7 +161,9 @@ def fix_a_state_that_cannot_be_saved(site):
     )
     registers = "PAYMENT_S = ", "consensus.register_type(complex, str, complex)\nPAYMENT_S = "
     site.load.expects_unstorable = True
-    site.deploy(site.release(5, PASSES, changes=[stores]))
+    bad = site.release(5, PASSES, changes=[stores])
+    for host in site.units.names[:2]:
+        assert site.units.restart_only(host, bad) == 0
 
     def advised_label():
         report = site.load.client.report()
@@ -169,7 +172,9 @@ def fix_a_state_that_cannot_be_saved(site):
 
     label = wait_for(advised_label)[1]
     changes = [stores, registers]
-    site.deploy(site.release(5, PASSES, label=label, at_import="import consensus", changes=changes))
+    site.deploy_fix(
+        site.release(5, PASSES, label=label, at_import="import consensus", changes=changes)
+    )
     assert site.load.price() == 5
 
 

@@ -115,7 +115,7 @@ spec:
             timeoutSeconds: 5
             failureThreshold: 90
           # After an aborted switch, a pod must become unready within minReadySeconds. Otherwise the
-          # controller replaces a second pod.
+          # controller replaces a second pod. Before Kubernetes 1.34, add `successThreshold: 6`.
           readinessProbe:
             httpGet: { path: /readyz, port: metrics }
             periodSeconds: 2

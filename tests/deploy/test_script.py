@@ -1,0 +1,90 @@
+"""The guide's deploy script finishes or fails with a reason, whatever an earlier run has left."""
+
+import pytest
+
+from tests.deploy.releases import PASSES, RAISES, Load, Releases
+from tests.deploy.systemd import Units
+from tests.deploy.test_rollouts import wait_for
+from tests.upgrade.releases import previous_release
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
+
+
+@pytest.fixture
+def units(tmp_path):
+    with Units(tmp_path) as units:
+        yield units
+
+
+@pytest.fixture
+def release(tmp_path):
+    return Releases(tmp_path, auto_switch=True)
+
+
+def deploy(units, release):
+    code, output = units.restart_with(release)
+    assert code == 0, output
+
+
+def failure(units, release):
+    code, output = units.restart_with(release)
+    assert code == 1, output
+    return output
+
+
+def test_a_rejected_release_restarts_no_member(units, release):
+    deploy(units, first := release(1, label="'v1'"))
+    with Load(units.endpoints) as load:
+        assert load.price() == 1
+        assert "but not its label" in failure(units, release(2, label="'v1'"))
+        assert "ValueError" in failure(units, release(2, RAISES))
+    with units.down("host-c"):
+        assert "host-c is down" in failure(units, release(2))
+    assert {units.release_of(host) for host in units.names} == {first}
+
+
+@pytest.mark.drill("PRODUCTION.md#when-a-release-fails", "PRODUCTION.md#roll-back")
+def test_a_rollback_after_an_interruption_and_a_correction_after_a_failure(units, release):
+    deploy(units, first := release(1))
+    with Load(units.endpoints) as load:
+        second = release(2)
+        for host in units.names[:2]:
+            assert units.restart_only(host, second) == 0
+        assert load.price() == 2
+        deploy(units, first)
+        assert load.price() == 1
+
+        output = failure(units, release(3, "assert 'b' not in sys.argv"))
+        (installed,) = first.glob("*.dist-info")
+        assert f"({installed.stem.replace('-', ' ')}) was not deployed" in output
+        assert "host-b did not become ready" in output
+        assert load.price() == 1
+        deploy(units, release(4, PASSES))
+        assert load.price() == 4
+        load.verify(migrated=[2])
+
+
+def test_one_package_upgrades_raftyard_and_the_program(units, release, tmp_path):
+    old = release(1)
+    (old / "library").symlink_to(previous_release().tree)
+    deploy(units, old)
+    with Load(units.endpoints) as load:
+        assert load.price() == 1
+        before = load.client.report()
+        assert before.active_release == "0.8"
+
+        # Only the trial after Begin keeps a backup, so this release fails as late as possible.
+        late = release(2, "assert not os.path.exists('shop/data/before-switch.backup')")
+        assert units.restart_only("host-a", late) == 0
+        (tmp_path / "host-b/current").unlink()
+        (tmp_path / "host-b/current").symlink_to(late)
+        (tmp_path / "host-b/restart").touch()
+        wait_for(lambda: load.client.report().switch_index > before.switch_index)
+        assert load.price() == 1
+        deploy(units, old)
+        assert (load.price(), load.client.report().active_release) == (1, "0.8")
+
+        deploy(units, release(3, PASSES))
+        assert load.price() == 3
+        wait_for(lambda: load.client.report().active_release == "0.9")
+        load.verify(migrated=[2])
