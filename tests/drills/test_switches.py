@@ -98,7 +98,7 @@ def test_the_last_former_member_crashes_in_a_rollout(drill, tmp_path, has_former
     else:
         directory = drill.group.replicas[name].directory
         drill.group.stop()
-        options = "--data-dir", directory, "--machine", f"{new.__name__}:Shop"
+        options = "--data-dir", directory, "--machine", f"{new.__name__}:Shop", "--uncommitted"
         backup = tmp_path / "backup"
         result = drill.invoke("backup", "extract", backup, *options, "--rerun-from", index)
         assert result.exit_code == 0, result.output

@@ -344,8 +344,7 @@ class Versions:
             Code.MIGRATION_FAILED,
             f"the migration of {self._kind.__name__} to version {version} has failed with {place}",
             remedy=f"It has changed nothing, and version {self.active} stays active. Correct the "
-            "migration and deploy it (without auto_switch: `raftyard switch --machine`), or "
-            "correct the data and run `raftyard activate`",
+            "migration and deploy it, or correct the data and run `raftyard activate`",
         )
 
 

@@ -16,6 +16,7 @@ from consensus.plugins import encode_call, logged_migration
 from consensus.problems import Code, Problem, advised
 from statemachines.sqlite.store import tables
 from statemachines.sqlite.store.connection import Connection
+from statemachines.sqlite.store.scripts import Scripts
 from statemachines.sqlite.store.writer import Writer
 
 
@@ -81,19 +82,22 @@ class Migrations:
             yield advised(
                 Code.MIGRATION_FAILED,
                 self.why_pending(applied),
-                remedy="Correct the data and restart, or deploy a corrected script "
-                "(without auto_switch: `raftyard switch --machine`)",
+                remedy="Correct the data and restart, or deploy a corrected script",
             )
-        if len(applied) > len(self._scripts):
-            yield advised(
+        scripts = Scripts(self._scripts)
+        if missing := applied[len(self._scripts) :]:
+            problem = advised(
                 Code.MIGRATION_UNKNOWN,
                 f"the database has {len(applied)} migrations, but this release of {self._machine} "
                 f"has {len(self._scripts)}",
             )
+            yield problem.as_warning() if all(map(scripts.only_adds, missing)) else problem
         for number, (old, new) in enumerate(zip(applied, self._scripts, strict=False), 1):
             if old != new and old.split() != new.split():
-                yield advised(
+                problem = advised(
                     Code.MIGRATION_EDITED,
                     f"migration {number} of {self._machine} was edited after it was applied, which "
                     "has no effect",
                 )
+                is_harmless = scripts.digest(old) == scripts.digest(new)
+                yield problem.as_warning() if is_harmless else problem

@@ -24,3 +24,10 @@ def test_computed_labels_are_optional(tmp_path):
         shutil.copyfile(STORED / f"{sample}.json", tmp_path / "programs.json")
         record = ProgramRecord.read(tmp_path)
         assert (len(record.periods), record.computed_labels) == (2, labels)
+
+
+def test_the_record_keeps_auto_switch_and_the_names_of_releases(tmp_path):
+    shutil.copyfile(STORED / "programs-releases-1.json", tmp_path / "programs.json")
+    ProgramRecord.read(tmp_path).write(tmp_path)
+    record = ProgramRecord.read(tmp_path)
+    assert (record.had_auto_switch, record.release_names) == (True, {"v1": "shop 1.4"})

@@ -127,6 +127,8 @@ class Coordinator(Service):
     def with_remedies(self, problems: Iterable[str]) -> list[str]:
         """Return a member's problems. After Migrate, a failed migration has other remedies."""
         state = self._gate.state.value
+        if not state.is_open:
+            return [*map(self._with_way_to_deploy, problems)]
         if not state.is_migrating or self._gate.trial is not Trial.NONE:
             return list(problems)
         others = []
@@ -142,7 +144,11 @@ class Coordinator(Service):
             causes.append("an operator has skipped a migration")
         return [*map(self._migration_failed, causes), *others]
 
-    def _migration_failed(self, cause: str) -> Problem:
+    def _with_way_to_deploy(self, problem: str) -> str:
+        needs_command = self._gate.is_enforced and not self._gate.has_auto_switch
+        return messages.with_switch_command(problem) if needs_command else problem
+
+    def _migration_failed(self, cause: str) -> str:
         gate = self._gate
         members = self._reports.members()
         is_running = self._parts.state.is_running
@@ -154,7 +160,8 @@ class Coordinator(Service):
             sources = further or rules.state_holders(members)
             return messages.migration_failed_here(cause, sources, down)
         on_all = is_running and not down and self._may_adopt(gate.state.value)
-        return messages.migration_failed(cause, members, answering, on_all_voters=on_all)
+        problem = messages.migration_failed(cause, members, answering, on_all_voters=on_all)
+        return self._with_way_to_deploy(problem)
 
     def _further_voters(self) -> list[str]:
         gate = self._gate

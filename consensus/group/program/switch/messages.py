@@ -16,14 +16,12 @@ from consensus.group.program.switch.rules import (
     state_holders,
 )
 from consensus.machines.source.distributions import RELEASE_NAMES
-from consensus.problems import Code, Problem, Severity, advised
+from consensus.problems import NEEDS_RELEASE_CODES, Code, Problem, Severity, advised, remedy_of
 from consensus.quorum import is_quorum
 
 _ANY_DOWN: Final = "the members that are down"
-_CORRECT: Final = (
-    "Switch to a corrected program with another label (without auto_switch: "
-    "`raftyard switch --machine`)"
-)
+_CORRECT: Final = "Switch to a corrected program with another label"
+_USE_SWITCH: Final = "To deploy, use `raftyard switch --machine`"
 
 
 class Standpoint(NamedTuple):
@@ -63,6 +61,17 @@ def outage(cause: str, subjects: Collection[str] = (), *, remedy: str) -> Proble
     """Return ``switch-open`` as an error, because commands wait until an operator acts."""
     problem = advised(Code.SWITCH_OPEN, cause, subjects, remedy=remedy)
     return Problem.from_json(problem.to_json() | {"severity": Severity.ERROR})
+
+
+def with_switch_command(text: str) -> str:
+    """Complete a remedy that deploys a release, for a program without ``auto_switch``."""
+    found = Problem.of(text)
+    if found.code not in NEEDS_RELEASE_CODES or remedy_of(found.code) != found.code.remedy:
+        return text
+    fields = {"remedy": f"{found.remedy} {_USE_SWITCH}."}
+    if found.text != found.cause:
+        fields["text"] = f"{found.text}. {_USE_SWITCH}"
+    return Problem.from_json(found.to_json() | fields)
 
 
 def needed_label(members: Members, answering: Collection[str]) -> str | None:

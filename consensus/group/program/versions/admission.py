@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from typing import Any, Final
 
 from consensus.codec.kinds.levels import unknown_type_in
@@ -309,7 +309,7 @@ class Admission:
             activation = versions.pending_command(is_new=is_new, on_request=on_request)
             is_held = activation is None and versions.active < versions.declared
             scripts = stores[name].store.setup_commands() if name in stores and not is_held else []
-            if not is_new and name in stores and stores[name].store.problems():
+            if not is_new and name in stores and _errors(stores[name].store.problems()):
                 activation = None  # a script has failed, for example, and is no longer listed
             pending = [activation, *scripts] if is_new else [*scripts, activation]
             commands += [router.logged(name, each) for each in pending if each][:1]
@@ -352,7 +352,9 @@ class Admission:
                 raise InvalidCommand(str(result.get("refused") or result["failed"]["error"]))
         for name, adapter in durable_adapters(self._router.adapters).items():
             versions = adapter.versions
-            if versions.active < versions.declared and (problems := adapter.store.problems()):
+            if versions.active < versions.declared and (
+                problems := _errors(adapter.store.problems())
+            ):
                 raise InvalidCommand(f"{name} stays at version {versions.active}: {problems[0]}")
 
     def problem(self) -> Problem | None:
@@ -381,3 +383,7 @@ class Admission:
             ):
                 return command
         return None
+
+
+def _errors(problems: Iterable[str]) -> list[str]:
+    return [problem for problem in problems if not Problem.of(problem).is_warning]

@@ -352,3 +352,33 @@ def test_a_rollout_continues_after_the_prepared_member_has_compacted(replica_gro
         wait_until_ready(group, "a")
     roll(group, program, "b", "c")
     assert_recovered(group, [100] * sales + [2])
+
+
+@pytest.mark.parametrize("is_automatic", [True, False])
+def test_a_remedy_names_the_switch_command_only_if_it_is_needed(replica_group, is_automatic):
+    class Shop(in_memory("v1", 1, "mistake"), auto_switch=is_automatic):
+        pass
+
+    group = started(replica_group, size=1)
+    redeploy(group, Shop)
+    text = advice(group, "Correct the migration and deploy it").string
+    assert ("raftyard switch" in text) is not is_automatic
+    assert codes(group) == {Code.MIGRATION_FAILED}
+
+
+def test_an_edited_comment_does_not_hold_back_a_migration(replica_group):
+    program = release(2, kind=on_disk)
+
+    class Shop(program, version=2):
+        migrations = tuple(f"/* edited */ {script}" for script in program.migrations)
+
+        @migration(2)
+        def convert(self):
+            pass
+
+    group = started(replica_group, release(1, kind=on_disk), size=1)
+    roll(group, Shop)
+    assert shop_of(group).sell() == 2
+    advice(group, "was edited")
+    assert group.replicas["a"].health().healthy
+    assert codes(group) == {Code.MIGRATION_EDITED}
