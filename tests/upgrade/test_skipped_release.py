@@ -37,9 +37,11 @@ replica = Replica(own, members, directory, timeout_s=90)
 meter = replica.replicate(Meter())
 with contextlib.suppress(ReadFailed):
     replica.start()
-while not (health := replica.health()).serving and "trial has failed" not in str(health.problems):
+has_failed = False
+while options and not (has_failed or (health := replica.health()).serving):
+    has_failed = "trial has failed" in str(health.problems)
     time.sleep(0.1)
-print(meter.add() if health.serving else 0, flush=True)
+print(0 if has_failed else meter.add(), flush=True)
 sys.stdin.read()
 replica.stop()
 """
