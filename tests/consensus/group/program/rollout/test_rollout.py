@@ -356,7 +356,7 @@ def test_a_rollout_continues_after_the_prepared_member_has_compacted(replica_gro
 
 @pytest.mark.parametrize("is_automatic", [True, False])
 def test_a_remedy_names_the_switch_command_only_if_it_is_needed(replica_group, is_automatic):
-    class Shop(in_memory("v1", 1, "mistake"), auto_switch=is_automatic):
+    class Shop(in_memory("v1", 1, "mistake"), auto_switch=is_automatic, auto_activate=True):
         pass
 
     group = started(replica_group, size=1)
