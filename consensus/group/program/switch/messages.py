@@ -170,7 +170,7 @@ def without_program(blocked: SwitchProgress) -> str:
     is_known = blocked.state_index or not blocked.state.step_index
     index = blocked.state_index + 1 if is_known else "INDEX"
     command = f"`raftyard backup extract --uncommitted --rerun-from {index}`"
-    return f". Without that program, restore the backup of {command}; results can change"
+    return f". Without that program, restore from {command}; results can change"
 
 
 def _needs_migrated_state(down: str, way_back: str) -> Problem:
