@@ -3,8 +3,10 @@
 import dataclasses
 import shutil
 import threading
+import uuid
 from pathlib import Path
 
+import pydantic
 import pytest
 
 from consensus import (
@@ -411,24 +413,38 @@ def test_the_leaders_state_ends_the_alarm_about_a_replay(replica_group):
 
 def test_a_migration_ends_the_warnings_about_the_former_data(replica_group):
     def keyed_by_numbers():
+        class Job(pydantic.BaseModel):
+            pass
+
         class Shop(in_memory("v1", 1)):
+            ready: Table[int, Job]
+
             def __init__(self):
                 super().__init__()
-                self.ready: Table[int, str] = Table({1: "job"})
+                self.ready = Table({1: Job()})
 
         return Shop
 
+    class Job(pydantic.BaseModel):
+        _id = pydantic.PrivateAttr(default_factory=uuid.uuid4)
+
     class Shop(in_memory("v2", 2), version=2):
+        ready: Table[tuple[int, int], Job]
+
         def __init__(self):
             super().__init__()
-            self.ready: Table[tuple[int, int], str] = Table()
+            self.ready = Table()
 
         @migration(2)
         def convert(self):
+            for number, job in self.ready.items():
+                job._id = uuid.UUID(int=number)
             self.ready = Table({(0, number): job for number, job in self.ready.items()})
 
     group = begun(replica_group, keyed_by_numbers())
     redeploy(group, Shop, "a")
-    advice(group, "Shop.ready", "a")
+    advice(group, "new private attribute _id", "a")
+    # As in ``raftyard check``, an old type is only a note if a migration is pending.
+    assert "Shop.ready" not in " ".join(group.replicas["a"].status().problems)
     redeploy(group, Shop, "b", "c")
     assert_recovered(group, [1, 2])
