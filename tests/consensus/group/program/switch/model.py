@@ -156,6 +156,22 @@ def check_histories(log, members):
             assert memory.history == log.histories[memory.index], f"wrong state: {log.entries}"
 
 
+def answering_sets(leader):
+    """Return each set of members that may be answering a leader."""
+    one, other = NAMES.replace(leader, "")
+    return leader, leader + one, leader + other, NAMES
+
+
+def check_migrate(log, members):
+    """A quorum must keep the next program, even if all silent members return with the old one."""
+    reports = reports_of(log, members)
+    for leader, own in reports.items():
+        for answering in answering_sets(leader) if own.label == own.state.next_label else ():
+            if sum(reports[name].label == own.label for name in answering) < 2:
+                may_migrate = rules.may_migrate(leader, reports, NAMES, answering)
+                assert not may_migrate, f"Migrate has no quorum: {log.entries}"
+
+
 def check_completion(log, members):
     """Once Begin has returned, restarting all members with the next program ends the switch."""
     begun = log.states[-1]
@@ -196,6 +212,7 @@ def search(entries_max):
         while pending:
             log, members = pending.pop()
             check_histories(log, members)
+            check_migrate(log, members)
             check_completion(log, members)
             found = set(successors(log, members, entries_max)) - seen
             seen |= found

@@ -2,6 +2,7 @@ import pytest
 
 from consensus.group.program.switch import rules
 from consensus.group.program.switch.rules import Action, SwitchState, SwitchStep
+from tests.consensus.group.program.switch import migration_model
 from tests.consensus.group.program.switch.model import search
 
 
@@ -26,6 +27,39 @@ def test_the_search_finds_a_missing_rule(monkeypatch, rule, result, violation):
     monkeypatch.setattr(rules, rule, lambda *_, **__: result)
     with pytest.raises(AssertionError, match=violation):
         search(4 if rule == "may_pass_step" else 3)
+
+
+def test_the_search_finds_a_migrate_that_counts_silent_voters(monkeypatch):
+    rule = rules.leading_label
+    monkeypatch.setattr(
+        rules, "leading_label", lambda members, voters, _: rule(members, voters, voters)
+    )
+    with pytest.raises(AssertionError, match="no quorum"):
+        search(1)
+
+
+@pytest.mark.slow
+def test_no_outcome_of_a_migration_breaks_an_invariant():
+    assert migration_model.search(6) > 5_000
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("rule", "result", "violation"),
+    [
+        ("has_leaders_levels", True, "wrong|no quorum"),
+        ("named_levels", (), "wrong|no quorum"),
+        ("may_finish", True, "no quorum"),
+        ("may_adopt", True, "discards"),
+        ("may_adopt", False, "stuck"),
+        ("further_voters", [], "discards"),
+        ("takes_state", False, "stuck"),
+    ],
+)
+def test_the_search_of_migrations_finds_a_missing_rule(monkeypatch, rule, result, violation):
+    monkeypatch.setattr(rules, rule, lambda *_: result)
+    with pytest.raises(AssertionError, match=violation):
+        migration_model.search(4)
 
 
 def test_of_abort_and_migrate_the_first_wins():
