@@ -81,6 +81,8 @@ class LazyGroup(click.Group):
         hint = f" Did you mean {' or '.join(close)}?" if close else ""
         if self._entries is V2_COMMANDS and name in COMMANDS:
             hint = " It is a command of API 3: unset ETCDCTL_API."
+        elif name == "cluster-health":
+            hint = f" Use `ETCDCTL_API=3 {PROGRAM} endpoint health --cluster`."
         return f'unknown command "{name}" for "{ctx.command_path}".{hint} See {PROGRAM} --help.'
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
@@ -215,6 +217,7 @@ def _status(given: list[str], api: str) -> int:
 
 def _failed_call(error: Exception) -> int:
     """Print an error of the client; raise any other error again."""
+    from consensus.remote.failures import CLOSED
     from kvstore.cli.kvctl.library_port import library_advice
     from kvstore.client import EndpointsUnavailable, EtcdError, SnapshotDamaged
     from kvstore.client.errors import TlsProblem
@@ -226,8 +229,14 @@ def _failed_call(error: Exception) -> int:
             hint = "use a name or address of its certificate in --endpoints"
         elif TlsProblem.CERTIFICATE in error.tls_problems:
             hint = "set --cacert to its authority, and --cert and --key to your certificate"
-        else:
-            hint = library_advice(error.failures) or hint
+        elif advice := library_advice(error.failures):
+            hint = advice
+        elif CLOSED.text in error.failures.values():
+            # kvstore sends no TLS alert, so a rejection looks like a load balancer without members.
+            hint = (
+                "check that a server runs there, and read its log: it may require TLS, or have "
+                "rejected your certificate as revoked or for its name"
+            )
         click.echo(f"Error: {error}; {hint}", err=True)
     elif isinstance(error, EtcdError | SnapshotDamaged | OSError):
         click.echo(f"Error: {error}", err=True)
