@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 import os
+import shlex
 import subprocess
 import sys
 import tempfile
@@ -84,8 +85,14 @@ def _load_in_subprocess(machine: str, directory: str) -> _Release:
     raise ConfigError(last_line or f"loading {machine} exited with code {process.returncode}")
 
 
+def _describe_failure(error: ConfigError) -> str:
+    """Return one line. The loader's advice, a plain import, would load the old release."""
+    command = f"PYTHONPATH={shlex.quote(os.environ['PYTHONPATH'])} python -P -c"
+    return " ".join(str(error).splitlines()).replace("`python -c", f"`{command}")
+
+
 if __name__ == "__main__":
     try:
         Path(sys.argv[2]).write_text(json.dumps(_load(sys.argv[1])), encoding="utf-8")
     except ConfigError as error:
-        sys.exit(str(error))
+        sys.exit(_describe_failure(error))

@@ -1,5 +1,8 @@
 """``chaos run --next-release``: what it finds, and which input it rejects."""
 
+import os
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -121,6 +124,16 @@ def test_a_database_is_migrated_although_all_members_are_killed(releases):
 def test_a_release_that_cannot_begin_a_rollout_is_rejected(releases, new, text):
     with pytest.raises(TargetUnavailable, match=text):
         releases(V1, new).check()
+
+
+@pytest.mark.slow
+def test_the_advice_for_a_failed_import_loads_the_next_release(releases, monkeypatch):
+    with pytest.raises(TargetUnavailable, match="ValueError: first second") as raised:
+        releases(V1, r"raise ValueError('first\nsecond')").check()
+    monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
+    command = str(raised.value).split("`")[1]
+    done = subprocess.run(["sh", "-c", command], capture_output=True, timeout=60, check=False)
+    assert b'next/released.py", line 1' in done.stderr
 
 
 @pytest.mark.parametrize(
