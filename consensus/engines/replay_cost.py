@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator
 from time import thread_time
 from typing import Final, TypeVar
 
-from consensus.runtime.cpu_times import CpuTimes, MeasuringHost
+from consensus.runtime.concurrency.cpu_times import CpuTimes, MeasuringHost
 
 T = TypeVar("T")
 

@@ -29,9 +29,9 @@ from functools import partial
 from typing import Any, Final
 
 from consensus.node.layer import Pause
+from consensus.runtime.concurrency.cpu_times import CpuTimes
 from consensus.runtime.concurrency.state_guard import StateGuard
 from consensus.runtime.concurrency.steps import call_when_done, is_waiting
-from consensus.runtime.cpu_times import CpuTimes
 from consensus.statemachine import SLICE_S, Step, Steps
 from consensus.types import Committed
 

@@ -7,7 +7,7 @@ from consensus.engines import replay_cost
 from consensus.engines.native import NativeEngine
 from consensus.engines.pysyncobj import PySyncObjEngine
 from consensus.engines.replay_cost import SNAPSHOT_ENTRIES, ReplayCost, is_replay_long
-from consensus.runtime.cpu_times import CpuTimes
+from consensus.runtime.concurrency.cpu_times import CpuTimes
 from consensus.testing.engines import RunningNodes, propose_numbers
 from tests.consensus.testing.groups import LoopbackGroup
 from tests.waiting import wait_until, wait_until_sync
