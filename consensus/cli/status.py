@@ -14,6 +14,7 @@ import click
 from consensus.cli.common import EXIT_FAILED, fail, timeout_s, with_client
 from consensus.cli.output import duration, print_table, print_wrapped
 from consensus.errors import ReadFailed
+from consensus.machines.source.distributions import RELEASE_NAMES
 from consensus.operations import LISTED_TIMERS_MAX
 from consensus.problems import COMMANDS_WAIT_CODES, Code, Problem, problems_in
 from consensus.remote.client import SyncClient
@@ -176,14 +177,18 @@ def _labels(report: GroupReport) -> Iterator[tuple[str, str]]:
     is_known = not all(details.paused_index for details in report.details.values())
     for label, names in members.items():
         remark = " (the group's)" if label == report.label and is_known else ""
-        yield "label", f"{label or 'none'}{remark} on {', '.join(names) or 'no member'}"
+        yield "label", f"{_named(label)}{remark} on {', '.join(names) or 'no member'}"
+
+
+def _named(label: str) -> str:
+    return f"{label} ({RELEASE_NAMES[label]})" if label in RELEASE_NAMES else label or "none"
 
 
 def _rollout(report: GroupReport) -> Iterator[tuple[str, str]]:
     """Yield a line if members take part in a rollout. The table has the state of each."""
     running = [member.details for member in report.members if member.reachable and member.details]
     if taking_part := [details for details in running if details.preparation]:
-        labels = ", ".join(sorted({details.label or "none" for details in taking_part}))
+        labels = ", ".join(sorted({_named(details.label) for details in taking_part}))
         elapsed = duration(max(details.preparation_s for details in taking_part))
         voters = sum(member.role != "learner" for member in report.members)
         applying = f"{report.applying_voters} of {voters} voters can apply commands"

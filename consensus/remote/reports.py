@@ -8,6 +8,7 @@ from typing import Any, Final
 import attrs
 
 from consensus.errors import ReadFailed
+from consensus.machines.source.distributions import RELEASE_NAMES
 from consensus.problems import Problem, problems_in
 from consensus.remote.groups import different_groups
 from consensus.report import GroupReport, MemberDetails, MemberView, from_json
@@ -25,6 +26,8 @@ def combine(answers: Answers, statuses: Answers) -> GroupReport:
         answers: of ``GET /report``.
         statuses: of ``GET /status``, for the members that lack the other route.
     """
+    for answer in answers.values():
+        RELEASE_NAMES.update(answer.get("release_names", {}))
     reports = [
         _report_of_status(statuses[endpoint])
         if "error" in answer

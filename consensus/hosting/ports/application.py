@@ -24,6 +24,7 @@ from consensus.hosting.ports.routing import HttpRouter, Request, Response, json_
 from consensus.hosting.reports import membership
 from consensus.hosting.reports.reporter import without_timer_keys
 from consensus.hosting.runner import Runner
+from consensus.machines.source.distributions import RELEASE_NAMES
 from consensus.problems import problem_fields
 from consensus.remote.wire import (
     ANSWERED,
@@ -189,11 +190,11 @@ class ClientApplication(MonitoringApplication):
         }
 
     async def _report(self, request: Request) -> dict[str, Any]:
-        """Return the fields and properties of ``GroupReport``."""
+        """Return the fields and properties of ``GroupReport``, and the release name of each label."""
         report = await self._operations.report()
         if request.right < needed_by(self.routes["POST", "/timers"]):
             report = without_timer_keys(report)
-        return report.to_json()
+        return {**report.to_json(), "release_names": dict(RELEASE_NAMES)}
 
     async def _list_timers(self, request: Request) -> dict[str, Any]:
         """List the pending timers.

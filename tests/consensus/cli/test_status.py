@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import contextlib
 import json
+import subprocess
+import sys
 import threading
 
 import pytest
@@ -12,6 +14,7 @@ from click.testing import CliRunner
 from consensus import ConsensusError, MethodMachine, command, context, query, with_options
 from consensus.cli import main
 from consensus.group.events.consumers import encode_command
+from consensus.machines.source.distributions import RELEASE_NAMES
 from consensus.testing import ReplicaGroup
 from tests.waiting import wait_until_sync
 
@@ -147,3 +150,15 @@ def test_the_log_omits_the_renewals_of_consumers_unless_they_are_asked_for():
         assert "Shop.sell" in lines[0] and '"position": 5' in lines[2]
         for option in ["--json"], ["--kind", "consumers"]:
             assert run(group, "a", "log", *option).stdout.count('"position": 0') == 3
+
+
+@pytest.mark.slow
+def test_another_process_names_the_release_of_a_label(replica_group, monkeypatch):
+    class Labelled(Shop, label="build-7"):
+        pass
+
+    monkeypatch.setitem(RELEASE_NAMES, "build-7", "shop 1.4")
+    address = replica_group(Labelled, ports=True).client_address("a")
+    words = [sys.executable, "-m", "consensus.cli", "status", "--endpoints", address]
+    done = subprocess.run(words, capture_output=True, text=True, timeout=60, check=False)
+    assert "build-7 (shop 1.4)" in done.stdout
