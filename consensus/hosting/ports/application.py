@@ -190,7 +190,7 @@ class ClientApplication(MonitoringApplication):
         }
 
     async def _report(self, request: Request) -> dict[str, Any]:
-        """Return the fields and properties of ``GroupReport``, and the release name of each label."""
+        """Return the fields and properties of ``GroupReport``, and the names of releases."""
         report = await self._operations.report()
         if request.right < needed_by(self.routes["POST", "/timers"]):
             report = without_timer_keys(report)
