@@ -23,7 +23,7 @@ from consensus.engines.native.startup.bootstrap import (
 )
 from consensus.engines.native.startup.identity import may_not_found_reason
 from consensus.engines.native.startup.removal import check_not_removed
-from consensus.errors import ConfigError, Halted, Stopped, StorageError
+from consensus.errors import ConfigError, Halted, Removed, Stopped, StorageError
 from consensus.group.node import Node
 from consensus.hosting.runner import EngineProvider
 from consensus.hosting.start import addresses, joining, survey, wildcards
@@ -137,8 +137,8 @@ class _NativeProvider(EngineProvider):
         cluster = options.get("cluster", stored.cluster if stored else settings.default_cluster)
         joined_origin = "" if stored else await _check_first_start(settings, cluster)
         asked = bool(options.get("force_new_cluster"))
-        if not asked and (identity := stored_identity(settings.directory)):
-            check_not_removed(identity.member, settings.directory, settings.directory)
+        if not asked:
+            _refuse_removed(settings.directory, record)
         if asked and not stored:
             _record_first_start(settings.directory)
         if joined_origin:
@@ -292,6 +292,21 @@ async def _should_force(settings: MemberSettings, record: HostRecord, cluster: s
             reason=reason,
         )
     return not reason
+
+
+def _refuse_removed(directory: Path, record: HostRecord) -> None:
+    """Raise ``Removed`` for a removed member that starts without ``force_new_cluster``.
+
+    The attempt counts as the startup without that setting which must precede a recovery.
+    """
+    try:
+        if identity := stored_identity(directory):
+            check_not_removed(identity.member, directory, directory)
+    except Removed:
+        if record.forced:
+            record.forced = False
+            record.write(directory)
+        raise
 
 
 def _refuse_founding(settings: MemberSettings) -> None:

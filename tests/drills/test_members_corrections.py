@@ -144,13 +144,13 @@ def test_removed_members_start_only_when_the_operator_undoes_a_recovery(group, u
     group.stop()
     group.run("c", force_new_cluster=True)
     for name in "ab":
-        group.run(name)
+        group.run(name, force_new_cluster=undo == "recover")  # as with a shared settings file
         assert "was removed" in group.halt_reason(name)
         group.stop(name)
     group.lose("c")
     for name in "ab":
         with pytest.raises(Removed, match=r"for good.*reported by c.*removed\.json"):
-            group.run(name)
+            group.run(name, force_new_cluster=False)
     if undo == "recover":
         group.run("a", force_new_cluster=True)
         group.run("a", force_new_cluster=False)

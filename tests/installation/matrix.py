@@ -188,6 +188,21 @@ def cloned_host(site):
 
 
 @mistake
+def cloned_unfinished_join(site):
+    """The image of a host whose join has failed is copied, and the copy finishes that join."""
+    a, b, c = site.hosts
+    site.install(a)
+    with site.dropping(f"to {c.ip} dport {PORT}"):
+        c.install()
+        site.wait_for_message(c, f"this member at {c.address}")
+        c.kill()
+    shutil.copytree(c.data, b.data)
+    site.install(b)
+    c.start()
+    yield Failure(c, (f"already runs at {b.address}", "empty directory"), "reinstall")
+
+
+@mistake
 def one_host_renumbered(site):
     c = site.c
     c.options["listen"] = EVERYWHERE
@@ -252,7 +267,8 @@ def run_cell(directory, name, correction):
             site.wait_for_message(failure.host, *failure.phrases)
             named_s = time.monotonic() - began_s
             # A voter is reinstalled only after the fix, because its removal needs a working group.
-            if not (failure.has_joined and correction == "reinstall"):
+            is_the_fix = failure.retry == "reinstall"
+            if not (correction == "reinstall" and (failure.has_joined or is_the_fix)):
                 correct(site, failure, correction)
                 site.wait_for_message(failure.host, *failure.phrases)
             if failure.host.release is PRESENT:

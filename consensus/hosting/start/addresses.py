@@ -56,16 +56,17 @@ def find_moved(
 async def check_not_cloned(settings: MemberSettings, record: HostRecord, cluster: str) -> None:
     """Raise ``ConfigError`` if this member has a new address, and still runs at its old address.
 
+    During a join, the old address may be known only to the group, and so to ``record.joining``.
     Call it before the port is open, because both addresses may lead to that port.
     """
     name, identity = settings.name, stored_identity(settings.directory)
-    recorded = record.addresses.get(name)
-    if identity is None or (recorded == settings.address and name not in record.moved):
+    recorded = {record.addresses.get(name), record.joining.get(name, settings.address)}
+    if identity is None or (recorded == {settings.address} and name not in record.moved):
         return
     configuration = stored_configuration(settings.directory, cluster, name)
     if not {*configuration.members, *record.joining} - {name}:
         return
-    for address in {recorded, configuration.peer(name).address} - {settings.address}:
+    for address in {*recorded, configuration.peer(name).address} - {settings.address}:
         if address and await runs_at(settings, address, cluster, identity.directory_id):
             raise errors.ConfigError(
                 f"the member {name} already runs at {address}, and {settings.directory} is a copy "

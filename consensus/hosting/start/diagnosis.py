@@ -107,14 +107,17 @@ class Diagnosis:
         answer = self.answers.get(link.address)
         if answer is None or link.is_heard or not link.is_connected:
             return None
-        listed = next((it.address for it in answer.members if it.id == self.name), self.address)
+        own = next((it for it in answer.members if it.id == self.name), None)
+        listed = own.address if own else self.address
         cause = f"{peer} at {link.address} cannot connect to this member at {listed}"
-        if listed != self.address:
+        if own and listed != self.address:
             cause += f", and this member's settings have {self.address}"
             if not leads:
                 return LinkFault(cause, self.remedy_for_move())
-            if self.is_joining or self.has_moved:
+            if self.has_moved or (self.is_joining and own.learner):
                 return LinkFault(cause, "Wait until the leader has stored the new address")
+            if self.is_joining:
+                return LinkFault(cause, "Join with a new name and an empty directory")
             return LinkFault(
                 cause,
                 f"Stop any copy that runs at {listed}. Then call update_member({self.name!r}, "

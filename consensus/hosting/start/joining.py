@@ -283,7 +283,9 @@ async def join(
         holder = record.awaits_removal
         add = AddOrReplaceMember if settings.replaces_lost and not holder else AddMember
         steps: list[MemberChange] = [*updates, add(name, settings.address, learner=True)]
-        if survey.listed_addresses.get(name, settings.address) != settings.address:
+        # If the group lists a voter, a copy of this directory may have finished the join elsewhere.
+        listed = survey.listed_members.get(name)
+        if listed and listed.learner and listed.address != settings.address:
             steps = [UpdateMember(name, settings.address)]  # it was added before a correction
         status = engine.status()
         own = next((member for member in status.members if member.id == name), None)

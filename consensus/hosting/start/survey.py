@@ -17,6 +17,7 @@ from consensus.runtime.net.sockets import is_wildcard
 from consensus.settings import MemberSettings
 from consensus.storage.host_record import HostRecord
 from consensus.transport.handshake import Description, describe_group, has_name
+from consensus.types import Member
 
 ASK_TIMEOUT_S: Final = 3.0
 INTERVAL_S: Final = 1.0
@@ -88,16 +89,16 @@ class Survey:
         return leader == self._engine.node_id or self._engine.member.transport.connected(leader)
 
     @property
-    def listed_addresses(self) -> dict[str, str]:
-        """The members' addresses in the answers. The leader's answer overrides the others."""
+    def listed_members(self) -> dict[str, Member]:
+        """The members in the answers. The leader's answer overrides the others."""
         answers = sorted(self.answers.values(), key=lambda answer: answer.is_from_leader)
-        return {member.id: member.address for answer in answers for member in answer.members}
+        return {member.id: member for answer in answers for member in answer.members}
 
     async def refresh(self) -> None:
         """Ask the peers, unless this member has a leader."""
         self.answers = {} if self.has_leader else await self._ask_all(self._addresses())
         if self._record.joining or self._record.moved:
-            self._found |= self.listed_addresses
+            self._found |= {name: member.address for name, member in self.listed_members.items()}
         else:
             self._found = {}
         self._engine.set_contacts(self._contacts())

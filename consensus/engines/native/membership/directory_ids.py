@@ -46,10 +46,11 @@ class DirectoryIds:
         """Return a member's directory id; empty if this member has never connected to it."""
         return self._ids.get(node, "")
 
-    def forget(self, peer: NodeId) -> None:
-        """Let the peer's next connection replace its ID."""
-        if peer != self._node_id:
-            self._ids.pop(peer, None)
+    def remember(self, peer: NodeId, directory_id: str) -> None:
+        """Store a peer's first ID. A stored ID is never replaced."""
+        if directory_id and not self.of(peer):
+            self._ids[peer] = directory_id
+            self._store(partial(self._data.set_directory_id, peer, directory_id))
 
     def refusal(self, sender: NodeId, sender_id: str, own_id: str, is_joining: bool = False) -> str:
         """Return why a peer must be refused; empty if it need not.
@@ -77,9 +78,7 @@ class DirectoryIds:
                     "lost, remove it from the group while a majority is running, add it "
                     "again as a new member, and start that with an empty directory"
                 )
-        if sender_id and not self.of(sender):
-            self._ids[sender] = sender_id
-            self._store(partial(self._data.set_directory_id, sender, sender_id))
+        self.remember(sender, sender_id)
         return ""
 
 
@@ -96,9 +95,6 @@ class ChangingDirectoryIds(DirectoryIds):
         super().__init__(data, node_id, store)
         self._changed = changed
         self._latest: dict[NodeId, str] = {}
-
-    def forget(self, peer: NodeId) -> None:
-        """Keep the first ID."""
 
     def refusal(self, sender: NodeId, sender_id: str, own_id: str, is_joining: bool = False) -> str:
         if self._latest.setdefault(sender, sender_id) != sender_id:

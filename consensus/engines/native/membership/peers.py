@@ -80,6 +80,8 @@ class Peers:
         self._removed = removed
         self.directory_id = directory_ids.of
         self._directory_ids = directory_ids
+        self._waiting_ids: dict[NodeId, str] = {}
+        """The directory IDs of the connected peers that wait to be added."""
         self._announced: dict[NodeId, str] = {}
         self._members: tuple[Configuration, tuple[Member, ...]] = (Configuration(), ())
         self._followed: tuple[int, Configuration] | None = None
@@ -133,20 +135,31 @@ class Peers:
     def check_directory_id(
         self, sender: NodeId, sender_id: str, own_id: str, is_joining: bool
     ) -> str:
-        """See ``DirectoryIds.refusal``. A name that the group has never added has lost nothing.
+        """See ``DirectoryIds.refusal``. A joining peer's ID is stored when the peer is added.
 
-        Without a leader, this member's list may be too old to tell whether the name was added.
+        Until then it has nothing to lose, and may be reinstalled under the same name. A member that
+        had stored the old ID would halt the new installation, perhaps long after its promotion.
+
+        Only one directory can wait under a name, because messages carry only the sender's name.
         """
-        members = self._core.configuration.members
-        if is_joining and members and sender not in members and self.leader is not None:
-            self._directory_ids.forget(sender)
-        return self._directory_ids.refusal(sender, sender_id, own_id, is_joining)
+        ids, members = self._directory_ids, self._core.configuration.members
+        if self._waiting_ids.get(sender, sender_id) != sender_id:
+            return f"another host is already joining as {sender}. Stop it, or use another name"
+        is_new = is_joining and members and sender not in members and not ids.of(sender)
+        if not is_new or self._core.config.reusable_ids:
+            return ids.refusal(sender, sender_id, own_id, is_joining)
+        refusal = ids.refusal(sender, "", own_id, is_joining)
+        if not refusal:
+            self._waiting_ids[sender] = sender_id
+        return refusal
 
     def follow_configurations(self) -> None:
         """Connect to the members of the configurations in the log, if these have changed."""
         core = self._core
         if self._followed is not core.log.configurations[-1]:
             self._followed = core.log.configurations[-1]
+            for added in self._waiting_ids.keys() & core.configuration.members:
+                self._directory_ids.remember(added, self._waiting_ids.pop(added))
             self._update_connections()
         elif self._followed_commit < self._followed[0] <= core.commit_index:
             self._followed_commit = core.commit_index
@@ -198,6 +211,7 @@ class Peers:
 
     def peer_gone(self, peer: NodeId) -> None:
         """Stop dialling an unknown peer, such as a member that has given up joining."""
+        self._waiting_ids.pop(peer, None)
         if peer in self._unknown:
             del self._unknown[peer]
             self._disconnect(peer)
@@ -218,6 +232,7 @@ class Peers:
     def _disconnect(self, node: NodeId) -> None:
         self._feature_levels.pop(node, None)
         self._announced.pop(node, None)
+        self._waiting_ids.pop(node, None)
         self._transport.remove_peer(node)
 
     def _update_connections(self) -> None:

@@ -26,8 +26,8 @@ def test_a_silent_peer_leaves_a_voter_with_the_advice_about_quorum_loss():
 
 def test_each_fault_beside_a_running_peer_has_a_short_message_with_its_address():
     cases = itertools.product(LINKS, [OWN, "10.0.0.9:7001"], ["", "a"], ["joins", "moved", ""])
-    for link, listed, leader, state in cases:
-        answer = Description((Member("b", listed),), {}, name="a", leader=leader)
+    for (link, listed, leader, state), is_learner in itertools.product(cases, [False, True]):
+        answer = Description((Member("b", listed, is_learner),), {}, name="a", leader=leader)
         cause, remedy = Diagnosis(
             name="b",
             address=OWN,
@@ -36,5 +36,6 @@ def test_each_fault_beside_a_running_peer_has_a_short_message_with_its_address()
             is_joining=state == "joins",
             has_moved=state == "moved",
         ).finding()
+        assert "Wait" not in remedy or is_learner or state == "moved", "no move is requested"
         assert (PEER if link.failure else listed) in cause
         assert len(f"{NOT_JOINED} {cause} {remedy}".split()) <= WORDS_MAX
