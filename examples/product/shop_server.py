@@ -98,7 +98,7 @@ NETWORK_PROBLEMS = {"no-leader", "not-joined", "member-unreachable", "member-ref
 
 def without_data(fields: dict[str, Any]) -> dict[str, Any]:
     """Omit the keys and arguments of timers, and the messages that can quote stored data."""
-    private = {"key", "arguments", "halted"}
+    private = {"key", "arguments", "halted", "trial_omission"}
     if fields.get("code") not in NETWORK_PROBLEMS:
         private |= {"text", "cause"}
     return {name: value for name, value in fields.items() if name not in private}
