@@ -24,10 +24,10 @@ from consensus.problems import Code
 from consensus.runtime import reasons
 from consensus.runtime.reasons import NOT_HANDLED, UNCONVERTED_DICT, reason_of
 from statemachines import Map
+from tests.message_limits import WORDS_MAX
 from tests.upgrade.releases import RELEASE_0_7, released
 
 ROOT = Path(__file__).resolve().parents[1]
-WORDS_MAX = 50
 NOT_INSTALLED = re.compile(
     r"\b[A-Z_]+\.md\b|(?<![\w/])(docs|examples|deploy|benchmarks)/|`make [a-z]"
 )

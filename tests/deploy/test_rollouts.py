@@ -6,30 +6,19 @@ operator does only what the manual and the members say.
 
 import contextlib
 import re
-import time
 
 import pytest
 
 from consensus import ConsensusError, with_options
 from tests.deploy.cluster import PAGE, Cluster, block
-from tests.deploy.hosts import TIMEOUT_S
 from tests.deploy.releases import PASSES, RAISES_ON_MEMBERS, WITH_LOCKS, LoadWithLocks, Releases
 from tests.deploy.systemd import Units
+from tests.deploy.waiting import wait_for
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1200)]
 
-POLL_S = 0.5
 HALTS_ON_ERROR = "atomic=True", "atomic=True, halt_on_error=True"
 MISSPELLS_AUDIT = "audit(self):\n        return len(self.orders)", "audit(self): len(self.oders)"
-
-
-def wait_for(find):
-    """Return the first true result. Each attempt is expensive, so they are rare."""
-    ends_s = time.monotonic() + TIMEOUT_S
-    while not (found := find()):
-        assert time.monotonic() < ends_s
-        time.sleep(POLL_S)
-    return found
 
 
 class Site(contextlib.ExitStack):

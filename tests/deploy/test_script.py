@@ -4,7 +4,7 @@ import pytest
 
 from tests.deploy.releases import PASSES, RAISES, Load, Releases
 from tests.deploy.systemd import Units
-from tests.deploy.test_rollouts import wait_for
+from tests.deploy.waiting import wait_for
 from tests.upgrade.releases import previous_release
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]

@@ -13,8 +13,8 @@ from kvstore.server.datadir import RESTORE_PART
 from tests.certificates import Authority
 from tests.interop import require_program
 from tests.kvstore.cli.kvctl.running import clean_environment
-from tests.kvstore.embed.test_engines import SHARED_LOG, WRAPPED
-from tests.kvstore.mvcc.test_fileheader import development_format, other_byte_order
+from tests.kvstore.embed.engines import SHARED_LOG, WRAPPED
+from tests.kvstore.mvcc.foreign_files import development_format, other_byte_order
 from tests.kvstore.processes import READY, TIMEOUT_S, Processes, assert_one_cluster, https, listed
 from tests.kvstore.server.commands import command
 from tests.waiting import wait_until_sync

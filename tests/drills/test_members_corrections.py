@@ -11,7 +11,7 @@ from consensus import ConfigError, Removed, StorageError
 from consensus.hosting.start import joining, survey
 from consensus.storage.directory import stored_identity
 from consensus.types import PromoteMember
-from tests.consensus.hosting.start.test_creation import product  # noqa: F401
+from tests.consensus.hosting.start.product import product  # noqa: F401
 from tests.drills.members import TIMEOUT_S, group  # noqa: F401
 from tests.waiting import wait_until_sync
 

@@ -15,18 +15,10 @@ from kvstore.cli.server import run
 from kvstore.client import Client
 from kvstore.embed import EmbeddedCluster, EmbeddedMember
 from kvstore.launcher import Program
+from tests.kvstore.embed.engines import SHARED_LOG, WRAPPED, wrapped_native
 
-SHARED_LOG = "examples.extending.shared_log:SharedLogEngine"
-WRAPPED = f"{__name__}:wrapped_native"
 PEER_TLS = {"listen_peer_urls": "https://127.0.0.1:1", "peer_auto_tls": True}
 DISCOVERY = {"discovery_endpoints": "127.0.0.1:1", "discovery_token": "token"}
-
-
-def wrapped_native(settings):
-    return NativeEngine(settings.name, settings.members, settings.directory, **settings.options)
-
-
-renamed_native = wrapped_native
 
 
 def native_without_options(settings):

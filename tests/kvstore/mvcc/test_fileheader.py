@@ -19,6 +19,7 @@ from kvstore.mvcc import fileheader
 from kvstore.server.opening import open_machine
 from tests.interop import unavailable
 from tests.kvstore.damage.flips import Content
+from tests.kvstore.mvcc.foreign_files import development_format, other_byte_order
 from tests.kvstore.server.configuration import settings
 
 RECORDS = 60
@@ -112,21 +113,6 @@ def filled(tmp_path: Path) -> Path:
     Content(RECORDS, seed=1).write(machine)
     machine.close()
     return tmp_path / DATABASE_NAME
-
-
-def other_byte_order(data: bytes) -> bytes:
-    magic = fileheader.LMDB_MAGIC.to_bytes(4, "little")
-    return data.replace(magic, magic[::-1])
-
-
-def development_format(data: bytes) -> bytes:
-    magic = fileheader.LMDB_MAGIC.to_bytes(4, "little")
-    page = bytearray(data[:4096])
-    page[16:24] = bytes(8)
-    page[18] = 8
-    page[24:32] = magic + (2).to_bytes(4, "little")
-    page[32:128] = data[24:120]
-    return bytes(page) * 2 + data[8192:]
 
 
 @pytest.mark.parametrize(

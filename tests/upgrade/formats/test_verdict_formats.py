@@ -8,7 +8,7 @@ from consensus.group.descriptions.programs import describe_program
 from consensus.machines.adapter import adapter_of
 from consensus.machines.router import SingleRouter
 from consensus.storage.program_record import ProgramRecord
-from tests.consensus.hosting.program.test_migration_trial import mails
+from tests.consensus.hosting.program.mails import mails
 
 STORED = Path(__file__).parents[1] / "stored"
 

@@ -6,32 +6,15 @@ from functools import partial
 
 import pytest
 
-from consensus import MachineSet, MethodMachine, command, context, migration, query
+from consensus import MachineSet, MethodMachine, command, context, migration
 from consensus.errors import IncompatibleProgram
 from consensus.testing import ReplicaGroup, check_release
-from statemachines import SqliteMachine
+from tests.consensus.hosting.program.mails import CREATE, EDITED, mails
 
 pytestmark = pytest.mark.slow
 
-CREATE = "CREATE TABLE mails (address)"
 INDEX = "CREATE INDEX addresses ON mails (address)"
 UNIQUE = "CREATE UNIQUE INDEX addresses ON mails (address)"
-EDITED = "CREATE TABLE mails (address, name)"
-
-
-def mails(*scripts, **options):
-    class Mails(SqliteMachine, **options):
-        migrations = scripts
-
-        @command
-        def add(self, address):
-            self.db.execute("INSERT INTO mails VALUES (?)", [address])
-
-        @query
-        def addresses(self):
-            return self.db.execute("SELECT address FROM mails").fetchall()
-
-    return Mails
 
 
 def prices(convert=None, label="v1"):

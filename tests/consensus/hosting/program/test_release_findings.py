@@ -12,7 +12,7 @@ from consensus.hosting.program.compatibility import check_against, program_label
 from consensus.machines.source import sources
 from consensus.testing import ReplicaGroup
 from statemachines.sqlite.store.scripts import Scripts
-from tests.consensus.hosting.program.test_migration_trial import CREATE, EDITED, mails
+from tests.consensus.hosting.program.mails import CREATE, EDITED, mails
 from tests.consensus.hosting.shop import assert_refused, declare, files_in
 from tests.consensus.hosting.shop import member as member
 from tests.consensus.hosting.shop import release as release

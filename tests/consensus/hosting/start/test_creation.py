@@ -23,58 +23,17 @@ from consensus import (
 from consensus.engines.native.options import MemberOptions
 from consensus.hosting.replica_options import ReplicaOptions
 from consensus.hosting.start import joining
-from consensus.launcher.ports import free_addresses
 from consensus.transport import wire_pb2 as wire
 from consensus.transport.codec import WIRE_VERSION
 from consensus.transport.handshake import answer_hello
 from consensus.transport.listening import listen_error
 from statemachines import Counter
 from tests.consensus.hosting.hosts import SECRET, TIMING
+from tests.consensus.hosting.start.product import TIMEOUT_S
+from tests.consensus.hosting.start.product import product as product
 from tests.consensus.served import Notes
 from tests.consensus.transport.parties import party
 from tests.waiting import wait_until_sync
-
-TIMEOUT_S = 60
-
-
-class Product(dict):
-    """The running replicas by the names of their directories."""
-
-    def __init__(self, home):
-        self.home = home
-        self.at = dict(zip("abcxyz", free_addresses(6), strict=True))
-        self.notes = {}
-
-    def create(self, node, **arguments):
-        return Replica.create(self.home / node, self.at[node], **TIMING | arguments)
-
-    def start(self, node, **arguments):
-        self[node] = replica = Replica.open(self.home / node, **TIMING | arguments)
-        self.notes[node] = replica.replicate(Notes())
-        replica.start()
-        return self.notes[node]
-
-    def install(self, nodes):
-        """Create a group with one note."""
-        for node in nodes:
-            self.create(node, join=None if node == "a" else self.at["a"])
-            self.start(node)
-            self[node].wait_ready(TIMEOUT_S)
-        self.notes["a"].add("first")
-
-    def stop(self, nodes=None):
-        for node in list(nodes or self):
-            self.pop(node).stop()
-
-    def voters(self, node):
-        return {each.id: each.address for each in self[node].list_members() if not each.learner}
-
-
-@pytest.fixture
-def product(tmp_path):
-    created = Product(tmp_path)
-    yield created
-    created.stop()
 
 
 @pytest.fixture

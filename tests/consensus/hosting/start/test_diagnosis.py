@@ -7,7 +7,7 @@ from consensus.hosting.start.diagnosis import Diagnosis
 from consensus.hosting.start.joining import NOT_JOINED
 from consensus.transport.handshake import Description
 from consensus.types import Member
-from tests.test_messages import WORDS_MAX
+from tests.message_limits import WORDS_MAX
 
 OWN, PEER = "10.0.0.2:7001", "10.0.0.1:7001"
 LINKS = (
