@@ -314,8 +314,6 @@ REFACTORINGS = (
             "Color.GREEN": "Color.RED",
             "item.color.name": '"GREEN"',
         },
-        # The new release stores RED in place of GREEN, and a rollback reads these values.
-        common=(("item.color.name", 'item.color.name.replace("RED", "GREEN")'),),
     ),
     Refactoring("rename an attribute", ("attribute",), {"self.items": "self.goods"}),
     _safe(

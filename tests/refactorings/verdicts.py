@@ -32,8 +32,15 @@ from tests.refactorings.releases import BLOCKER, BROKEN, DEPLOYABLE, ERROR, PASS
 DIRECTIONS = ("forwards", "rollback")
 _STORE_NOTHING = ("remove a machine", "remove a command")
 """The new release cannot store the value, so there is nothing to roll back."""
-_OTHER_KEYS = ("remove a field", "remove a member")
-"""The releases build different keys for one number, so after a rollback the test lists the keys."""
+_STORED_KEYS = {
+    "[self.rows.get(make(each)) for each in numbers]": "sorted(map(self.rows.get, self.rows))"
+}
+_ROLLBACK_EDITS = {
+    "remove a field": _STORED_KEYS,
+    "remove a member": {**_STORED_KEYS, "color.name": 'color.name.replace("RED", "GREEN")'},
+}
+"""The new release stores no remark, or RED in place of GREEN. After a rollback, ``make`` therefore
+builds other values than those that are stored."""
 _numbers = itertools.count()
 
 
@@ -48,8 +55,9 @@ class Cell(NamedTuple):
 
 def _release_of(refactoring, place, direction):
     sources = sources_of(place, refactoring)
-    if direction == "rollback" and refactoring.name in _OTHER_KEYS:
-        sources = [source.replace(" if found == numbers else found", "") for source in sources]
+    edits = _ROLLBACK_EDITS.get(refactoring.name, {}) if direction == "rollback" else {}
+    for before, after in edits.items():
+        sources = [source.replace(before, after) for source in sources]
     return Release(refactoring.name, *sources, PASSES if place in refactoring.allowed else None)
 
 
