@@ -120,4 +120,9 @@ def _bind(machine: Any, owner: type, name: str) -> Callable[..., Any]:
 
 def is_method(member: Any) -> bool:
     """Return whether a class attribute binds like a function, as a wrapped or compiled one does."""
-    return callable(member) and hasattr(type(member), "__get__")
+    if not (callable(member) and hasattr(type(member), "__get__")):
+        return False
+    try:  # a proxy that has every attribute would seem to have the marks of decorators too
+        return not hasattr(member, "_raftyard_undefined")
+    except Exception:  # a lazy proxy whose target does not exist yet
+        return False
