@@ -56,6 +56,7 @@ from consensus.group.program.stored_values import (
     reused_name,
 )
 from consensus.group.program.switch.entries import SWITCH, LabelledCommand, read_entry, read_section
+from consensus.group.program.switch.rules import Action, SwitchStep
 from consensus.group.program.versions.activation import RELEASE, ActiveRelease
 from consensus.group.snapshots import CALLS, EVENTS, VERSIONS, read_lines
 from consensus.group.time.schedule import TIME, Schedule
@@ -168,6 +169,8 @@ class CompatibilityCheck:
     @property
     def changes_label(self) -> bool:
         """Whether the program needs a switch, so that it never runs beside the former program."""
+        if self._label == self._next_label and not any(map(_is_migrate, self._stored.entries)):
+            return True  # even for a member that has kept this label while the group had another
         last_label = self._stored.last_label
         return self._label != (self._snapshot_label if last_label is None else last_label)
 
@@ -192,7 +195,7 @@ class CompatibilityCheck:
     def _may_be_rollback(self) -> bool:
         # After a migration, or with a further default, a rollback equals no earlier program.
         for name, adapter in self._adapters.items():
-            former = self._former(name)
+            former = self.snapshot_writer(name)
             if former and former.get("version", 1) < adapter.versions.declared:
                 return True
         present = digests_of(self._program, None)  # a rollback can have a new label
@@ -266,7 +269,7 @@ class CompatibilityCheck:
         """Note whether a state keeps values of a former type for good. Call it after ``run``."""
         changes: list[Change] = []
         for name, adapter in self._adapters.items():
-            former = self._former(name)
+            former = self.snapshot_writer(name)
             if former is None or adapter.own.load_state:  # that method can convert the values
                 continue
             version, migrations = former.get("version", 1), migrations_of(type(adapter.machine))
@@ -294,7 +297,7 @@ class CompatibilityCheck:
     def _by_current_names(self, program: Program) -> Program:
         return {self._router.current_name(name): each for name, each in program.items()}
 
-    def _former(self, name: str) -> MachineDescription | None:
+    def snapshot_writer(self, name: str) -> MachineDescription | None:
         """Return the description of the machine that has written the snapshot."""
         return self._described.get(name) or self._last.get(name)
 
@@ -312,7 +315,7 @@ class CompatibilityCheck:
     def _inspector(
         self, name: str, place: str, if_undecodable: Impact, *, in_log: bool = False
     ) -> _Place:
-        former = (self._last.get(name) if in_log else None) or self._former(name)
+        former = (self._last.get(name) if in_log else None) or self.snapshot_writer(name)
         is_described = bool(former and "release" in former) if in_log else name in self._described
         add = partial(self._add, place, is_described)
         checked = _Place(self._adapters[name], former, self._program[name], add, if_undecodable)
@@ -355,7 +358,8 @@ class CompatibilityCheck:
                 raise IncompatibleProgram(str(error)) from None
 
     def _check_state(self, name: str, chunks: Iterable[bytes]) -> None:
-        adapter, former, present = self._adapters[name], self._former(name), self._program[name]
+        adapter = self._adapters[name]
+        former, present = self.snapshot_writer(name), self._program[name]
         # A stored value of a widened class can be an obstacle to a rolling restart.
         seeks_obstacles = self._preview is not None and not self.changes_label
         described = self._described.get(name)
@@ -479,7 +483,7 @@ class CompatibilityCheck:
                 self._add("", True, Change(f"{text} ({reason})", remedy))
 
     def _check_timers(self, name: str) -> None:
-        former, present = self._former(name), self._program[name]
+        former, present = self.snapshot_writer(name), self._program[name]
         impact = Impact.WARNING if self._stored.is_paused else Impact.HARMFUL
         place = self._inspector(name, PENDING_TIMERS, impact)
         timers = (
@@ -522,9 +526,14 @@ class CompatibilityCheck:
         for text in self._records.keyed_results():
             classes = class_names_in(text)
             for name in places if classes and not text.startswith("!") else ():
-                if (former := self._former(name)) and classes <= former["classes"].keys():
+                if (former := self.snapshot_writer(name)) and classes <= former["classes"].keys():
                     places[name].values.loads(text)
                     break
+
+
+def _is_migrate(entry: Entry) -> bool:
+    content = read_entry(entry.command)
+    return isinstance(content, SwitchStep) and content.action is Action.MIGRATE
 
 
 def _retyped_attributes(

@@ -39,17 +39,21 @@ class ScriptCheck:
     def read_section(self, name: str, chunks: Iterable[bytes]) -> None:
         """Take the part of a snapshot that belongs to a machine on disk."""
         scripts = self._scripts.get(name)
-        if scripts is None or self._stored.directory or not self._check.is_deployment:
+        stored, check = self._stored, self._check
+        if scripts is None or not check.is_deployment:
             return
-        if self._stored.receiver:
-            # Commands wait for the copy. The member has checked its own database at startup, and
-            # any later script is one of the running release.
-            running = self._running_digests(name)
+        writer = check.snapshot_writer(name)
+        if stored.directory and writer == check.running(name):  # the database has its scripts
+            return
+        if directory := stored.receiver or stored.directory:
+            # Commands may wait for the copy. The member checks its own database at startup, and
+            # any later script is one of the release that has written the snapshot.
+            written = writer.get("scripts") if writer else None
             declared = list(map(scripts.digest, scripts.declared))
-            if running is not None and declared[: len(running)] == running:
+            if written is not None and declared[: len(written)] == written:
                 return
         with self._reading(name):
-            scratch = self._machine_directory(self._stored.receiver, name)
+            scratch = None if check.is_preview else self._machine_directory(directory, name)
             self._applied[name] = scripts.applied_in_snapshot(chunks, scratch)
 
     def run(self) -> None:
@@ -65,9 +69,11 @@ class ScriptCheck:
         return running.get("scripts") if running else None
 
     def _read_directory(self, name: str) -> None:
+        """The database can be older than a snapshot that the member has stored, but not loaded."""
         with self._reading(name):
             if path := self._machine_directory(self._stored.directory, name):
-                self._applied[name] = self._scripts[name].applied_in_directory(path)
+                applied = self._scripts[name].applied_in_directory(path)
+                self._applied[name] = max(self._applied.get(name, ()), applied, key=len)
 
     def _machine_directory(self, data: Path | None, name: str) -> Path | None:
         if data is None:

@@ -1,6 +1,7 @@
 """Findings about labels, shutdowns, SQL scripts and rollbacks, and their remedies."""
 
 import importlib
+import inspect
 import signal
 import sys
 from importlib.machinery import EXTENSION_SUFFIXES
@@ -8,14 +9,18 @@ from importlib.machinery import EXTENSION_SUFFIXES
 import pytest
 
 from consensus import IncompatibleProgram, ReadFailed, check_release, source_label
+from consensus.group.program.rollout import rules
 from consensus.hosting.program.compatibility import check_against, program_label
+from consensus.machines.commands import versions
 from consensus.machines.source import sources
 from consensus.testing import ReplicaGroup
 from statemachines.sqlite.store.scripts import Scripts
+from tests.consensus.group.program.switch.groups import begin_automatically, progress_of, redeploy
 from tests.consensus.hosting.program.mails import CREATE, EDITED, mails
 from tests.consensus.hosting.shop import assert_refused, declare, files_in
 from tests.consensus.hosting.shop import member as member
 from tests.consensus.hosting.shop import release as release
+from tests.waiting import wait_until_sync
 
 OPTIONS = {"checking": False, "timeout_s": 30}
 CONVERT = declare("@migration(2)\n    def convert(self): self.visits *= 100")
@@ -172,6 +177,31 @@ def test_a_rollback_past_a_script_appends_its_inverse():
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("label", ["v3", "v1"])
+def test_a_restart_does_not_accept_the_scripts_that_a_handover_has_rejected(monkeypatch, label):
+    monkeypatch.setattr(rules, "abort_cause", lambda *_, **__: None)
+    first, third = (mails(CREATE, label=each, auto_switch=True) for each in ("v1", label))
+    second = mails(CREATE, "UPDATE mails SET address = upper(address)", label="v2")
+    with ReplicaGroup(first, **OPTIONS) as group:
+        group.proxy(first, member="c").add("ann@")
+        group.stop("c")
+        group.replicas["a"].begin_switch("v2")
+        redeploy(group, second, "a", "b")
+        group.proxy(second, member="a").add("bob@")
+        redeploy(group, third, "c")
+        begin_automatically(group, "a", label)
+        wait_until_sync(lambda: progress_of(group, "c").trial == "failed", 60)
+        for _ in range(2):  # the first restart replaces the database with the snapshot
+            group.stop("c")
+            (blocker,) = check_against(third(), group.directory / "c", ()).blockers()
+            assert "missing SQL script 2" in blocker
+            group.start("c", wait=False)
+            wait_until_sync(lambda: progress_of(group, "c").trial == "failed", 60)
+        group.stop()
+        group.problems()
+
+
+@pytest.mark.slow
 def test_an_edit_that_the_running_release_has_is_no_blocker():
     def check():
         findings = check_against(mails(EDITED, label="v3")(), group.directory / "a", ())
@@ -229,3 +259,33 @@ def test_a_decorator_can_be_a_class(member, release, order):
     shop = member(release(*edits))
     shop.keep(2)
     assert shop.read()[:2] == (101, [1, 2])
+
+
+@pytest.mark.slow
+def test_a_replay_omits_the_wrapped_migration_that_release_0_8_has_overlooked(release, monkeypatch):
+    wrapped = ("import enum", TRACED), ("@migration(2)", "@traced\n    @migration(2)")
+    imports = "Table, ", "Table, migration, "
+    edits = CONVERT, *wrapped, imports, ("(MethodMachine)", "(MethodMachine, version=2)")
+    with ReplicaGroup(first := release().Shop, size=1, **OPTIONS) as group:
+        group.proxy(first).keep(1)
+        with monkeypatch.context() as patch:
+            patch.setattr(versions, "is_method", inspect.isfunction)
+            group.restart(machines=[second := release(*edits).Shop])
+            group.proxy(second).keep(2)
+            assert group.replicas["a"].status().versions["Shop"].active == 2
+            group.stop(crash=True)
+        group.start(machines=[third := release(*edits).Shop])
+        assert group.proxy(third).read()[:2] == (2, [1, 2])
+
+
+@pytest.mark.parametrize("lookup", ["return self", "raise RuntimeError"])
+def test_a_proxy_in_the_class_is_no_method(member, release, lookup):
+    proxy = f"""{TRACED}
+    def __getattr__(self, name):
+        if name.startswith("__"):
+            raise AttributeError(name)
+        {lookup}
+"""
+    shop = member(release(("import enum", proxy), declare("client = traced(print)")))
+    shop.keep(1)
+    assert shop.read()[1] == [1]
