@@ -109,6 +109,8 @@ def problem(members: Members, view: Standpoint) -> Problem | None:
     if view.leads and own.is_blocked and (own.has_other_levels or own.needed_label != own.label):
         return _hands_over(view.name, own)
     if own.is_blocked and own.state == state and own.needed_label != state.label:
+        if state.label:  # say the same as after the others have reported that step
+            view = view._replace(earlier_labels={*view.earlier_labels, state.label})
         state = SwitchState(own.needed_label)  # the member has stopped before that step
     if own.label not in (state.label, state.next_label):
         return _label_differs(own.label, state, view)

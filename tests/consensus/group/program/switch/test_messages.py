@@ -56,3 +56,12 @@ def test_the_member_with_the_most_commands_is_named():
     text = problem(members, Standpoint("a", "ab", answering="ab"))
     assert "Start b with the program 'v1'" in text
     assert "--rerun-from 10`" in text
+
+
+def test_the_text_of_a_member_that_is_blocked_at_migrate_does_not_depend_on_reports():
+    """A ``ReplicaGroup`` would take a second text for a problem that its test has not seen."""
+    members = {"a": SwitchProgress("v1", BEGUN, is_blocked=True, needed_label="v2")}
+    view = Standpoint("a", "abc", answering="ab")
+    before = problem(members, view)
+    members["b"] = SwitchProgress("v2", SwitchState("v2", step_index=11))
+    assert problem(members, view._replace(earlier_labels={"v1"})) == before
