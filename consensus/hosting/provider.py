@@ -117,6 +117,7 @@ class _NativeProvider(EngineProvider):
         return Diagnosis(
             name=name,
             address=self._settings.address,
+            listen=self._settings.listen,
             links=self.engine.member.peers.links(),
             answers=self._survey.answers,
             leader=status.leader,

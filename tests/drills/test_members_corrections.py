@@ -4,16 +4,19 @@ import asyncio
 import json
 import re
 import shutil
+import threading
+from socketserver import BaseRequestHandler, TCPServer
 
 import pytest
 
 from consensus import ConfigError, Removed, StorageError
 from consensus.hosting.start import joining, survey
 from consensus.storage.directory import stored_identity
+from consensus.transport.peer import PeerConnection
 from consensus.types import PromoteMember
 from tests.consensus.hosting.start.product import product  # noqa: F401
 from tests.drills.members import TIMEOUT_S, group  # noqa: F401
-from tests.waiting import wait_until_sync
+from tests.waiting import wait_until, wait_until_sync
 
 # ruff: noqa: F811
 
@@ -39,6 +42,51 @@ def test_an_unreachable_joiner_is_not_added_and_can_be_reinstalled_under_its_nam
     group.run("b", listen=None)
     group.assert_whole("ab")
     assert [member.context for member in group["a"].list_members()] == [b"", b""]
+
+
+def test_a_voter_does_not_count_while_the_first_connection_to_it_hangs(group, monkeypatch):
+    async def dial_through_firewall(connection, *arguments):
+        if (connection._config.node_id, connection._peer) == ("c", "b"):
+            await wait_until(lambda: is_open, TIMEOUT_S)
+        return await dial(connection, *arguments)
+
+    def has_view_of_complete_group():
+        nonlocal report
+        report = group["c"].report()
+        voters = [it for it in report.members if it.role != "learner" and it.reachable]
+        return (
+            report.leader == "a"
+            and report.from_leader
+            and len(voters) == 3
+            and all(it.details and it.details.has_state for it in voters)
+        )
+
+    dial, is_open, report = PeerConnection.dial, False, None
+    monkeypatch.setattr(PeerConnection, "dial", dial_through_firewall)
+    group.create("founded", "ab")
+    group.run("a", leader_priority=1)
+    group.join("c", "a")
+    wait_until_sync(has_view_of_complete_group, TIMEOUT_S)
+    assert report.tolerated_failures == 0
+    is_open = True
+    wait_until_sync(lambda: group["c"].report().tolerated_failures == 1, TIMEOUT_S)
+
+
+def test_a_web_port_in_join_is_not_only_blamed_on_the_secret(group, monkeypatch):
+    class BadRequest(BaseRequestHandler):
+        def handle(self):
+            self.request.recv(65536)
+            self.request.sendall(b"HTTP/1.1 400 Bad Request\r\n\r\n")
+
+    monkeypatch.setattr(joining, "FIND_TIMEOUT_S", 0)
+    with TCPServer(("127.0.0.1", 0), BadRequest) as web:
+        threading.Thread(target=web.serve_forever).start()
+        group.at["a"] = f"127.0.0.1:{web.server_address[1]}"
+        try:
+            with pytest.raises(ConfigError, match="not a web port"):
+                group.join("b", "a", secret="the secret of this test")
+        finally:
+            web.shutdown()
 
 
 @pytest.mark.parametrize("has_log", [False, True])

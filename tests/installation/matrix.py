@@ -61,6 +61,7 @@ def closed_port_between_followers(site):
     site.install(a, b)
     with site.dropping(f"from {c.ip} to {b.ip} dport {PORT}"):
         site.install(c)
+        assert c.get("/admin/tolerated-failures") == 0
         yield Failure(c, ("member-refused", b.address, "firewall"), has_joined=True)
         assert c.get("/admin/tolerated-failures") == 0
 
@@ -86,6 +87,15 @@ def wrong_address_of_container(site):
 @mistake
 def loopback_address_of_joiner(site):
     yield from _wrong_own_address(site, LOOPBACK, site.a.address, "loopback")
+
+
+@mistake
+def joiner_listens_on_loopback(site):
+    site.install(site.a)
+    site.b.options["listen"] = LOOPBACK
+    site.b.install()
+    yield Failure(site.b, (site.a.address, f"listens only on {LOOPBACK}", "listen="), "restart")
+    del site.b.options["listen"]
 
 
 @mistake

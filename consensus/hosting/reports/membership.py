@@ -47,6 +47,13 @@ def refusal_of(engine: Engine, peer: NodeId) -> str:
     return refusal.reason if refusal else ""
 
 
+def awaits_first_connection(engine: Engine, peer: NodeId) -> bool:
+    """Return whether this member dials a peer, and has not reached it since its startup."""
+    running = _running_member(engine)
+    traffic = running.transport.traffic.get(peer) if running else None
+    return traffic is not None and not (traffic.connected or traffic.disconnects)
+
+
 def lasting_failure(engine: Engine, peer: NodeId, lasting_s: float) -> str:
     """Return why this member has been unable to connect to a peer for that long; otherwise ""."""
     running = _running_member(engine)

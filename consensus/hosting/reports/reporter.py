@@ -21,7 +21,11 @@ from consensus.group.program.switch.messages import needed_label
 from consensus.group.program.switch.rules import latest_state
 from consensus.group.service import LeaderRequest
 from consensus.hosting.reports.failing_timers import failing_timers
-from consensus.hosting.reports.membership import lasting_failure, refusal_of
+from consensus.hosting.reports.membership import (
+    awaits_first_connection,
+    lasting_failure,
+    refusal_of,
+)
 from consensus.problems import Code, Problem
 from consensus.report import (
     CommandCounts,
@@ -148,15 +152,22 @@ class Reporter:
         )
 
     def _with_own_knowledge(self, member: MemberView) -> MemberView:
-        """Complete the leader's view. Voters that reach only the leader cannot replace it."""
+        """Complete the leader's view. Voters that reach only the leader cannot replace it.
+
+        A voter counts only after a first connection. Waiting for a failure instead would promise
+        failover just after a join, when installers check it. A lost connection has a grace period,
+        because the leader may be about to report that the voter is down.
+        """
         engine = self._runner.node.engine
         member = attrs.evolve(member, details=self._details_of(member.name))
         failure = lasting_failure(engine, member.name, engine.scaled_timeout_s(SILENCE_S))
-        if not (failure and member.reachable):
+        if not (member.reachable and (failure or awaits_first_connection(engine, member.name))):
             return member
         voters = {each.id for each in engine.status().members if not each.learner}
         if not {engine.node_id, member.name} <= voters:
             return member
+        if not failure:
+            return attrs.evolve(member, available=False)
         refusal = (
             f"the leader reaches it, but {engine.node_id} cannot connect to {member.address}: "
             f"{failure}. Check the firewall between these two members"

@@ -14,6 +14,7 @@ import attrs
 
 from consensus.engines.native.membership.peers import LinkState
 from consensus.hosting.start.wildcards import is_remote
+from consensus.runtime.net.sockets import is_wildcard
 from consensus.transport.handshake import Description
 
 _ADDRESS_ARGUMENT: Final = "address= (--initial-cluster)"
@@ -31,7 +32,7 @@ class Diagnosis:
     """What a member knows about its connections.
 
     Args:
-        name, address: those in its settings.
+        name, address, listen: those in its settings.
         links: the other members by name.
         answers: see ``Survey``.
         leader: the leader that the member itself knows.
@@ -41,6 +42,7 @@ class Diagnosis:
 
     name: str
     address: str
+    listen: str
     links: Mapping[str, LinkState]
     answers: Mapping[str, Description]
     leader: str | None = None
@@ -125,6 +127,9 @@ class Diagnosis:
             )
         if is_remote(link.address) and not is_remote(self.address):
             remedy = f"Restart this member with its real {_ADDRESS_ARGUMENT} instead of loopback"
+        elif is_remote(link.address) and not (is_remote(self.listen) or is_wildcard(self.listen)):
+            cause += f", because this member listens only on {self.listen}"
+            remedy = "Restart it with its real address in listen= (--listen-peer-urls)"
         else:
             remedy = (
                 "Open that port in the firewall, and check listen= and the secret. If the address "

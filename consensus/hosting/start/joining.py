@@ -142,7 +142,7 @@ def _why_not_found(settings: MemberSettings, error: OSError) -> str:
         "secret, and that the member listens beyond loopback"
     )
     if isinstance(error, PeerRefused):
-        remedy = "Check join= (--join), and the group's secret or certificates"
+        remedy = "Check the secret or certificates, and that join= (--join) is not a web port"
     return f"cannot join the group: from {settings.address}, {error}. {remedy}"
 
 

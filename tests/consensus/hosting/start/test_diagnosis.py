@@ -21,7 +21,20 @@ LINKS = (
 def test_a_silent_peer_leaves_a_voter_with_the_advice_about_quorum_loss():
     outdated = {PEER: Description((), {}, name="a", leader="a")}
     links = {"a": LinkState(PEER, failure="X")}
-    assert Diagnosis(name="b", address=OWN, links=links, answers=outdated).finding() is None
+    diagnosis = Diagnosis(name="b", address=OWN, listen=OWN, links=links, answers=outdated)
+    assert diagnosis.finding() is None
+
+
+def test_the_firewall_is_not_blamed_for_a_port_on_loopback():
+    def finding(listen):
+        links, answers = {"a": LINKS[0]}, {PEER: Description((), {}, name="a", leader="a")}
+        diagnosis = Diagnosis(name="b", address=OWN, listen=listen, links=links, answers=answers)
+        return diagnosis.finding()
+
+    cause, remedy = finding("localhost:2380")
+    assert "listens only on localhost:2380" in cause and "--listen-peer-urls" in remedy
+    for listen in OWN, "0.0.0.0:7001":
+        assert "firewall" in finding(listen).remedy
 
 
 def test_each_fault_beside_a_running_peer_has_a_short_message_with_its_address():
@@ -31,6 +44,7 @@ def test_each_fault_beside_a_running_peer_has_a_short_message_with_its_address()
         cause, remedy = Diagnosis(
             name="b",
             address=OWN,
+            listen=OWN,
             links={"a": link},
             answers={PEER: answer},
             is_joining=state == "joins",
