@@ -22,7 +22,13 @@ from statemachines import Lease, Locks, singleton
 
 logging.basicConfig(level=logging.INFO)
 home, secret = Path(os.environ["SHOP_HOME"]), os.environ["SHOP_SECRET"]
-replica = Replica.open(home / "data", secret=secret, backup_directory=home / "backups")
+replica = Replica.open(
+    home / "data",
+    address=os.environ.get("SHOP_ADDRESS") or None,
+    members=json.loads(os.environ.get("SHOP_MEMBERS") or "{}"),
+    secret=secret,
+    backup_directory=home / "backups",
+)
 shop, locks = replica.replicate(Shop()), replica.replicate(Locks())
 
 

@@ -2,6 +2,7 @@
 
 import ctypes
 import json
+import os
 import sys
 from functools import partial
 
@@ -16,10 +17,13 @@ def enter(namespace):
 
 
 def serve(web_socket, options):
-    """``options`` are what the guide tells a vendor to add to the call of ``Replica.open``."""
+    """``options`` are for ``Replica.open``. Customers set the addresses, and vendors the rest."""
     import uvicorn
 
-    Replica.open = partial(Replica.open, **json.loads(options))
+    options = json.loads(options)
+    os.environ["SHOP_ADDRESS"] = options.pop("address", "")
+    os.environ["SHOP_MEMBERS"] = json.dumps(options.pop("members", {}))
+    Replica.open = partial(Replica.open, **options)
     uvicorn.run("shop_server:app", uds=web_socket, access_log=False, timeout_graceful_shutdown=5)
 
 
