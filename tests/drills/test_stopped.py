@@ -4,7 +4,7 @@ import threading
 
 import pytest
 
-from consensus import ConsensusError, with_options
+from consensus import ConsensusError, Replay, with_options
 from tests.drills.shop import WAIT_S, adding, with_arguments
 from tests.drills.shop import drill as drill
 from tests.waiting import wait_until_sync
@@ -53,6 +53,31 @@ def test_a_vote_waits_for_a_member(drill, remedy):
         drill.add()
     drill.group.start("c")
     ends_with(drill, command=remedy == "start")
+
+
+@pytest.mark.drill("FAILURES.md#read-or-back-up-a-stopped-member")
+def test_a_backup_is_taken_before_a_skip(drill, tmp_path):
+    found(drill, failing="ab")
+    drill.stop_load()
+    drill.group.settle()
+    drill.group.stop("c")
+    index = drill.send("a", "risky")
+    for name in "ab":
+        drill.advice("vote-pending", "Start c", at=name)
+    drill.group.stop("a")
+    drill.group.start("a", pause_at=index, wait=False)
+    drill.advice("paused-on-request", "without pause_at", at="a")
+    drill.group.replicas["a"].backup(tmp_path / "backup", consistency="serializable")
+    with Replay(drill.under_label(RISKY, HOST).Shop(), backup=tmp_path / "backup") as replay:
+        assert replay.machine.revenue() == len(drill.acknowledged)
+    drill.group.stop("a")
+    drill.group.start("a", pause_at=0, wait=False)
+    drill.advice("vote-pending", "Start c", at="a")
+    drill.raftyard("skip", index)
+    drill.add()
+    drill.group.start("c")
+    drill.start_load()
+    ends_with(drill, command=False)
 
 
 @pytest.mark.drill("vote-undecidable")
