@@ -107,7 +107,8 @@ def start_unit(hosts, host, group="shop", **overrides):
     variables |= dict(re.findall(r"(?m)^(\w+)=(.*)", (DEPLOY / "group.env").read_text()))
     variables |= {"NAME": host[-1], "CREDENTIALS_DIRECTORY": str(hosts.directory), **overrides}
     hosts.directory.mkdir(exist_ok=True)
-    (hosts.directory / "secret").write_text(SECRET)
+    if not (secret := hosts.directory / "secret").exists():  # another member may be reading it
+        secret.write_text(SECRET)
     line = re.search(r"(?m)^ExecStart=(.*)", hosts.unit.replace("\\\n", ""))[1]
     command = []
     for word in line.replace("/var/lib/raftyard/", "").replace("%i", group).split():
