@@ -28,7 +28,7 @@ SCRIPTS = {
         if [ "$1" = -o ]; then shift 2; fi
         cd "$HOSTS/$1" && test ! -e down || exit 255
         line=$(echo "$2" | sed "s|/opt/raftyard/shop/||; s|localhost:9001|$(cat probes)|")
-        exec timeout 300 sh -c "$line"
+        HOST=$1 exec timeout 300 sh -c "$line"
     """,
     "journalctl": "#!/bin/sh",
     "systemctl": """#!/bin/sh

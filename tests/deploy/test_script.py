@@ -38,6 +38,8 @@ def test_a_rejected_release_restarts_no_member(units, release):
         assert load.price() == 1
         assert "but not its label" in failure(units, release(2, label="'v1'"))
         assert "ValueError" in failure(units, release(2, RAISES))
+    outdated = release(2, label="'v1' if os.environ.get('HOST') == 'host-b' else 'v2'")
+    assert "differs between host-b and this host" in failure(units, outdated)
     with units.down("host-c"):
         assert "host-c is down" in failure(units, release(2))
     assert {units.release_of(host) for host in units.names} == {first}
@@ -61,6 +63,35 @@ def test_a_rollback_after_an_interruption_and_a_correction_after_a_failure(units
         assert load.price() == 1
         deploy(units, release(4, PASSES))
         assert load.price() == 4
+        load.verify(migrated=[2])
+
+
+@pytest.mark.drill("PRODUCTION.md#when-a-release-fails")
+def test_a_failure_on_the_third_host_and_then_a_crash_of_all_members(units, release, tmp_path):
+    deploy(units, release(1))
+    with Load(units.endpoints) as load:
+        (defect := tmp_path / "host-c/defect").touch()
+        second = release(2, PASSES, at_import="assert not os.path.exists('defect')")
+        output = failure(units, second)
+        assert "restarting host-c" in output
+        assert "host-c did not become ready" in output
+        assert "no member serves" not in output
+        assert load.price() == 2
+
+        # A release that was deployed too early cannot replay the log.
+        third = release(3, PASSES)
+        for host in units.names:
+            (tmp_path / host / "next").symlink_to(third)
+            (tmp_path / host / "next").replace(tmp_path / host / "current")
+        for process in list(units.processes.values()):
+            process.kill()
+        wait_for(lambda: "can apply the rest of the log" in str(units.statuses))
+
+        defect.unlink()
+        code, output = units.restart_with(second)
+        assert code == 0, output
+        assert "first deploy the release that served last" in output
+        assert load.price() == 2
         load.verify(migrated=[2])
 
 
