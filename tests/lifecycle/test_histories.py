@@ -116,5 +116,7 @@ def test_the_runner_reports_every_operation() -> None:
     assert ended.returncode == 0, ended.stdout + ended.stderr
     rows = [line.split(" | ") for line in ended.stdout.splitlines()]
     counts = [int(row[1]) for row in rows if row[0].removeprefix("| ") in OPERATIONS]
-    assert len(counts) == len(OPERATIONS)
+    # pytest has also imported the steps that only fixed histories use.
+    fixed = "tests.lifecycle.defects.histories", "tests.lifecycle.test_hosts"
+    assert len(counts) == sum(each.function.__module__ not in fixed for each in OPERATIONS.values())
     assert f"2 histories with {sum(counts)} steps" in ended.stdout
