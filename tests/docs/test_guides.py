@@ -16,7 +16,6 @@ from tests.examples.reader import Reader, blocks
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 
 WRITING = (ROOT / "docs/library/WRITING.md").read_text()
-DEPLOYMENTS = (ROOT / "docs/library/DEPLOYMENTS.md").read_text()
 FILES = dict(re.findall(r"(?s)as `(\w+\.py)`[^\n]*\n\n```python\n(.*?)```", WRITING))
 SHOP = FILES["shop.py"]
 NEW_COMMAND = """
@@ -104,11 +103,12 @@ def test_an_order_survives_releases_and_rollbacks(reader, host):
     host.deploy(SHOP)
     host.restock(1)
 
-    host.deploy(with_the_migration())
+    host.deploy(with_the_migration() + NEW_COMMAND)
+    host.deploy(with_the_migration())  # a rollback that keeps the version and the migration
     host.restock(1)
     assert host.query("orders_of customer=ada")[0]["has_delivery"]
-    arguments = re.search(r"`(version=3.*?)`", DEPLOYMENTS)[1]
-    host.deploy(SHOP.replace("atomic=True", f"atomic=True, {arguments}"))
+    # Earlier manuals advised this rollback, so it must keep working.
+    host.deploy(SHOP.replace("atomic=True", "atomic=True, version=3, oldest_version=2"))
     host.restock(1)
     assert len(host.query("orders_of customer=ada")) == 1
     assert host.query("available item=tea") == 111
