@@ -84,9 +84,7 @@ class LocalOperations(MemberOperations):
     def _why_not_ready(self, error: ConsensusError, status: NodeStatus) -> list[Problem]:
         """Return what the problems of ``status`` do not say about a failed check."""
         if error.args and isinstance(error.args[0], Problem):
-            # The status can have the same problem with a longer remedy.
-            listed = (Problem.of(it) for it in status.problems if it.startswith(error.args[0]))
-            return [next(listed, error.args[0])]
+            return [error.args[0]]
         if not self._runner.is_live:
             return [Problem(Code.MEMBER_HALTED, str(error))]
         if isolation := self._runner.isolation():

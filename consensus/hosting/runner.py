@@ -259,7 +259,7 @@ class Runner:
         if self._failure and self.node.wants_restart:
             raise Halted(self._failure)
         if problem := self.node.queries.problem():
-            raise ReadFailed(problem)
+            raise ReadFailed(*self.node.group.coordinator.with_remedies([problem]))
         if await self.node.group.readiness.wait_started(ends_s - time.monotonic()):
             return
         await self.node.read_index(max(POLL_S, round(ends_s - time.monotonic(), 2)))
