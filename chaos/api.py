@@ -1,4 +1,4 @@
-"""The interface for testing your own machine, program or system; docs/chaos/CHAOS.md is the guide.
+"""Fault testing for your own state machine, program or system. See docs/chaos/CHAOS.md.
 
 ::
 
@@ -6,12 +6,12 @@
     chaos run --machine inventory:Inventory --model inventory:InventoryModel \\
         --workload inventory:Customers
 
-- The *machine* is any ``consensus.StateMachine``, as ``raftyard serve`` takes it.
+- The *machine* is any ``consensus.StateMachine``, specified as for ``raftyard serve``.
 - The *model* defines its expected behaviour (``SequentialModel``).
 - The *workload* defines the clients' calls (``ModelWorkload``). Workloads with their own checks use
   ``MachineWorkload``, or ``KvWorkload`` for etcd's API.
 - The *target* can also be a whole program (``ProgramTarget``) or any system (``Target``). A
-  ``ProgramWorkload`` calls their own API.
+  ``ProgramWorkload`` calls the target's own API.
 
 In pytest, ``check_cell`` runs such a test, and the fixture ``chaos_cluster`` gives a ``Scenario``.
 """

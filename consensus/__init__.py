@@ -1,7 +1,7 @@
 """Replicated state machines.
 
 Write a ``MethodMachine`` and run it in a ``Replica``; see ``examples/product``. ``Node``,
-``StateMachine`` and ``Engine`` are the layer below.
+``StateMachine`` and ``Engine`` form the lower-level API on which those two are built.
 """
 
 from typing import TYPE_CHECKING

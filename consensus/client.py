@@ -1,4 +1,4 @@
-"""Clients of members with a client port: ``raftyard serve``, or a ``Replica`` that opens one."""
+"""Clients that connect to the client port of ``raftyard serve`` or of a ``Replica``."""
 
 from consensus.remote.client import Client, SyncClient
 

@@ -1,4 +1,4 @@
-"""Time, timers, random numbers and events for commands. The values are equal on all members.
+"""Time, timers, random numbers and events for commands, with the same values on every member.
 
 ::
 
@@ -68,8 +68,9 @@ def entry() -> Entry:
 def now() -> datetime:
     """Return the time at which the running command was proposed, in UTC.
 
-    It has whole milliseconds and follows the wall clocks of a majority, so it can step forward. It
-    decreases only when an operator corrects it. In a query it is the current time of the group.
+    The time has millisecond resolution. It follows the wall clocks of a majority of the members, so
+    it can jump forward, but it goes back only when an operator corrects it. In a query, the result
+    is the group's current time.
     """
     return EPOCH + timedelta(milliseconds=running_call("context.now()").date_ms())
 
@@ -80,22 +81,23 @@ def time() -> float:
 
 
 def clock_ms() -> int:
-    """Return the clock for durations, which no wall clock moves while the group runs.
+    """Return the group's monotonic clock in milliseconds, for measuring durations.
 
-    In a command it is ``entry().clock_ms``.
+    Wall clock changes do not make this clock jump while the group is running. In a command, the
+    result equals ``entry().clock_ms``.
     """
     return running_call("context.clock_ms()").clock_ms()
 
 
 def epoch_ms(clock_ms: int) -> int:
-    """Return a time of the clock for durations as a date, in milliseconds since the epoch."""
+    """Convert a ``clock_ms`` value to wall-clock time, in milliseconds since the epoch."""
     return clock_ms + running_call("context.epoch_ms()").time.offset_ms
 
 
 def group_id() -> str:
-    """Return a text that changes with each restore of a backup and each forced new cluster.
+    """Return an ID that changes whenever you restore a backup or force a new cluster.
 
-    It is empty in a group that has had neither.
+    The ID is an empty string if neither has ever happened to the group.
     """
     return running_call("context.group_id()").time.group_id
 
@@ -110,34 +112,39 @@ def schedule(
     key: Key | None = None,
     **named: Any,
 ) -> None:
-    """Call a command of this machine later, once and never early, unless this command raises.
+    """Set a timer that calls a command of this state machine later.
+
+    The command runs once each time the timer is due. If the running command raises an exception,
+    the timer is not set.
 
     Example::
 
         context.schedule(self.close, lot, at=ends, key=lot)
 
-    Members of different enumerations are different keys, but an ``IntEnum`` or ``StrEnum`` member
-    equals its value.
+    As timer keys, members of different enums are distinct, but an ``IntEnum`` or ``StrEnum`` member
+    is the same key as its value.
 
-    Timers work in every ``MethodMachine`` and ``SqliteMachine``, except in a machine that another
-    one wraps, such as ``SessionMachine``.
+    Timers work in every ``MethodMachine`` and ``SqliteMachine``, unless it is wrapped in another
+    state machine such as ``SessionMachine``.
 
-    If a command catches the exception of another command that it has called, the timers and events
-    of that call remain. A ``SqliteMachine`` can undo timers with a savepoint, but the statement
-    ``ROLLBACK TO`` undoes only rows.
+    If your command calls another command and catches its exception, the timers and events of the
+    failed call are kept. A ``SqliteMachine`` can roll timers back with a savepoint, but the SQL
+    statement ``ROLLBACK TO`` affects only rows.
 
     Args:
-        method: the command. It receives copies of the further arguments.
-        at: a date with a time zone, which ``now`` must reach.
-        after: seconds or a ``timedelta``, which must elapse.
-        every: repeat the call with this period, from ``at``, from ``after`` or after one period.
-            The period is elapsed time, so daylight saving time moves the local hour. A result of
-            ``daily`` or ``weekly`` keeps a local time instead.
-        key: names the timer for ``cancel``. It replaces a pending timer with the same key.
+        method: the command to call. It receives copies of the remaining arguments.
+        at: a ``datetime`` with a time zone. The timer fires once ``now`` has reached it.
+        after: a delay, in seconds or as a ``timedelta``. Measured by an external clock, the timer
+            can fire up to 1 % early.
+        every: repeat the call at this interval. The first call is set by ``at`` or ``after``, or
+            else happens after one interval. The interval is elapsed time, so the local hour shifts
+            with daylight saving time. To keep a fixed local time, pass the result of ``daily`` or
+            ``weekly``.
+        key: identifies the timer for ``cancel``. A pending timer with the same key is replaced.
 
     Raises:
         TypeError: the call does not match a command, or a value has an unsupported type.
-        ValueError: the times contradict each other, or a periodic timer has no key.
+        ValueError: the timing arguments conflict, or a periodic timer has no key.
     """
     running = _running_with_timers("context.schedule()")
     timer = _new_timer(running, at, after, every, key, (method, args, named))
@@ -154,9 +161,9 @@ def schedule_unless_pending(
     every: pending.Duration | LocalTime | None = None,
     **named: Any,
 ) -> None:
-    """Like ``schedule``, but leave a pending timer with this key as it is.
+    """Like ``schedule``, but do nothing if a timer with this key is already pending.
 
-    A program can call this at each start without restarting the period::
+    Your application can run this at every startup without resetting the interval::
 
         context.schedule_unless_pending(self.clean_up, every=timedelta(hours=6), key="clean-up")
     """
@@ -169,7 +176,7 @@ def schedule_unless_pending(
 
 
 def daily(at: datetime_time, zone: ZoneInfo) -> LocalTime:
-    """Return a value for ``every=`` that keeps a local time through daylight saving time.
+    """Return a daily schedule for ``every=``, at a local time that follows daylight saving time.
 
     Example::
 
@@ -180,14 +187,17 @@ def daily(at: datetime_time, zone: ZoneInfo) -> LocalTime:
 
 
 def weekly(weekday: int, at: datetime_time, zone: ZoneInfo) -> LocalTime:
-    """Like ``daily``, for one day of each week: from ``calendar.MONDAY``, which is 0, to 6."""
+    """Like ``daily``, but once a week. ``weekday`` ranges from 0 (``calendar.MONDAY``) to 6."""
     if not isinstance(weekday, int) or not 0 <= weekday <= 6:
         raise ValueError(f"the weekday is from 0 for Monday to 6 for Sunday, not {weekday!r}")
     return LocalTime.of(at, zone, int(weekday))
 
 
 def cancel(key: Key) -> None:
-    """Cancel this machine's timer with that key, if it has one, unless the command raises."""
+    """Cancel this state machine's timer with the given key, if there is one.
+
+    If the running command raises an exception, the timer is not cancelled.
+    """
     running = _running_with_timers("context.cancel()")
     text, enumerations = key_text(key), _enumerations(running, key)
     fields = [text] if enumerations is None else [text, enumerations]
@@ -264,8 +274,8 @@ def _running_with_timers(user: str) -> RunningCommand:
 def random() -> Random:
     """Return the random number generator of the running command.
 
-    Its seed is the command's position and time in the log, so its numbers can be guessed. Create
-    passwords and tokens in the caller, and pass them as arguments.
+    The generator is seeded from the command's log position and timestamp, so its output is
+    predictable. Generate passwords and tokens in the caller, and pass them as arguments.
     """
     return running_command("context.random()").random()
 
@@ -276,10 +286,11 @@ def uuid4() -> UUID:
 
 
 def uuid7() -> UUID:
-    """Return a new UUID that is greater than all earlier ones, as a key in the order of creation.
+    """Return a new UUID that sorts after all earlier ones, for keys that sort by creation order.
 
-    The order holds even within one millisecond, and after a correction of the time. It holds
-    across a restore once the clock has advanced, so advance a stopped test clock after a restore.
+    The order holds even within one millisecond, and after the group's time has been corrected.
+    After you restore a backup, it holds as soon as the clock has advanced. In a test with a stopped
+    clock, advance the clock after a restore.
 
     The UUID consists of ``clock_ms``, the command's index and a counter that starts at a hash of
     the log entry. Its last digits vary, but it can be guessed, so do not use it as a secret.
@@ -294,7 +305,9 @@ def uuid7() -> UUID:
 
 
 def version() -> int:
-    """Return the machine's active version: in a command, the one at its place in the log.
+    """Return the state machine's active schema version.
+
+    In a command, this is the version that was active at the command's position in the log.
 
     Example::
 
@@ -305,21 +318,23 @@ def version() -> int:
 
 
 def release() -> tuple[int, int]:
-    """Return the release of Raftyard that the group has activated, such as ``(0, 4)``.
+    """Return the Raftyard release that the group has activated, such as ``(0, 4)``.
 
-    A group activates a release with its first command after all members run that release. Until
-    then, commands give the results of the release before. In a command, this is the release at the
-    command's place in the log.
+    Once every member runs a new Raftyard release, the group activates it with the next command.
+    Until then, commands behave as they did in the previous release. In a command, the result is the
+    release that was active at the command's position in the log.
     """
     return running_call("context.release()").time.release
 
 
 def emit(event: Any) -> None:
-    """Send a copy of ``event`` to the machine's subscribers, unless the command raises.
+    """Publish a copy of ``event`` to the state machine's subscribers.
+
+    If the running command raises an exception, its events are discarded.
 
     Raises:
         TypeError: the event has an unsupported type.
-        ValueError: the command has emitted 10,000 events, or 8 MiB of them.
+        ValueError: the command has reached the limit of 10,000 events or 8 MiB of event data.
     """
     running_command("context.emit()").emit(event)
 
@@ -328,9 +343,10 @@ def emit(event: Any) -> None:
 def testing(
     now: datetime = datetime(2030, 1, 1, tzinfo=UTC), version: int | None = None
 ) -> Iterator[UnitTest]:
-    """Give commands that are called directly a fixed time and repeatable random numbers.
+    """Provide a fixed time and repeatable random numbers to commands that a test calls directly.
 
-    ``version`` replaces the machine's declared version as the result of ``context.version()``.
+    If you pass ``version``, ``context.version()`` returns it instead of the version that the state
+    machine declares.
 
     Example::
 

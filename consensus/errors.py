@@ -1,11 +1,11 @@
-"""Exceptions. Programs handle them by class; the message is for people.
+"""Exceptions. Handle them by class, because their messages are meant for people.
 
 A proposal has one of three outcomes:
 
 - It was applied: ``Node.propose`` returns ``Applied``.
 - It was not applied and never will be: ``ProposalDropped`` and its subclasses. Retry it.
-- Unknown: ``OutcomeUnknown``. Read the state before a retry, or call through a proxy, which repeats
-  a call safely.
+- The outcome is unknown: ``OutcomeUnknown``. Read the state before you retry, or call through a
+  proxy, which retries safely.
 """
 
 from __future__ import annotations
@@ -23,8 +23,8 @@ class NotLeader(ProposalDropped):
     """There was no leader that could accept the proposal. It was not applied.
 
     Args:
-        leader: the member that is believed to lead, or None if none is known.
-        message: the text of the exception.
+        leader: the member that is believed to be the leader, or None if no leader is known.
+        message: the error message.
     """
 
     def __init__(self, leader: str | None = None, message: str = "") -> None:
@@ -37,19 +37,23 @@ class QueueFull(ProposalDropped):
 
 
 class FeatureUnavailable(ProposalDropped):
-    """A member is, or may be, too old for this command. Nothing was sent; upgrade all members."""
+    """A member runs, or may run, a release that is too old for this command.
+
+    Nothing was sent. Upgrade all members.
+    """
 
 
 class SwitchUnderWay(ProposalDropped):
-    """The group switches its program, or the member's program has another label than the group."""
+    """The group is switching to another program, or this member's label is not the group's."""
 
 
 class OutcomeUnknown(ConsensusError):
-    """The proposal may have been applied, or may be applied later. Only the state can tell.
+    """The proposal may have been applied, or may be applied later. To find out, read the state.
 
     Attributes:
-        committed: the command is known to be in the group's log, and only its result is unknown.
-            It waits behind a long command, or is one.
+        committed: true if the command is known to be in the group's log, so that only its result is
+            unknown. This happens when the command takes a long time, or is queued behind a command
+            that does.
     """
 
     committed = False
@@ -72,46 +76,47 @@ class Removed(Halted):
 
 
 class Stopped(ConsensusError):
-    """The node was stopped by its program."""
+    """The application has stopped the node."""
 
 
 class StorageError(ConsensusError):
-    """A data directory cannot be used: locked, damaged, unreadable, or of another group."""
+    """A data directory is locked, damaged or unreadable, or belongs to another group."""
 
 
 class IncompatibleProgram(StorageError):
-    """A program cannot use the data that are stored for it. The message names the remedies.
+    """The program is not compatible with the stored data. The message says what you can do.
 
-    The data are unchanged, and the former program can still use them.
+    The data has not been changed, so the previous program can still use it.
     """
 
 
 class DataDamaged(StorageError):
-    """Data that were synced to disk are missing or damaged. They are never repaired silently."""
+    """Data that was synced to disk is missing or damaged. It is never repaired silently."""
 
 
 class UncertainError(ConsensusError):
-    """Raise it in a command, ``from`` an error that other members may not have had.
+    """Signals that a command hit an error that may not have occurred on the other members.
 
-    The members compare their outcomes. If the command has failed on all of them, its caller gets
-    the original error.
+    Raise it in a command, chained with ``from`` to the original error. The members then compare
+    their outcomes in a failure vote. If the command failed on all of them, the caller gets the
+    original error.
     """
 
 
 class SnapshotFailed(ConsensusError):
-    """The state machine could not be written as a snapshot. The member continues without one."""
+    """A snapshot could not be written. The member keeps running without the new snapshot."""
 
 
 class StateUnavailable(SnapshotFailed):
-    """No snapshot can be made at the moment: the member's state is incomplete. Retry later."""
+    """The member cannot take a snapshot now, because its state is incomplete. Retry later."""
 
 
 class SnapshotRefused(ConsensusError):
-    """A member refused a snapshot that was sent to it. The message says why."""
+    """A member rejected a snapshot that was sent to it. The message says why."""
 
 
 class ConfigError(ConsensusError):
-    """A setting is wrong. The message names the setting and valid values."""
+    """A setting is invalid. The message names the setting and its valid values."""
 
 
 class PermissionDenied(ConsensusError):
@@ -119,10 +124,11 @@ class PermissionDenied(ConsensusError):
 
 
 class InvalidCommand(ConsensusError, TypeError):
-    """The state machine does not accept this command. It was not logged.
+    """The state machine rejected this command before it was written to the log.
 
     Attributes:
-        reason: "unconverted-dict" after a request with ``refuse_dicts``; otherwise "".
+        reason: "unconverted-dict" if the command was rejected because the request set
+            ``refuse_dicts``; otherwise "".
     """
 
     reason = ""
@@ -133,21 +139,23 @@ class CommandTooLarge(ConsensusError, ValueError):
 
 
 class Refused(Exception):
-    """Raise it in a command to refuse the command. The caller gets it; the members continue.
+    """Raise this exception in a command to reject the call.
 
-    Raise it before any change of the state. It is not a ``ConsensusError``.
+    The caller receives the exception, and the members keep running. Raise it before you change any
+    state. It is not a subclass of ``ConsensusError``.
     """
 
 
 class CommandFailed(ConsensusError):
-    """A command of the state machine raised an exception. What it changed before that remains.
+    """A command raised an exception.
 
-    Through a proxy, the exception is also an instance of the class that the command raised. An
-    atomic command has changed nothing.
+    Changes that the command made before raising are kept, unless the command is atomic. If you made
+    the call through a proxy, this exception is also an instance of the original exception's class,
+    so you can catch either.
 
     Args:
-        error: name of the exception's class.
-        message: message of the exception.
+        error: the class name of the original exception.
+        message: the message of the original exception.
     """
 
     def __init__(self, error: str, message: str = "") -> None:
@@ -157,7 +165,10 @@ class CommandFailed(ConsensusError):
 
 
 class EventsCompacted(ConsensusError):
-    """Events after this position have left the history. Read the state and subscribe again."""
+    """The events after this position are no longer retained.
+
+    Read the current state, and subscribe again.
+    """
 
 
 class BadTransferTarget(ConsensusError):
@@ -165,11 +176,14 @@ class BadTransferTarget(ConsensusError):
 
 
 class SwitchRefused(ConsensusError):
-    """A switch of the program cannot begin, or cannot be aborted any more."""
+    """A switch to another program cannot begin, or it is too late to abort it."""
 
 
 class ChangeUnderWay(ProposalDropped):
-    """Another membership change is in progress, the leader is new, or a voter lags. Retry."""
+    """The membership cannot be changed yet. Retry later.
+
+    Another change is in progress, the leader has only just been elected, or a voter is lagging.
+    """
 
 
 class ChangeRefused(ConsensusError):
@@ -193,7 +207,7 @@ class MemberWasRemoved(UnknownMember):
 
 
 class NotLearner(ChangeRefused):
-    """The member to promote already votes."""
+    """The member cannot be promoted, because it is already a voter."""
 
 
 class LearnerNotReady(ChangeRefused):
@@ -209,4 +223,4 @@ class NotEnoughStarted(ChangeRefused):
 
 
 class GroupUnhealthy(ChangeRefused):
-    """Some voters are unreachable now, and the change could cost the group its majority."""
+    """Some voters are unreachable, so the change could cause quorum loss."""

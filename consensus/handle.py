@@ -1,4 +1,4 @@
-"""Untyped calls of a ``MethodMachine``. New programs use ``consensus.proxy``."""
+"""Untyped calls to a ``MethodMachine``. In new code, use ``consensus.proxy``."""
 
 from consensus.calls.handle import Handle, propose_with_retries
 from consensus.calls.retries import RETRY_S as RETRY_S

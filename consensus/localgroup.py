@@ -1,4 +1,4 @@
-"""A group of ``raftyard serve`` processes on this machine, for examples and tests."""
+"""A group of ``raftyard serve`` processes on the local host, for examples and tests."""
 
 from consensus.hosting.localgroup import NAMES as NAMES
 from consensus.hosting.localgroup import LocalGroup

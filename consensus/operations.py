@@ -65,15 +65,17 @@ _ADVICE: Final[dict[type[errors.ChangeRefused], str]] = {
 
 @attrs.frozen
 class Health:
-    """The result of a health check. It is true if the member is ``healthy``.
+    """The result of a health check. The object is truthy if the member is ``healthy``.
 
     Args:
-        live: the member runs. If not, its process should be restarted.
-        ready: it has confirmed a read with a majority, so it can answer calls. In a rolling restart
-            with ``auto_switch``, it also means that the next member may stop.
-        problems: why it is not live or not ready, and everything else that needs attention.
-        serving: it is ready and has the group's label, so its own proxies work. A program that
-            contains the member routes its requests by this field. New in 0.8.
+        live: the member is running. If this is false, restart its process.
+        ready: the member has confirmed a read with a quorum, so it can answer calls. During a
+            rollout with ``auto_switch``, this also means that you can restart the next member.
+        problems: the reasons why the member is not live or not ready, and anything else that needs
+            attention.
+        serving: the member is ready and its label matches the group's, so its own proxies work. If
+            your application embeds the member, route requests by this field rather than by
+            ``ready``. New in 0.8.
     """
 
     live: bool
@@ -93,8 +95,9 @@ class Health:
 class Operations(abc.ABC):
     """The operations on a group and its members.
 
-    The first four concern one member. A host applies them to its own member. A client takes the
-    name of a member, or returns a result for each endpoint.
+    ``status``, ``health``, ``save_snapshot`` and ``rebuild`` apply to a single member. On a
+    replica, they apply to the replica itself. On a client, they either take a member's name or
+    return a result for each endpoint.
     """
 
     _timeout_s = TIMEOUT_S
@@ -114,24 +117,27 @@ class Operations(abc.ABC):
 
     @abc.abstractmethod
     async def report(self, timeout_s: float | None = None) -> GroupReport:
-        """Return the members, problems, consumers and timers of the group. It needs no majority.
+        """Return a report on the group's members, problems, event consumers and timers.
+
+        This works without a quorum.
 
         Args:
             timeout_s: how long to wait for the leader or an endpoint; by default a few seconds.
 
         Raises:
-            ReadFailed: no endpoint of a client answers.
+            ReadFailed: you called it on a client, and none of the endpoints responded.
         """
 
     @abc.abstractmethod
     async def list_timers(
         self, offset: int = 0, limit: int = 100, timeout_s: float | None = None
     ) -> tuple[PendingTimer, ...]:
-        """Return pending timers in the order of their next runs, as one member knows them.
+        """Return the pending timers as one member sees them, ordered by their next run.
 
         Args:
-            offset, limit: how many to omit, and how many to return; together at most 5,000.
-            timeout_s: how long a client may take, in seconds.
+            offset, limit: how many timers to skip and how many to return. Their sum must not exceed
+                5,000.
+            timeout_s: the timeout in seconds when you call this method on a client.
 
         Raises:
             ConfigError: ``offset`` or ``limit`` is out of range.
@@ -145,18 +151,20 @@ class Operations(abc.ABC):
         consistency: Consistency = Consistency.LINEARIZABLE,
         timeout_s: float | None = None,
     ) -> BackupInfo:
-        """Write the state of all machines to a file on this host that only this user can read.
+        """Save a backup of all state machines to a file on this host.
 
-        An existing file is replaced once the new one is complete, synced and verified.
+        Only the current user can read the file. An existing file is not replaced until the new
+        backup is complete, synced and verified.
 
         Args:
             path: the file, or a buffered binary stream such as ``sys.stdout.buffer``.
-            consistency: ``SERIALIZABLE`` saves the state of one member, also without a majority.
-                A member that a command has halted is started again, paused before that command.
-            timeout_s: how long to wait for a majority; writing may take longer.
+            consistency: pass ``SERIALIZABLE`` to save one member's local state, which works even
+                without a quorum. If a command has halted that member, the member is restarted and
+                paused just before the command.
+            timeout_s: how long to wait for a quorum. Writing the backup may take longer.
 
         Raises:
-            ReadFailed: there is no majority.
+            ReadFailed: the group has no quorum.
             SnapshotFailed, StorageError: the state or the file cannot be written.
         """
 
@@ -164,69 +172,79 @@ class Operations(abc.ABC):
     async def read_log(
         self, where: LogFilter | None = None, timeout_s: float | None = None
     ) -> list[LoggedCommand]:
-        """Return the entries that one member has on disk, the oldest first. It needs no majority.
+        """Return the log entries that one member has on disk, oldest first.
 
-        A host reads its own member's log, and a client that of a healthy member if there is one.
+        A replica reads its own log. A client reads the log of a healthy member, if there is one.
+        This works without a quorum.
 
         Args:
             where: selects entries, as in ``LogFilter(command="buy", last=10)``.
-            timeout_s: how long it may take, in seconds.
+            timeout_s: the timeout in seconds.
 
         Raises:
-            Unsupported: the engine keeps no log on disk, or is from another package.
+            Unsupported: the engine keeps no log on disk, or is a third-party engine.
         """
 
     @abc.abstractmethod
     async def activate_versions(self, timeout_s: float | None = None) -> dict[str, int]:
-        """Activate the declared version of each machine; return the active versions by name.
+        """Activate the schema version that each state machine declares.
 
-        Classes with ``auto_activate=False`` wait for this call. It also repeats a migration that
-        has failed. Afterwards a release with an earlier version cannot be started.
+        The result maps each state machine's name to its active version.
+
+        A class with ``auto_activate=False`` stays at its old version until you call this method.
+        You can also call it to retry a failed migration. After activation, you can no longer start
+        a release that declares an earlier version.
 
         Raises:
-            InvalidCommand: a member lacks the version, or a migration has failed.
+            InvalidCommand: a member does not have the version yet, or a migration failed.
         """
 
     @abc.abstractmethod
     async def begin_switch(self, label: str, timeout_s: float | None = None) -> int:
-        """Let commands wait for the program with ``label``. Then restart the members with it.
+        """Begin a manual switch (cutover) to the program that has the given ``label``.
 
-        The call returns when the voters have saved their state. Commands continue when a majority
-        has the new program, and its migrations have succeeded. It is safe to repeat the call.
+        The group holds back new commands, and the call returns once the voters have saved their
+        state. You then restart the members with the new program. Commands resume when a majority
+        runs the new program and its migrations have succeeded. The call is safe to retry.
 
         Returns:
-            the index at which the switch has begun.
+            The log index at which the switch began.
 
         Raises:
-            SwitchRefused: the switch cannot begin, or was aborted because a state was not saved.
-            ReadFailed: the group has no majority; nothing was changed.
-            OutcomeUnknown: the group has lost its majority during the call.
-            Unsupported: the engine is not the native one, or the machine is a plain one.
+            SwitchRefused: the switch cannot begin, or was aborted because a member could not save
+                its state.
+            ReadFailed: the group has no quorum. Nothing was changed.
+            OutcomeUnknown: the group lost its quorum during the call.
+            Unsupported: the group does not use the native engine, or it runs a plain
+                ``StateMachine``.
         """
 
     @abc.abstractmethod
     async def abort_switch(self, timeout_s: float | None = None) -> str:
-        """End a switch before a majority has the new program; return the label of the group.
+        """Abort the switch in progress, and return the group's label.
 
-        Members that have the new program must then be started with the former one. Without an open
-        switch, the call changes nothing.
+        You can abort until a majority runs the new program. Afterwards, restart the members that
+        already have the new program with the old one. If no switch is in progress, the call does
+        nothing.
 
         Raises:
-            SwitchRefused: the group has begun the migrations of the new program.
-            ReadFailed: the group has no majority.
+            SwitchRefused: the group has already started the new program's migrations.
+            ReadFailed: the group has no quorum.
         """
 
     @abc.abstractmethod
     async def skip_entry(self, index: int) -> None:
-        """Let the group continue without the command at which members have halted or paused.
+        """Skip the command at which members have halted or paused, so that the group continues.
 
-        The command may have been acknowledged. Its effect is lost, and members that have applied it
-        take the state of the others. The call returns when the request is on disk; the group
-        follows it as soon as a majority runs. A host records it for its own member, so call it on
-        each halted member. A client sends it to all its endpoints.
+        The command's effect is lost, even though its caller may have been told that it succeeded.
+        Members that have already applied it replace their state with that of the other members.
+
+        The call returns once the request is on disk, and the group acts on it as soon as a quorum
+        is running. A replica records the request only for itself, so call this method on every
+        halted member. A client sends the request to all of its endpoints.
 
         Args:
-            index: the index that the member's status names.
+            index: the index of the command, as shown in the member's status.
 
         Raises:
             InvalidCommand: the member has not stopped at this command.
@@ -236,58 +254,69 @@ class Operations(abc.ABC):
     async def transfer_leadership(
         self, target: str | None = None, timeout_s: float | None = None
     ) -> str:
-        """Make ``target`` the leader, or else any other voter; return the new leader.
+        """Transfer leadership to ``target``, and return the name of the new leader.
+
+        If you omit ``target``, leadership goes to any other voter.
 
         Raises:
             BadTransferTarget: there is no such voter.
-            ProposalDropped: it did not become the leader in time.
+            ProposalDropped: the target did not become the leader in time.
         """
 
     @abc.abstractmethod
     async def correct_time(self, timeout_s: float | None = None) -> float:
-        """Set ``context.now()`` back to the wall clocks of a majority, if it is ahead of them.
+        """Move the group's time back if it is ahead of the members' wall clocks.
 
-        Durations, such as those of locks, are not affected. It is safe to repeat the call.
+        Afterwards, ``context.now()`` agrees with the wall clocks of a majority. Durations, such as
+        the TTLs of locks, are not affected. The call is safe to retry.
 
         Returns:
-            the step in seconds, which is negative or 0.
+            The adjustment in seconds, which is negative or 0.
 
         Raises:
             NotLeader, ReadFailed: the leader has not confirmed the correction.
-            Unsupported: the machine is a plain ``StateMachine``, or the leader is too old.
+            Unsupported: the machine is a plain ``StateMachine``, or the leader's Raftyard release
+                is too old.
         """
 
     @abc.abstractmethod
     async def list_members(self) -> tuple[Member, ...]:
-        """Return the members as this member knows them, or the most current one that answers."""
+        """Return the members of the group.
+
+        A replica returns its own view. A client returns the view of the most up-to-date member that
+        responds.
+        """
 
     async def members(self) -> dict[str, str]:
-        """Return the address of each member by its name."""
+        """Return a dictionary that maps each member's name to its address."""
         return {member.id: member.address for member in await self.list_members()}
 
     async def change_membership(
         self, changes: Sequence[MemberChange], timeout_s: float = CHANGE_TIMEOUT_S
     ) -> None:
-        """Make all changes or none; see ``Node.change_membership``."""
+        """Apply several membership changes atomically; see ``Node.change_membership``."""
         await self._try_changes(changes, timeout_s)
 
     async def add_member(
         self, name: str, address: str | None = None, *, learner: bool = False
     ) -> dict[str, str]:
-        """Add a member. Then start it with ``Replica(name, members, join=True)``.
+        """Add a member to the group.
 
-        A group of one has no majority until its second voter runs: add that one as a learner.
+        Afterwards, start the new member with ``Replica(name, members, join=True)``.
+
+        When you grow a single-member group, add the second member as a learner. As a voter, it
+        would leave the group without a quorum until it is running.
 
         Args:
             name: a name that no member of this group has ever had.
             address: "host:port"; by default ``name``.
-            learner: add it without a vote; see ``promote_member``.
+            learner: add it as a non-voting member; see ``promote_member``.
 
         Returns:
-            the ``members`` for the new replica.
+            The value to pass as ``members`` to the new replica.
 
         Raises:
-            ChangeRefused: the change is invalid, or could cost the group its majority.
+            ChangeRefused: the change is invalid, or could cause quorum loss.
         """
         check_address("address", address := address or name)
         before, added = await self.list_members(), Member(name, address)
@@ -305,7 +334,7 @@ class Operations(abc.ABC):
         return await self.members()
 
     async def promote_member(self, name: str) -> None:
-        """Wait until a learner has caught up, and give it a vote."""
+        """Wait until a learner has caught up, and promote it to a voter."""
         await self._change(PromoteMember(name))
 
     async def update_member(self, name: str, address: str) -> None:
@@ -320,9 +349,10 @@ class Operations(abc.ABC):
     async def replace_member(
         self, old: str, name: str, address: str | None = None
     ) -> dict[str, str]:
-        """Remove the member ``old``, which may be lost, and add another as ``add_member`` does.
+        """Remove the member ``old``, and add a new member as ``add_member`` does.
 
-        The new member can have the address of the old one. If the call fails, it can be repeated.
+        This works even if the old member is lost, and the new member can reuse its address. If the
+        call fails, you can retry it.
         """
         check_address("address", address := address or name)
         if {*await self._wait_for_members()} == {old}:

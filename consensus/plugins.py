@@ -1,4 +1,4 @@
-"""What an engine, or a machine with its own storage, needs besides the names of ``consensus``.
+"""Additional building blocks for custom engines and for state machines with their own storage.
 
 ``statemachines.sqlite`` is an example: apart from a few helpers that ``setup.cfg`` lists, it
 imports only ``consensus``, its errors and this module.

@@ -1,4 +1,4 @@
-"""The report of a group, which feeds ``raftyard status``, the health check, metrics and console.
+"""The group report behind ``raftyard status``, the health check, the metrics and the console.
 
 Members and clients of different releases exchange these records as JSON. A reader ignores the
 fields that it does not know, so a new field needs a default.
@@ -47,11 +47,12 @@ _SCALARS: Final = frozenset({int, float, str, bool, type(None)})
 
 @attrs.frozen
 class Histogram:
-    """Durations since the start of a member.
+    """A histogram of the durations measured since a member started.
 
     Args:
         bounds_s: the inclusive upper bound of each bucket.
-        counts: the events in each bucket, not cumulative, and then those above the last bound.
+        counts: the number of observations in each bucket (not cumulative), followed by the number
+            above the last bound.
         sum_s: the total duration.
     """
 
@@ -62,7 +63,7 @@ class Histogram:
 
 @attrs.frozen
 class CommandCounts:
-    """The calls of one command that a member has applied since its start.
+    """Statistics for the calls of one command that a member has applied since it started.
 
     Args:
         machine, command: the names of the machine and of the command.
@@ -82,7 +83,7 @@ class CommandCounts:
 
 @attrs.frozen
 class SlowCall:
-    """A method that has taken more than 0.5 s since the start of a member.
+    """A method with at least one call that took more than 0.5 s since the member started.
 
     Args:
         machine, method: the names of the machine and of the method.
@@ -104,7 +105,7 @@ class BackupReport:
         directory, interval_s: where and how often the member saves a backup.
         path: the path of the newest backup. It is "" before the first backup.
         age_s: the age of the newest backup. It is None before the first backup.
-        failures: the number of attempts that have failed since the member's start.
+        failures: the number of attempts that have failed since the member started.
     """
 
     directory: str
@@ -115,7 +116,7 @@ class BackupReport:
 
     @property
     def grace_s(self) -> float:
-        """A backup that is late by this time is overdue."""
+        """How many seconds late a backup can be before it counts as overdue."""
         return self.interval_s / 2 + BACKUP_GRACE_S
 
 
@@ -129,7 +130,8 @@ class ConsumerReport:
         lag: the number of events after that position.
         missed: the number of events that were dropped before the consumer had handled them.
         owner: the process that runs the consumer. It is None if no process does.
-        stalled_s: for how long the member has seen the consumer with a lag at this position.
+        stalled_s: how long the member has seen the consumer stay at this position while events were
+            waiting.
     """
 
     machine: str
@@ -143,13 +145,13 @@ class ConsumerReport:
 
 @attrs.frozen
 class PendingTimer:
-    """A call that waits for its time.
+    """A timer that is waiting for its next run.
 
     Args:
         machine, command: the names of the machine and of the command that the timer calls.
-        key: the text of its key, shortened to 200 characters. A timer without a key has a name that
-            begins with ``#``, or "".
-        due_ms: the group's time of its next run, in milliseconds since the epoch.
+        key: the timer's key as a string, truncated to 200 characters. For a timer without a key,
+            this is either "" or a name that starts with ``#``.
+        due_ms: when the timer runs next, by the group's clock, in milliseconds since the epoch.
         every_s: the period of the timer. It is 0 for a timer that runs once.
     """
 
@@ -168,9 +170,9 @@ class FailingTimer:
         machine, command, key: as in ``PendingTimer``.
         error: the class of the exception.
         failures: the number of consecutive runs that have failed.
-        failed_ms: the group's time of the last run, in milliseconds since the epoch.
-        has_ended: whether the timer will not run again, because it had no period or because the
-            members have voted to end it.
+        failed_ms: when the timer last ran, by the group's clock, in milliseconds since the epoch.
+        has_ended: true if the timer will not run again, because it is not periodic or because a
+            failure vote ended it.
         arguments: the arguments of the command as a JSON object, shortened to 2,000 characters.
         every_s: as in ``PendingTimer``.
     """
@@ -191,7 +193,7 @@ class MemberDetails:
     """The status that a member has reported about itself.
 
     Args:
-        age_s: the age of these details. A running member renews them about once a second.
+        age_s: the age of these details. A running member refreshes them about once a second.
         uptime_s: how long the member had been running when it reported. The rate of a counter is
             the change of the counter divided by the change of ``uptime_s``.
         role, term, commit_index, applied_index, halted, paused_index, versions, problems: as in
@@ -201,21 +203,24 @@ class MemberDetails:
             is rebuilt.
         leader_priority: the ``leader_priority`` with which the member was started.
         backup: the member's scheduled backups. It is None if the member has no schedule.
-        running_query, running_query_s: a slow query that has not ended, and its duration so far.
+        running_query, running_query_s: a slow query that is still running, and its duration so far.
         slow_calls, commands: the counts of slow calls and of applied commands, for each method.
         failing_timers: the timers whose last run has failed.
         call_seconds, query_seconds: the durations of the commands and queries that the member has
             received.
         label: the label of the member's program.
-        log_sync_seconds: the durations of the syncs of the member's log.
-        trial: the member's trial of the migrations of an open switch: "running", "passed",
-            "failed" or "omitted". It is "" if the member takes no part.
-        kept_backup: the path of the member's backup from before an open switch, or "".
-        trial_omission: why the member could not try its migrations, or "". It stays after the
+        log_sync_seconds: how long it took to sync the member's log to disk.
+        trial: the status of the member's trial (migration dry run) for the switch in progress:
+            "running", "passed", "failed" or "omitted". It is "" if the member is not taking part.
+        kept_backup: the path of the backup that the member saved before the switch in progress, or
+            "".
+        trial_omission: why the member could not run the trial, or "". The value is kept after the
             switch, until the member restarts.
-        preparation: for a member with ``auto_switch`` and a new label, "running", "prepared",
-            "failed" or "aborted"; otherwise "". Such a member applies no commands. New in 0.8.
-        preparation_s: for how long this run of the member has had a ``preparation``. New in 0.8.
+        preparation: the member's progress in a rollout: "running", "prepared", "failed" or
+            "aborted". It is "" unless the member has ``auto_switch`` and a new label, in which case
+            the member does not apply commands. New in 0.8.
+        preparation_s: how long ``preparation`` has been set since the member last started. New in
+            0.8.
     """
 
     role: str
@@ -250,7 +255,7 @@ class MemberDetails:
 
 @attrs.frozen
 class MemberView:
-    """One member as the leader sees it, or else as the reporting member does.
+    """A member as seen by the leader or, failing that, by the member that made the report.
 
     Args:
         name, address: its name, and where the other members reach it.
@@ -259,11 +264,13 @@ class MemberView:
         reachable: whether the member answers its peers. It is None if that is not known.
         available: whether it is reachable, has its state, and has not stopped applying commands.
         last_contact_s: the time since the member's last message. It is None if there was none.
-        lag: the committed commands that it has not applied; None if that is not known. For a member
-            without details, the entries that its log lacks.
+        lag: the number of committed commands that the member has not applied, or None if unknown.
+            If the member has reported no details, this is the number of entries missing from its
+            log.
         details: the status that the member has reported. It is None if the member has reported
             nothing.
-        refusal: why a member that runs is not reachable; "" if no connection was refused.
+        refusal: why a connection was rejected, if the member is running but unreachable for that
+            reason; otherwise "".
     """
 
     name: str
@@ -283,24 +290,25 @@ class GroupReport:
     """The members, consumers, timers and problems of a group.
 
     Args:
-        reporter: the member that was asked. Consumers and timers are those of its state.
+        reporter: the member that made the report. The consumers and timers come from its state.
         leader, term: the leader and the term that the reporter knows. ``leader`` is None if the
             reporter knows no leader.
         members: all members, in the order of their names.
-        from_leader: whether ``members`` is the leader's view. If not, there is no leader, or the
-            leader has not answered, and the reporter tells what it knows itself.
+        from_leader: whether ``members`` is the leader's view. If there is no leader or the leader
+            did not respond, it is the reporter's own view.
         time_ms: the group's time, in milliseconds since the epoch.
         active_release: the release of Raftyard that the group has activated; "" if it is not known.
         consumers: the named consumers of all machines.
         timers_pending: the number of pending timers of each machine that has had timers.
         next_timers: the pending timers that are due first. ``list_timers`` returns more.
         label: the label of the group's program.
-        next_label: the label to which an open switch leads; None if no switch is open.
+        next_label: the label that the group is switching to, or None if no switch is in progress.
         switch_index: the index at which ``label`` or ``next_label`` was last set.
-        is_migrating: whether the open switch has passed Migrate, so that no abort undoes it.
-        switch_open_s: for how long commands have waited for the open switch, or 0.
-        needed_label: the label of the program that a member must run before commands continue,
-            because no member that answers can apply the rest of the log. It is usually None.
+        is_migrating: whether the switch in progress has passed its Migrate step, after which it
+            cannot be aborted.
+        switch_open_s: how long the switch in progress has been holding back commands, or 0.
+        needed_label: usually None. If no reachable member can apply the rest of the log, this is
+            the label of the program that you must start on a member before commands can continue.
     """
 
     reporter: str
@@ -322,12 +330,12 @@ class GroupReport:
 
     @property
     def details(self) -> dict[str, MemberDetails]:
-        """The details of the members that have any, by name."""
+        """The details of each member that has reported them, by name."""
         return {member.name: member.details for member in self.members if member.details}
 
     @property
     def tolerated_failures(self) -> int | None:
-        """How many further voters can fail without an outage; None if that is not known."""
+        """How many more voters can fail without causing an outage, or None if unknown."""
         voters = self._voters()
         if self.leader is None:
             return 0
@@ -342,14 +350,14 @@ class GroupReport:
 
     @property
     def failing_timers(self) -> tuple[FailingTimer, ...]:
-        """The failures that any reachable member has seen, the oldest first."""
+        """The failing timers that any reachable member has reported, oldest first."""
         seen = [timer for details in self._current().values() for timer in details.failing_timers]
         seen.sort(key=lambda timer: (timer.failed_ms, timer.failures))
         return tuple({(timer.machine, timer.command, timer.key): timer for timer in seen}.values())
 
     @property
     def last_backup(self) -> tuple[str, float] | None:
-        """The member that has saved the newest scheduled backup, and its age in seconds."""
+        """The member that saved the newest scheduled backup, and that backup's age in seconds."""
         ages = [
             (name, details.backup.age_s + details.age_s)
             for name, details in self.details.items()
@@ -359,7 +367,10 @@ class GroupReport:
 
     @property
     def problems(self) -> dict[Problem, list[str]]:
-        """All problems, errors first, with their members. A problem of the group has no members."""
+        """All problems, errors first, each with the members that it affects.
+
+        A problem that concerns the whole group lists no members.
+        """
         found: dict[Problem, list[str]] = defaultdict(list)
         own = self.details.get(self.reporter)
         knows_cause = own is not None and any(it.code is Code.NO_LEADER for it in own.problems)
@@ -378,7 +389,7 @@ class GroupReport:
         return dict(sorted(found.items(), key=lambda item: item[0].is_warning))
 
     def group_warnings(self) -> Iterator[Problem]:
-        """Yield the warnings that are in the status of no member, because they concern them all."""
+        """Yield the warnings about the group as a whole, which appear in no member's status."""
         for member in self.members:
             if member.refusal:
                 text = f"connections with {member.name} are refused: {member.refusal}"

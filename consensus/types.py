@@ -22,13 +22,14 @@ NodeId = str
 class Position:
     """The last log entry that a state machine has applied; index 0 if it has applied none.
 
-    Machines with equal indexes have applied the same entries only if term and group are equal, too.
+    Two state machines with the same index have applied the same entries only if their terms and
+    group IDs match too.
 
     Args:
         index: index of the command.
         term: term of its log entry.
         clock_ms: its timestamp, in milliseconds since the epoch.
-        group_id: identifies the group whose log it is.
+        group_id: identifies the group that the log belongs to.
     """
 
     index: int = 0
@@ -42,7 +43,8 @@ class Entry(NamedTuple):
 
     Args:
         term: term of its log entry.
-        index: grows by one with each command of the group, equal on all members.
+        index: the command's sequence number. It increases by one with each command, and is the same
+            on every member.
         clock_ms: when it was proposed, in milliseconds since the epoch. It never decreases in the
             log and does not jump with the wall clock (see ``consensus.runtime.clock``). It is the
             only clock that a state machine may read.
@@ -74,7 +76,7 @@ class ProposalId(NamedTuple):
 
     Args:
         member: 64-bit hash of the proposing member's name.
-        incarnation: 64-bit random number, new at each start of that member.
+        incarnation: a random 64-bit number that the member generates at each startup.
         sequence: 1, 2, 3, ... within the incarnation.
     """
 
@@ -98,10 +100,10 @@ class Proposal(NamedTuple):
 
 
 class Committed(NamedTuple):
-    """Consecutive committed commands of one proposer, at least one.
+    """A batch of one or more consecutive committed commands from the same proposer.
 
-    The fields are columns, because one record for each command would cost more than all other work
-    for the command (docs/project/decisions/0016-batching.md).
+    The batch is stored as parallel sequences, because creating an object for each command would
+    cost more than all the other work for that command (docs/project/decisions/0016-batching.md).
 
     Args:
         term: term of the log entry.
@@ -122,7 +124,7 @@ class Committed(NamedTuple):
 
     @classmethod
     def of(cls, term: int, index: int, proposals: Sequence[Proposal]) -> Committed:
-        """Return proposals of one member as committed from ``index`` on."""
+        """Build a batch from one member's proposals, numbered from ``index``."""
         (member, incarnation, _), _, _ = proposals[0]
         ids, clocks_ms, commands = zip(*proposals, strict=True)
         sequences = [sequence for _, _, sequence in ids]
@@ -134,7 +136,7 @@ class Committed(NamedTuple):
         return self.index + len(self.commands) - 1
 
     def up_to(self, index: int) -> Committed:
-        """Return the commands up to ``index``, which must be one of these."""
+        """Return the commands up to and including ``index``, which must be in this batch."""
         return self._slice(0, index + 1 - self.index)
 
     def after(self, index: int) -> Committed:
@@ -151,7 +153,10 @@ class Committed(NamedTuple):
 
 
 class Role(enum.Enum):
-    """A member's role in its term (paper, section 5.1; thesis, section 9.6 for pre-candidates)."""
+    """A member's Raft role.
+
+    See section 5.1 of the Raft paper and, for pre-candidates, section 9.6 of the Raft thesis.
+    """
 
     FOLLOWER = "follower"
     """Accepts the entries of a leader, or waits for a leader."""
@@ -164,10 +169,11 @@ class Role(enum.Enum):
 
 
 class Consistency(enum.Enum):
-    """Consistency of a query.
+    """The consistency level of a query.
 
-    ``LINEARIZABLE`` includes every write acknowledged before the query began, on any member.
-    ``SERIALIZABLE`` answers from this member's state at once, which may be behind.
+    A ``LINEARIZABLE`` query sees every write that any member acknowledged before the query began. A
+    ``SERIALIZABLE`` query is answered immediately from the member's local state, which may be
+    stale.
     """
 
     LINEARIZABLE = "linearizable"
@@ -191,10 +197,10 @@ class Member:
     """A member of a group in the replicated configuration.
 
     Args:
-        id: the member.
+        id: the member's ID.
         address: where the other members reach it, "host:port".
         learner: whether it replicates the log without a vote.
-        context: data of the program that uses the framework.
+        context: application data that is attached to the member.
     """
 
     id: NodeId
@@ -211,7 +217,7 @@ class AddMember:
         node_id: the id of the new member, which no member of the group has had before.
         address: where the other members reach it, "host:port".
         learner: whether it replicates the log without a vote, until ``PromoteMember``.
-        context: data of the program, which every member can read in ``Member.context``.
+        context: application data, which every member can read in ``Member.context``.
     """
 
     node_id: NodeId
@@ -229,7 +235,7 @@ class RemoveMember:
 
 @attrs.frozen(slots=True)
 class PromoteMember:
-    """Give the learner ``node_id`` a vote."""
+    """Promote the learner ``node_id`` to a voter."""
 
     node_id: NodeId
 
@@ -250,7 +256,7 @@ class UpdateMember:
 
 
 MemberChange = AddMember | RemoveMember | PromoteMember | UpdateMember
-"""One change of a group's members, for ``change_membership``."""
+"""A single membership change, to pass to ``change_membership``."""
 
 
 @attrs.frozen(slots=True)
@@ -263,14 +269,16 @@ class EngineStatus:
         term: its term.
         leader: the current leader, or None if none is known.
         commit_index: index of the last committed command.
-        log_index: index of the last command in this member's log, at least ``commit_index``. An
-            engine that does not follow it must know it at its start.
-        members: the configuration in force, which may not be committed yet.
+        log_index: the index of the last command in this member's log, which is at least
+            ``commit_index``. It counts commands, not Raft entries. An engine that does not keep
+            this value up to date must at least report it correctly at startup.
+        members: the current membership, which may not be committed yet.
         has_quorum: whether this member is connected to a majority.
-        feature_level: lowest level that any member has declared (see ``Node.propose``). Members
-            that have not been connected yet count as the oldest release that may run in the group.
-        details: further values of this engine.
-        log_term: term of the last entry in this member's log; 0 if the engine does not tell it.
+        feature_level: the lowest feature level that any member has declared (see ``Node.propose``).
+            A member that has not connected yet is assumed to run the oldest release allowed in the
+            group.
+        details: additional engine-specific values.
+        log_term: term of the last entry in this member's log; 0 if the engine does not report it.
     """
 
     node_id: NodeId
@@ -288,11 +296,12 @@ class EngineStatus:
 
 @attrs.frozen(slots=True)
 class MachineVersion:
-    """The versions of a machine on one member.
+    """The schema versions of a state machine on one member.
 
     Args:
-        active: the version that the group has activated, as far as the member has applied the log.
-        declared: the version of the member's class.
+        active: the version that the group has activated, according to the part of the log that this
+            member has applied.
+        declared: the version that the class declares in this member's program.
     """
 
     active: int
@@ -312,13 +321,13 @@ class NodeStatus:
         engine: what its engine knows about the group.
         applied_index: index of the last command that the machine has applied.
         applied_term: term of that command.
-        pending_proposals: proposals whose callers wait.
+        pending_proposals: the number of proposals whose callers are still waiting.
         halted: why the node applies no further commands; empty for a healthy node.
         removed: whether it halted because the member was removed from its group.
-        problems: what needs attention although the node runs, such as a state that differs from
-            that of other members or cannot be stored.
+        problems: conditions that need attention even though the node is running, such as a state
+            that has diverged from the other members or cannot be stored.
         paused_index: index of the command at which the node is paused, or 0. ``problems`` says why.
-        versions: the versions of each method machine, by its name.
+        versions: the schema versions of each ``MethodMachine``, by name.
     """
 
     engine: EngineStatus

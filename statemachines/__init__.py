@@ -1,4 +1,4 @@
-"""Ready-made replicated state machines.
+"""Built-in state machines, such as locks and queues, and recipes for using them.
 
 Each is a ``consensus.MethodMachine`` and runs on any engine::
 

@@ -13,7 +13,7 @@ COUNT_MAX: Final = 2**63 - 1
 
 
 class Counter(RowsMachine):
-    """A counter.
+    """A replicated counter.
 
     ::
 
@@ -22,7 +22,8 @@ class Counter(RowsMachine):
             ticket = counter.add(amount=1)
             counter.read()  # 1
 
-    Guarantees: linearizable; no addition is lost. Each ``add`` of 1 returns another value.
+    Guarantees: all operations are linearizable, and no addition is lost. If every ``add`` adds 1,
+    each call returns a different value.
     """
 
     def reset(self) -> None:
@@ -30,9 +31,9 @@ class Counter(RowsMachine):
 
     @command
     def add(self, amount: int = 1) -> int:
-        """Add ``amount``, which may be negative, and return the sum.
+        """Add ``amount``, which may be negative, and return the new count.
 
-        Refused if the sum is out of range.
+        Raises ``Refused`` if the count would be out of range.
         """
         check_integer("amount", amount, -COUNT_MAX, COUNT_MAX)
         total = self._count + amount
@@ -53,4 +54,4 @@ class Counter(RowsMachine):
         self._count = head
 
     def load_row(self, key: Any, row: Any) -> None:
-        """There are no rows."""
+        """Not used, because a counter has no rows."""

@@ -19,7 +19,7 @@ DATA_BYTES_MAX: Final = 4096
 
 
 class Elections(HolderMachine):
-    """Named elections.
+    """Leader elections for your own processes, identified by name.
 
     ::
 
@@ -31,9 +31,9 @@ class Elections(HolderMachine):
             if mine["leads"]:  # renew well within ttl_ms
                 elections.heartbeat(election="billing", term=mine["term"])
 
-    Guarantees: an election has at most one leader; terms strictly increase; candidates become
-    leader in order. Leaders must call ``heartbeat``, and candidates ``campaign``, within their
-    ``ttl_ms``.
+    Guarantees: an election has at most one leader, terms strictly increase, and candidates become
+    leader in the order in which they joined the queue. To keep its position, a leader must call
+    ``heartbeat``, and a candidate must call ``campaign`` again, before its ``ttl_ms`` expires.
     """
 
     thing = "election"
@@ -48,8 +48,8 @@ class Elections(HolderMachine):
         Args:
             election: name of the election.
             candidate: name of the candidate, unique to one process.
-            ttl_ms: how long it remains leader or candidate without a further call.
-            data: published while this candidate leads, such as its address.
+            ttl_ms: how long the caller stays leader or candidate if it makes no further call.
+            data: a value to publish while this candidate is the leader, such as its address.
 
         Returns:
             A dictionary. If ``leads`` is true, it has ``term`` and ``expires_ms``. Otherwise it has
@@ -77,29 +77,40 @@ class Elections(HolderMachine):
 
     @command
     def heartbeat(self, election: str, term: int, candidate: str | None = None) -> dict[str, Any]:
-        """Remain leader for another ``ttl_ms``; returns ``expires_ms``. Refused if replaced.
+        """Extend the leadership by another ``ttl_ms``, and return ``expires_ms``.
 
-        Pass ``candidate`` here and to ``resign``: after the restore of a backup, another candidate
-        can get the same term.
+        Raises ``Refused`` if the caller is no longer the leader.
+
+        Pass ``candidate`` both here and to ``resign``, because another candidate can be given the
+        same term after a backup is restored.
         """
         self.check_owner(check_text("election", election), term, candidate)
         return {"expires_ms": context.epoch_ms(self.renew_by(election, term).expires_ms)}
 
     @command
     def resign(self, election: str, term: int, candidate: str | None = None) -> dict[str, Any]:
-        """End the leadership; returns the next ``leader`` or None. Refused if replaced."""
+        """Give up the leadership, and return the next ``leader``, which may be None.
+
+        Raises ``Refused`` if the caller is no longer the leader.
+        """
         self.check_owner(check_text("election", election), term, candidate)
         return {"leader": self.release_by(election, term)}
 
     @command
     def withdraw(self, election: str, candidate: str) -> dict[str, Any]:
-        """Leave the queue; returns ``stood``, whether ``candidate`` was in it."""
+        """Remove ``candidate`` from the queue.
+
+        In the result, ``stood`` says whether it was in the queue.
+        """
         left = self.leave(check_text("election", election), check_text("candidate", candidate))
         return {"stood": left}
 
     @query
     def observe(self, election: str) -> dict[str, Any] | None:
-        """Return ``leader``, ``term``, ``data``, ``expires_ms`` and ``candidates``, or None."""
+        """Return the current state of an election, or None if it has no leader.
+
+        The result contains ``leader``, ``term``, ``data``, ``expires_ms`` and ``candidates``.
+        """
         found = self.describe(check_text("election", election))
         if found is None:
             return None

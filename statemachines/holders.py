@@ -35,7 +35,7 @@ class Holder:
 
 
 class HolderMachine(TimedMachine):
-    """A machine whose names have one holder each, with a time to live and a token.
+    """A state machine in which each name has at most one holder, with a TTL and a fencing token.
 
     When the holder releases the name or expires, the first waiting owner becomes the holder, with a
     larger token.
@@ -101,19 +101,25 @@ class HolderMachine(TimedMachine):
         return self._owner_status(name, owner)
 
     def check_owner(self, name: str, token: Any, owner: str | None) -> None:
-        """Refuse the holder's token from another owner: a restored group issues tokens again."""
+        """Raise ``Refused`` if the holder's token is presented by a different owner.
+
+        This can happen because a group that was restored from a backup issues tokens again.
+        """
         if owner is not None and (holder := self._held_by(name, token)).owner != owner:
             raise Refused(f"{owner} does not hold {self.thing} {name!r}; {holder.owner} does")
 
     def renew_by(self, name: str, token: Any) -> Holder:
-        """Renew the holder with ``token``. Refused if it is not the holder."""
+        """Renew the holder's TTL. Raises ``Refused`` unless ``token`` is the holder's token."""
         holder = self._held_by(name, token)
         renewed = attrs.evolve(holder, expires_ms=self.entry.clock_ms + holder.ttl_ms)
         self._set_holder(name, renewed)
         return renewed
 
     def release_by(self, name: str, token: Any) -> str | None:
-        """Release ``name`` and return the next holder, or None. Refused if not the holder."""
+        """Release ``name``, and return the next holder or None.
+
+        Raises ``Refused`` unless ``token`` is the holder's token.
+        """
         self._held_by(name, token)
         self.deadlines.cancel((name,))
         self._grant_to_next(name, self.entry.clock_ms)

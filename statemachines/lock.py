@@ -20,7 +20,7 @@ from statemachines.rows import Rows
 
 
 class Locks(HolderMachine):
-    """Named locks.
+    """Distributed locks with a TTL and fencing tokens, identified by name.
 
     ::
 
@@ -31,12 +31,15 @@ class Locks(HolderMachine):
                 store.write(data, fence=lock["token"])  # the store refuses smaller tokens
                 locks.release(name="disk", token=lock["token"])
 
-    Guarantees: a lock has at most one holder; tokens strictly increase over all locks; waiting
-    owners get the lock in order. A holder must measure its time to live on its own monotonic clock,
-    from before it sent ``acquire`` or ``renew``, with some margin: the log's clock may run up to
-    1 % faster (see ``consensus.runtime.clock``).
+    Guarantees: a lock has at most one holder, tokens strictly increase across all locks, and
+    waiting owners get the lock in the order in which they asked for it.
 
-    Each process or task needs its own ``owner``, such as a UUID: equal owners are the same holder.
+    A holder must track the TTL on its own monotonic clock, starting before it sends ``acquire`` or
+    ``renew``. Leave a safety margin, because the group's clock can run up to 1 % faster (see
+    ``consensus.runtime.clock``).
+
+    Give each process or task its own ``owner``, such as a UUID. Callers that pass the same owner
+    count as the same holder.
     """
 
     thing = "lock"
@@ -66,17 +69,19 @@ class Locks(HolderMachine):
     def acquire(
         self, name: str, owner: str, ttl_ms: int, wait_ms: int = 0, answer_ms: int = 0
     ) -> dict[str, Any]:
-        """Acquire the lock for ``ttl_ms``, or wait in its queue for up to ``wait_ms``.
+        """Acquire the lock for ``ttl_ms``, or join its queue for up to ``wait_ms``.
 
-        Call it again to find out whether the lock was granted. A repeated call renews the lock of
-        the holder, and keeps the place of a waiting owner.
+        The call does not block. Call it again to find out whether the lock has been granted.
+        Calling again renews the lock if you hold it, and keeps your place if you are waiting.
 
-        With ``answer_ms``, a waiting owner must repeat the call within that time after
-        ``is_waiting`` has become false. Otherwise it counts as dead, and loses its place or grant.
+        Pass ``answer_ms`` to have dead waiters detected. Once ``is_waiting`` becomes false, you
+        must call ``acquire`` again within that time. Otherwise you lose your place in the queue, or
+        the lock if it was granted in the meantime.
 
         Returns:
             A dictionary. If ``held`` is true, it has ``token`` and ``expires_ms``. Otherwise it has
-            ``holder``, ``expires_ms`` and the ``place`` in the queue (1 is next, 0 does not wait).
+            ``holder``, ``expires_ms`` and the ``place`` in the queue (1 means next, and 0 means not
+            queued).
         """
         check_text("name", name)
         check_text("owner", owner)
@@ -89,30 +94,39 @@ class Locks(HolderMachine):
 
     @command
     def renew(self, name: str, token: int, owner: str | None = None) -> dict[str, Any]:
-        """Keep the lock for another time to live; returns ``expires_ms``. Refused if expired.
+        """Extend the lock by another TTL, and return ``expires_ms``.
 
-        Pass ``owner`` here and to ``release``: after the restore of a backup, another owner can
-        get the same token.
+        Raises ``Refused`` if the lock has expired.
+
+        Pass ``owner`` both here and to ``release``, because another owner can be given the same
+        token after a backup is restored.
         """
         self.check_owner(check_text("name", name), token, owner)
         return {"expires_ms": context.epoch_ms(self.renew_by(name, token).expires_ms)}
 
     @command
     def release(self, name: str, token: int, owner: str | None = None) -> dict[str, Any]:
-        """Release the lock; returns the ``next`` holder or None. Refused if expired."""
+        """Release the lock, and return the ``next`` holder, which may be None.
+
+        Raises ``Refused`` if the lock has expired.
+        """
         self.check_owner(check_text("name", name), token, owner)
         return {"next": self.release_by(name, token)}
 
     @command
     def cancel(self, name: str, owner: str) -> dict[str, Any]:
-        """Leave the queue; returns ``waited``, whether ``owner`` was in it."""
+        """Remove ``owner`` from the queue.
+
+        In the result, ``waited`` says whether it was in the queue.
+        """
         return {"waited": self.leave(check_text("name", name), check_text("owner", owner))}
 
     @command
     def next_run(self, name: str, token: int, owner: str, interval_ms: int) -> dict[str, int]:
-        """Return ``wait_ms``, the part of an interval that is left since the last ``finish_run``.
+        """Return ``wait_ms``, the time until the lock's periodic task is due again.
 
-        Refused unless ``owner`` holds the lock.
+        The task is due ``interval_ms`` after the last ``finish_run``. Raises ``Refused`` unless
+        ``owner`` holds the lock.
         """
         self.check_owner(check_text("name", name), token, owner)
         check_integer("interval_ms", interval_ms, 0, DELAY_MS_MAX)
@@ -122,7 +136,10 @@ class Locks(HolderMachine):
 
     @command
     def finish_run(self, name: str, token: int, owner: str) -> None:
-        """Record that the holder has run its periodic task. The last 10,000 names are kept."""
+        """Record that the lock's holder has finished a run of its periodic task.
+
+        These records are kept for the 10,000 most recent lock names.
+        """
         self.check_owner(check_text("name", name), token, owner)
         self._last_runs.pop(name, None)
         self._last_runs[name] = self.entry.clock_ms
@@ -133,14 +150,18 @@ class Locks(HolderMachine):
     def is_waiting(self, name: str, owner: str) -> bool:
         """Return whether ``owner`` is in the queue and need not call ``acquire`` again yet.
 
-        A watch of this query costs nothing while the lock passes between other owners.
+        Watching this query costs nothing while the lock passes between other owners.
         """
         waiters = self._waiters.get(name, ())
         return any(each.owner == owner and not each.must_answer() for each in waiters)
 
     @query
     def holder(self, name: str) -> dict[str, Any] | None:
-        """Return ``owner``, ``token``, ``expires_ms`` and ``waiters`` in order, or None."""
+        """Return the current holder of a lock, or None if the lock is free.
+
+        The result contains ``owner``, ``token``, ``expires_ms``, and the ``waiters`` in queue
+        order.
+        """
         found = self.describe(check_text("name", name))
         if found is None:
             return None

@@ -52,9 +52,10 @@ class Map(RowsMachine):
             config.compare_and_set(key="db/host", version=found["version"], value="10.0.0.2")
             config.items(prefix="db/")
 
-    Guarantees: linearizable. Keys are sorted by code points. Versions belong to the whole map and
-    are never used twice, also not for a key that was deleted and put again. So ``compare_and_set``
-    succeeds only if the key has not changed, and an equal version means that nothing changed.
+    Guarantees: all operations are linearizable, and keys are sorted by code point. Version numbers
+    come from one counter for the whole map and are never reused, even if a key is deleted and
+    created again. An unchanged version therefore means that nothing has changed, and
+    ``compare_and_set`` succeeds only in that case.
     """
 
     def reset(self) -> None:
@@ -65,16 +66,22 @@ class Map(RowsMachine):
 
     @command
     def put(self, key: str, value: Any) -> dict[str, Any]:
-        """Set ``key`` to ``value``; returns the new ``version``. Refused if the map is full."""
+        """Set ``key`` to ``value``, and return the new ``version``.
+
+        Raises ``Refused`` if the map is full.
+        """
         self._put(key, value)
         return {"version": self._version}
 
     @command
     def compare_and_set(self, key: str, version: int, value: Any) -> dict[str, Any]:
-        """Set ``key`` only if its version still is ``version``; 0 means: only if there is no key.
+        """Set ``key`` only if its version is still ``version``.
+
+        Pass version 0 to set the key only if it does not exist.
 
         Returns:
-            ``succeeded``, and the key's ``version`` now (0 if there is no such key).
+            A dictionary with ``succeeded`` and the key's current ``version``, which is 0 if the key
+            does not exist.
         """
         check_text("key", key, KEY_BYTES_MAX)
         check_integer("version", version, 0, 2**63)
@@ -86,10 +93,10 @@ class Map(RowsMachine):
 
     @command
     def delete(self, key: str, version: int | None = None) -> dict[str, Any]:
-        """Delete ``key``, or only if it has the given ``version``.
+        """Delete ``key``. If you pass ``version``, delete it only if it has that version.
 
         Returns:
-            ``deleted``, and the map's current ``version``.
+            A dictionary with ``deleted`` and the map's current ``version``.
         """
         check_text("key", key, KEY_BYTES_MAX)
         if version is not None:
@@ -105,7 +112,7 @@ class Map(RowsMachine):
 
     @query
     def get(self, key: str) -> dict[str, Any] | None:
-        """Return ``key``, ``value`` and ``version``, or None."""
+        """Return the ``key``, its ``value`` and its ``version``, or None for a missing key."""
         check_text("key", key, KEY_BYTES_MAX)
         return self._row(key) if key in self._items else None
 
@@ -114,12 +121,13 @@ class Map(RowsMachine):
         """Return the items whose keys begin with ``prefix``, in order.
 
         Args:
-            prefix: empty for all items.
-            after: continue after this key, the last one of the previous result.
-            limit: at most ``PAGE_MAX``.
+            prefix: the key prefix. An empty prefix selects all items.
+            after: for pagination, the last key of the previous result.
+            limit: the maximum number of items to return, up to ``PAGE_MAX``.
 
         Returns:
-            ``items``, ``more`` (whether further items follow), and the map's ``version``.
+            A dictionary with the ``items``, the map's ``version``, and ``more``, which says whether
+            more items follow.
         """
         for what, text in (("prefix", prefix), ("after", after)):
             if text != "":

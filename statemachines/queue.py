@@ -59,9 +59,10 @@ def _mark(item: Item) -> str:
 class Queue(TimedMachine):
     """A first-in, first-out queue of JSON values.
 
-    ``pop`` removes an item: it is lost if the worker crashes (at most once). ``claim`` hides it
-    until the worker removes it with ``ack``; if that does not happen in time, the item returns to
-    its old place (at least once). Only the receipt of the latest claim is valid.
+    There are two ways to take an item. ``pop`` removes it immediately, so it is lost if the worker
+    crashes (at-most-once delivery). ``claim`` only hides it until the worker removes it with
+    ``ack``. If the worker does not do so in time, the item returns to its original position
+    (at-least-once delivery). Each claim comes with a receipt, and only the latest receipt is valid.
 
     ::
 
@@ -72,8 +73,8 @@ class Queue(TimedMachine):
             ...  # do the work, then:
             queue.ack(id=claim["id"], receipt=claim["receipt"])
 
-    Guarantees: linearizable; items are claimed in the order in which they were pushed. A delayed
-    item takes its place in that order when its delay ends.
+    Guarantees: all operations are linearizable, and items are claimed in the order in which they
+    were pushed. A delayed item takes its place in that order when its delay ends.
     """
 
     _raftyard_wakeups: ClassVar = {"claimable": (IN_LINE, ())}
@@ -90,9 +91,10 @@ class Queue(TimedMachine):
 
     @command
     def push(self, item: Any, delay_ms: int = 0) -> dict[str, int]:
-        """Append ``item``; returns its ``id`` (1, 2, 3, ...). Refused if the queue is full.
+        """Append ``item`` to the queue, and return its ``id`` (1, 2, 3, ...).
 
-        The item cannot be claimed for ``delay_ms`` milliseconds.
+        The item cannot be claimed until ``delay_ms`` milliseconds have passed. Raises ``Refused``
+        if the queue is full.
         """
         check_integer("delay_ms", delay_ms, 0, DELAY_MS_MAX)
         text = check_value("item", item, ITEM_BYTES_MAX)
@@ -107,7 +109,10 @@ class Queue(TimedMachine):
 
     @command
     def pop(self) -> dict[str, Any] | None:
-        """Remove the first free item; returns its ``id`` and ``item``, or None."""
+        """Remove the first available item, and return its ``id`` and ``item``.
+
+        Returns None if no item is available.
+        """
         if not self._free:
             return None
         identity = self._free[0]
@@ -119,14 +124,16 @@ class Queue(TimedMachine):
     def claim(
         self, worker: str, visibility_ms: int, deliveries_max: int = 0
     ) -> dict[str, Any] | None:
-        """Hide the first free item from other workers for ``visibility_ms`` milliseconds.
+        """Claim the first available item, hiding it from other workers for ``visibility_ms``.
 
-        If the item has then been claimed ``deliveries_max`` times, and this claim ends without
-        ``ack``, the item does not return: it is kept in ``failed_items``. 0 sets no limit.
+        ``deliveries_max`` limits the number of attempts; 0 means no limit. If this claim reaches
+        the limit and ends without an ``ack``, the item moves to ``failed_items`` instead of
+        returning to the queue.
 
         Returns:
-            ``id``, ``item``, ``receipt``, ``deliveries`` (how often it was claimed) and
-            ``visible_ms`` (when the claim expires); or None if there is no free item.
+            A dictionary with ``id``, ``item``, ``receipt``, ``deliveries`` (how many times the item
+            has been claimed) and ``visible_ms`` (when the claim expires), or None if no item is
+            available.
         """
         check_text("worker", worker)
         check_ttl_ms("visibility_ms", visibility_ms)
@@ -156,10 +163,12 @@ class Queue(TimedMachine):
 
     @command
     def ack(self, id: int, receipt: int, worker: str | None = None) -> dict[str, int]:
-        """Remove a claimed item, because its work is done. Refused if the claim has expired.
+        """Acknowledge that a claimed item has been processed, and remove it.
 
-        Pass ``worker`` here and to ``release``, ``extend`` and ``fail_item``: after the restore of
-        a backup, another worker can get the same receipt.
+        Raises ``Refused`` if the claim has expired.
+
+        Pass ``worker`` here and to ``release``, ``extend`` and ``fail_item``, because another
+        worker can be given the same receipt after a backup is restored.
         """
         self._claimed(id, receipt, worker)
         self._remove(id)
@@ -169,7 +178,10 @@ class Queue(TimedMachine):
     def release(
         self, id: int, receipt: int, worker: str | None = None, delay_ms: int = 0
     ) -> dict[str, int]:
-        """Return a claimed item to its place after ``delay_ms``. Refused if it has expired."""
+        """Put a claimed item back in its original position, available after ``delay_ms``.
+
+        Raises ``Refused`` if the claim has expired.
+        """
         check_integer("delay_ms", delay_ms, 0, DELAY_MS_MAX)
         self._claimed(id, receipt, worker)
         self._return_item(id, delay_ms)
@@ -179,7 +191,10 @@ class Queue(TimedMachine):
     def extend(
         self, id: int, receipt: int, visibility_ms: int, worker: str | None = None
     ) -> dict[str, int]:
-        """Let a claim expire ``visibility_ms`` from now. Refused if it has expired."""
+        """Extend a claim so that it expires ``visibility_ms`` from now.
+
+        Raises ``Refused`` if the claim has already expired.
+        """
         check_ttl_ms("visibility_ms", visibility_ms)
         item = self._claimed(id, receipt, worker)
         until_ms = self.entry.clock_ms + visibility_ms
@@ -188,7 +203,7 @@ class Queue(TimedMachine):
 
     @command
     def fail_item(self, id: int, receipt: int, worker: str | None = None) -> dict[str, int]:
-        """Move a claimed item to ``failed_items``. Refused if the claim has expired."""
+        """Move a claimed item to ``failed_items``. Raises ``Refused`` if the claim has expired."""
         item = self._claimed(id, receipt, worker)
         self._take(id)
         self._put(id, MarkedItem(item.text, item.deliveries, mark=FAILED))
@@ -196,7 +211,7 @@ class Queue(TimedMachine):
 
     @command
     def retry_failed(self, id: int) -> dict[str, int]:
-        """Return a failed item to its place, and count its deliveries from 0 again."""
+        """Put a failed item back in its original position, and reset its delivery count to 0."""
         self._check_failed(id)
         self._put(id, Item(self._take(id).text))
         return {"id": id}
@@ -210,7 +225,10 @@ class Queue(TimedMachine):
 
     @query
     def failed_items(self, after: int = 0) -> list[dict[str, Any]]:
-        """Return ``id``, ``item`` and ``deliveries`` of up to 100 failed items after an id."""
+        """Return up to 100 failed items whose IDs are greater than ``after``.
+
+        Each is a dictionary with ``id``, ``item`` and ``deliveries``.
+        """
         first = bisect_left(self._failed, after + 1)
         items = [(each, self._items[each]) for each in self._failed[first : first + LISTED_MAX]]
         return [
@@ -222,7 +240,7 @@ class Queue(TimedMachine):
     def size(self) -> dict[str, int]:
         """Return the number of ``free`` and ``claimed`` items, and the ``bytes`` of all items.
 
-        If there are ``delayed`` or ``failed`` items, the result also has their numbers.
+        If there are ``delayed`` or ``failed`` items, the result includes those counts too.
         """
         free, others = len(self._free), {DELAYED: self._delayed, FAILED: len(self._failed)}
         claimed = len(self._items) - free - sum(others.values())
@@ -231,16 +249,20 @@ class Queue(TimedMachine):
 
     @query
     def claimable(self) -> list[int]:
-        """Return the number of claims so far, and of free items.
+        """Return the number of claims made so far and the number of available items.
 
-        Watches of this query wait in line: each free item wakes one of them on each member.
-        After its first result, a watch yields nothing while no item is free.
+        Workers watch this query to wait for work. They take turns: each available item wakes one
+        watcher on each member. After its first result, a watch yields nothing until an item is
+        available.
         """
         return [self._last_receipt, len(self._free)]
 
     @query
     def peek(self) -> dict[str, Any] | None:
-        """Return the ``id`` and ``item`` of the first free item, or None."""
+        """Return the ``id`` and ``item`` of the first available item without claiming it.
+
+        Returns None if no item is available.
+        """
         if not self._free:
             return None
         return {"id": self._free[0], "item": json.loads(self._items[self._free[0]].text)}

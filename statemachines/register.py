@@ -14,7 +14,7 @@ VALUE_BYTES_MAX: Final = 128 * 1024
 
 
 class Register(RowsMachine):
-    """One JSON value.
+    """A single replicated JSON value with compare-and-set.
 
     ::
 
@@ -24,8 +24,8 @@ class Register(RowsMachine):
             register.compare_and_set(expected="blue", value="green")
             register.read()  # {"value": "green", "version": 2}
 
-    Guarantees: linearizable. ``version`` grows by one with each change. The first value is null,
-    with version 0.
+    Guarantees: all operations are linearizable, and ``version`` increases by one with each change.
+    The initial value is null, with version 0.
     """
 
     def reset(self) -> None:
@@ -34,17 +34,19 @@ class Register(RowsMachine):
 
     @command
     def write(self, value: Any) -> dict[str, Any]:
-        """Set the value; returns its ``version``."""
+        """Set the value, and return its new ``version``."""
         self._value = check_value("value", value, VALUE_BYTES_MAX)
         self._version += 1
         return {"version": self._version}
 
     @command
     def compare_and_set(self, expected: Any, value: Any) -> dict[str, Any]:
-        """Set the value if it equals ``expected`` as JSON, in which 1, 1.0 and true differ.
+        """Set the value only if the current value equals ``expected``.
+
+        The values are compared as JSON, so 1, 1.0 and true are all different.
 
         Returns:
-            ``succeeded``, and the current ``value`` and ``version``.
+            A dictionary with ``succeeded`` and the current ``value`` and ``version``.
         """
         old = check_value("expected", expected, VALUE_BYTES_MAX)
         new = check_value("value", value, VALUE_BYTES_MAX)
@@ -56,7 +58,7 @@ class Register(RowsMachine):
 
     @query
     def read(self) -> dict[str, Any]:
-        """Return ``value`` and ``version``."""
+        """Return a dictionary with the current ``value`` and ``version``."""
         return {"value": json.loads(self._value), "version": self._version}
 
     def dump(self) -> Rows:

@@ -31,7 +31,7 @@ class Instance:
 
 
 class ServiceRegistry(TimedMachine):
-    """The running instances of services. An instance is removed when its heartbeats stop.
+    """A registry for service discovery. An instance is removed when its heartbeats stop.
 
     ::
 
@@ -43,8 +43,9 @@ class ServiceRegistry(TimedMachine):
             registry.heartbeat(service="web", instance="web-1")  # well within ttl_ms
             found = registry.discover(service="web")
 
-    Guarantees: linearizable. ``version`` grows with each change of any instance, but not with
-    heartbeats. A crashed instance is listed for up to ``ttl_ms``: be ready to try the next one.
+    Guarantees: all operations are linearizable. ``version`` increases whenever any instance
+    changes, but not on heartbeats. A crashed instance stays listed for up to ``ttl_ms``, so be
+    prepared to try another instance.
     """
 
     def reset(self) -> None:
@@ -59,7 +60,8 @@ class ServiceRegistry(TimedMachine):
         """Add or replace an instance.
 
         Returns:
-            the registry's ``version``, and ``expires_ms``, when it is removed without a heartbeat.
+            A dictionary with the registry's ``version``, and ``expires_ms``, the time at which the
+            instance is removed unless it sends a heartbeat.
         """
         check_text("service", service)
         check_text("instance", instance)
@@ -75,9 +77,9 @@ class ServiceRegistry(TimedMachine):
 
     @command
     def heartbeat(self, service: str, instance: str) -> dict[str, int]:
-        """Keep an instance for another ``ttl_ms``; returns ``expires_ms``.
+        """Keep an instance registered for another ``ttl_ms``, and return ``expires_ms``.
 
-        Refused if the instance is not registered any more: register it again.
+        Raises ``Refused`` if the instance is no longer registered. In that case, register it again.
         """
         record = self._services.get(check_text("service", service), {}).get(
             check_text("instance", instance)
@@ -90,7 +92,7 @@ class ServiceRegistry(TimedMachine):
 
     @command
     def deregister(self, service: str, instance: str) -> dict[str, Any]:
-        """Remove an instance; returns ``removed`` and the registry's ``version``."""
+        """Remove an instance. Return whether it was ``removed``, and the registry's ``version``."""
         check_text("service", service)
         check_text("instance", instance)
         removed = instance in self._services.get(service, {})
@@ -118,7 +120,7 @@ class ServiceRegistry(TimedMachine):
 
     @query
     def services(self) -> dict[str, Any]:
-        """Return the number of instances of all ``services``, and the registry's ``version``."""
+        """Return the instance counts of all ``services``, and the registry's ``version``."""
         counts = {name: len(instances) for name, instances in sorted(self._services.items())}
         return {"services": counts, "version": self._version}
 

@@ -27,10 +27,10 @@ def _new_adapter(machine: Any, create: Callable[[], Any]) -> Adapter:
 
 
 class RowsMachine(MethodMachine, halt_on_error=True, adapter=_new_adapter):
-    """A method machine whose state is a head and rows.
+    """A ``MethodMachine`` whose snapshot consists of a header (the head) followed by rows.
 
-    An exception in a command halts the member, because it may leave attributes that are derived
-    from the rows, and not in the snapshot, in a wrong state.
+    An exception in a command halts the member. Some attributes are derived from the rows and are
+    not part of the snapshot, and the exception could leave them inconsistent.
     """
 
     _raftyard_json_only = True  # rows are stored as JSON
@@ -53,14 +53,14 @@ class RowsMachine(MethodMachine, halt_on_error=True, adapter=_new_adapter):
 
     @abc.abstractmethod
     def load_head(self, head: Any) -> None:
-        """Load everything that is not in the table into a new state.
+        """Load the head of a snapshot, which is everything except the rows, into a new state.
 
         The head was stored as JSON, so its records arrive as lists.
         """
 
     @abc.abstractmethod
     def load_row(self, key: Any, row: Any) -> None:
-        """Load a row, after the head and the rows before it."""
+        """Load one row of a snapshot. Rows are loaded in order, after the head."""
 
     def snapshot(self) -> StateSnapshot:
         """Return a frozen copy of the state."""
@@ -71,10 +71,11 @@ class RowsMachine(MethodMachine, halt_on_error=True, adapter=_new_adapter):
         run_steps(self.restore_steps([data], Position()))
 
     def restore_steps(self, chunks: Iterable[bytes], position: Position) -> Iterator[Step]:
-        """Load a snapshot in steps; the state changes in the last one.
+        """Load a snapshot in steps. The state does not change until the last step.
 
         Raises:
-            ValueError: it is a snapshot of another machine or format, or incomplete.
+            ValueError: the snapshot is incomplete, has another format, or belongs to another state
+                machine.
         """
         replace_state = yield from adapter_of(self).prepare_restore(chunks, position)
         replace_state()

@@ -61,7 +61,7 @@ class Task:
 
 
 class Scheduler(TimedMachine):
-    """A scheduler of tasks.
+    """A scheduler that assigns tasks to workers.
 
     ::
 
@@ -74,9 +74,9 @@ class Scheduler(TimedMachine):
                     worker="w1", task=work["task"], attempt=work["attempt"], result="ok"
                 )
 
-    Guarantees: the oldest pending task is assigned to the worker with most free capacity. A task
-    has at most one worker and finishes once. It may be started more than once if a worker is slow
-    or crashes, so its effects should be idempotent or check the attempt number.
+    Guarantees: the oldest pending task is assigned to the worker with the most free capacity. A
+    task has at most one worker and finishes once. It may be started more than once if a worker is
+    slow or crashes, so its effects should be idempotent or check the attempt number.
     """
 
     def reset(self) -> None:
@@ -95,7 +95,8 @@ class Scheduler(TimedMachine):
         """Add a worker, or change its ``capacity`` or ``ttl_ms``.
 
         Returns:
-            ``expires_ms``, when the worker is removed without a heartbeat.
+            A dictionary with ``expires_ms``, the time at which the worker is removed unless it
+            sends a heartbeat.
         """
         check_text("worker", worker)
         check_integer("capacity", capacity, 1, CAPACITY_MAX)
@@ -109,7 +110,7 @@ class Scheduler(TimedMachine):
 
     @command
     def heartbeat(self, worker: str) -> dict[str, int]:
-        """Keep a worker; returns ``expires_ms`` and its number of ``assigned`` tasks."""
+        """Renew a worker's TTL, and return ``expires_ms`` and its number of ``assigned`` tasks."""
         self._renew(worker)
         assigned = sum(self._tasks[name].state == "assigned" for _, name in self._of_worker[worker])
         return {
@@ -127,10 +128,10 @@ class Scheduler(TimedMachine):
 
     @command
     def claim(self, worker: str) -> list[dict[str, Any]]:
-        """Start all tasks that are assigned to ``worker``; counts as a heartbeat.
+        """Start all tasks that are assigned to ``worker``. This also counts as a heartbeat.
 
         Returns:
-            ``task``, ``payload`` and ``attempt`` of each, the oldest first.
+            A dictionary with ``task``, ``payload`` and ``attempt`` for each task, oldest first.
         """
         self._renew(worker)
         started = []
@@ -145,7 +146,10 @@ class Scheduler(TimedMachine):
 
     @command
     def complete(self, worker: str, task: str, attempt: int, result: Any = None) -> dict[str, Any]:
-        """Finish a task. Refused unless this attempt of this worker is running."""
+        """Mark a task as finished.
+
+        Raises ``Refused`` unless this worker is currently running this attempt.
+        """
         text = check_value("result", result, VALUE_BYTES_MAX)
         running = self._running(worker, task, attempt)
         self._unassign(running, task)
@@ -155,10 +159,12 @@ class Scheduler(TimedMachine):
 
     @command
     def fail(self, worker: str, task: str, attempt: int, reason: Any = None) -> dict[str, Any]:
-        """Report that an attempt failed. The task is repeated up to ``attempts_max`` times.
+        """Report that an attempt failed.
+
+        The task is retried until it has been started ``attempts_max`` times.
 
         Returns:
-            A dictionary whose ``state`` is "pending" or "assigned" if the task is repeated, and
+            A dictionary whose ``state`` is "pending" or "assigned" if the task will be retried, and
             otherwise "failed".
         """
         text = check_value("reason", reason, VALUE_BYTES_MAX)
@@ -172,12 +178,12 @@ class Scheduler(TimedMachine):
 
     @command
     def submit(self, task: str, payload: Any = None, attempts_max: int = 3) -> dict[str, Any]:
-        """Add a task and return its status. A repeated call only returns the status.
+        """Add a task and return its status. Submitting it again only returns the status.
 
         Args:
-            task: a new name.
-            payload: JSON for the worker.
-            attempts_max: how often it may be started, at most ``ATTEMPTS_MAX``.
+            task: a unique name for the task.
+            payload: a JSON value that is passed to the worker.
+            attempts_max: how many times the task may be started, up to ``ATTEMPTS_MAX``.
         """
         check_text("task", task)
         text = check_value("payload", payload, VALUE_BYTES_MAX)
@@ -213,7 +219,10 @@ class Scheduler(TimedMachine):
 
     @query
     def status(self, task: str) -> dict[str, Any] | None:
-        """Return ``task``, ``state``, ``worker``, ``attempt`` and ``result``, or None."""
+        """Return the status of a task, or None if the task is unknown.
+
+        The result contains ``task``, ``state``, ``worker``, ``attempt`` and ``result``.
+        """
         return self._describe(task) if check_text("task", task) in self._tasks else None
 
     @query

@@ -48,9 +48,9 @@ class Semaphores(TimedMachine):
             if grant["held"]:
                 semaphores.release(name="licences", token=grant["token"])
 
-    Guarantees: no more permits are acquired than configured; tokens strictly increase (see
-    ``Locks`` for their use). A lower configuration takes effect as permits are released. Waiting
-    owners get their permits in order.
+    Guarantees: a semaphore never grants more permits than you configured, waiting owners are served
+    in order, and fencing tokens strictly increase (see ``Locks`` for how to use them). If you
+    reduce the number of permits, the new limit takes effect as holders release theirs.
     """
 
     _raftyard_wakeups: ClassVar = {"is_waiting": (SIGNALLED, ("name", "owner"))}
@@ -67,7 +67,7 @@ class Semaphores(TimedMachine):
         """Create a semaphore or change its number of permits; 0 removes it.
 
         Returns:
-            ``permits``, and how many of them are ``available``.
+            A dictionary with the number of ``permits`` and how many of them are ``available``.
         """
         check_text("name", name)
         check_integer("permits", permits, 0, PERMITS_MAX)
@@ -92,14 +92,15 @@ class Semaphores(TimedMachine):
         wait_ms: int = 0,
         answer_ms: int = 0,
     ) -> dict[str, Any]:
-        """Acquire all ``permits`` or none. A repeated call renews those of ``owner``.
+        """Acquire the requested number of ``permits``, either all of them or none.
 
-        ``wait_ms`` and ``answer_ms`` are those of ``Locks.acquire``. A call without both takes
-        available permits even if other owners wait for more.
+        If ``owner`` already holds permits, the call renews them. ``wait_ms`` and ``answer_ms`` work
+        as in ``Locks.acquire``. If you pass neither, the call takes available permits even while
+        other owners are waiting for a larger number.
 
         Returns:
-            ``held``, and how many permits are ``available``; if held, also ``token`` and
-            ``expires_ms``.
+            A dictionary with ``held`` and the number of ``available`` permits. If the permits were
+            granted, it also contains ``token`` and ``expires_ms``.
         """
         limit = self._limit(name)
         check_text("owner", owner)
@@ -139,7 +140,9 @@ class Semaphores(TimedMachine):
 
     @command
     def renew(self, name: str, token: int, owner: str | None = None) -> dict[str, int]:
-        """Keep permits for another time to live; returns ``expires_ms``. Refused if expired.
+        """Extend the permits by another TTL, and return ``expires_ms``.
+
+        Raises ``Refused`` if the permits have expired.
 
         Pass ``owner`` here and to ``release``; see ``Locks.renew``.
         """
@@ -150,7 +153,10 @@ class Semaphores(TimedMachine):
 
     @command
     def release(self, name: str, token: int, owner: str | None = None) -> dict[str, int]:
-        """Release permits; returns how many are ``available``. Refused if expired."""
+        """Release the permits, and return how many are now ``available``.
+
+        Raises ``Refused`` if the permits have expired.
+        """
         grant = self._held(name, token, owner)
         self.deadlines.cancel((name, grant.owner))
         self._drop(name, grant.owner)
@@ -159,7 +165,10 @@ class Semaphores(TimedMachine):
 
     @command
     def cancel(self, name: str, owner: str) -> dict[str, bool]:
-        """Leave the queue; returns ``waited``, whether ``owner`` was in it."""
+        """Remove ``owner`` from the queue.
+
+        In the result, ``waited`` says whether it was in the queue.
+        """
         waited = self._drop_waiter(check_text("name", name), check_text("owner", owner))
         self._serve(name, self.entry.clock_ms)
         return {"waited": waited}
@@ -172,7 +181,10 @@ class Semaphores(TimedMachine):
 
     @query
     def status(self, name: str) -> dict[str, Any]:
-        """Return ``permits``, ``available`` and ``holders``, sorted by token."""
+        """Return the counts of ``permits`` and ``available`` permits, and the ``holders``.
+
+        The holders are sorted by token.
+        """
         limit = self._limit(name)
         grants = sorted(self._grants.get(name, {}).values(), key=lambda grant: grant.token)
         return {

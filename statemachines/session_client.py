@@ -37,17 +37,20 @@ class SessionEnded(ConsensusError):
 class Session:
     """A session with a group that replicates a ``SessionMachine``.
 
-    ``propose`` sends a command again until its outcome is known; the machine applies it once.
-    New programs need no session: the proxies of a ``Replica`` or client apply each call once.
+    ``propose`` retries a command until its outcome is known, and the state machine applies it only
+    once. New code does not need sessions, because the proxies of a ``Replica`` or a client already
+    deduplicate calls.
 
-    The group cannot check calls through a session, or of a subclass with its own ``apply``. With
-    those, the recipes use a simpler set of commands:
+    The group cannot check calls that go through a session, or calls to a subclass that overrides
+    ``apply``. In both cases, the recipes fall back to a simpler set of commands:
 
-    - A release wakes all waiters, each dead waiter costs ``ttl_s``, and semaphores have no queue.
-    - ``push(delay_ms=...)`` and ``job.fail()`` raise ``InvalidCommand``; the job of ``fail``
-      returns after ``ttl_s``.
-    - ``job.release(delay_s=...)`` keeps the job claimed for the delay, and for a day at most.
-    - ``deliveries_max`` has no effect, and a ``singleton`` runs at once in each new holder.
+    - Releasing a lock wakes all waiters, each dead waiter delays the others by ``ttl_s``, and
+      semaphores have no queue.
+    - ``push(delay_ms=...)`` and ``job.fail()`` raise ``InvalidCommand``. After ``fail``, the job
+      returns to the queue when ``ttl_s`` has passed.
+    - ``job.release(delay_s=...)`` keeps the job claimed during the delay, for at most one day.
+    - ``deliveries_max`` has no effect, and a ``singleton`` runs immediately whenever a new process
+      acquires its lock.
 
     Args:
         node: a ``Node`` or ``Client``.
@@ -70,7 +73,7 @@ class Session:
         await self.close()
 
     async def open(self, timeout_s: float = PROPOSE_TIMEOUT_S) -> None:
-        """Open the session. It can be tried again: unused sessions expire.
+        """Open the session. Retrying is safe, because unused sessions expire.
 
         Raises:
             ProposalDropped, OutcomeUnknown: no result within ``timeout_s`` seconds.
@@ -98,8 +101,9 @@ class Session:
             SessionEnded: the session has ended; the command was not applied.
             OutcomeUnknown: no result within ``timeout_s`` seconds, or the session ended meanwhile.
             ProposalDropped: it could not be sent in time; it was not applied.
-            QueueFull: the session has too many pending commands, or too large results.
-            CommandFailed: the command raised an exception; what it had changed before remains.
+            QueueFull: the session has too many pending commands, or their results are too large.
+            CommandFailed: the command raised an exception. Changes that it made before raising are
+                kept.
         """
         if not self._id:
             raise SessionEnded("the session is not open")

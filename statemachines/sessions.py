@@ -103,17 +103,18 @@ class _Session:
 
 
 class SessionMachine(StateMachine):
-    """A machine in memory with client sessions.
+    """Wraps an in-memory state machine, and deduplicates its commands with client sessions.
 
-    It remains for groups whose log already has sessions. New programs need no sessions: the
-    proxies of a ``Replica`` or client apply each call once, however often they send it.
+    This class is kept for groups whose log already contains sessions. New code does not need
+    sessions, because the proxies of a ``Replica`` or a client already deduplicate calls.
 
-    Guarantees: a command of a session is applied at most once, and every copy of it has the same
-    result until the client acknowledges the result or the session ends. A session ends when no
-    command came for its time to live; then its commands are refused.
+    Guarantees: a command sent through a session is applied at most once. Every retry returns the
+    same result until the client acknowledges that result or the session ends. A session ends when
+    it has sent no command for its TTL, and its commands are rejected from then on.
 
-    Results of the wrapped machine must be JSON (a tuple becomes a list). If a command raised an
-    exception, later copies return only its type: messages may differ between members.
+    The wrapped state machine must return JSON values (a tuple becomes a list). If a command raised
+    an exception, retries return only the exception's type, because the message may differ between
+    members.
 
     Args:
         inner: the wrapped machine.

@@ -106,7 +106,7 @@ def _new_adapter(machine: Any, create: Callable[[], Any]) -> Adapter:
 
 
 class TimedMachine(RowsMachine, adapter=_new_adapter):
-    """A machine that ends what has expired before it runs a command.
+    """A state machine that processes expired deadlines before each command.
 
     Subclasses set deadlines in ``self.deadlines`` and implement ``lapse``.
     """
@@ -119,10 +119,10 @@ class TimedMachine(RowsMachine, adapter=_new_adapter):
 
     @abc.abstractmethod
     def lapse(self, key: Key, now_ms: int) -> None:
-        """End what the expired ``key`` stands for. Must not raise ``Refused``."""
+        """Handle the expiry of the deadline for ``key``. This method must not raise ``Refused``."""
 
     def apply(self, entry: Entry) -> Any:
-        """End what has expired by the entry's timestamp, then run its command."""
+        """Process the deadlines up to the entry's timestamp, then run its command."""
         self._raftyard_expire(entry.clock_ms)
         return super().apply(entry)
 
@@ -147,12 +147,15 @@ class TimedMachine(RowsMachine, adapter=_new_adapter):
 
     @command
     def tick(self) -> dict[str, Any]:
-        """End what has expired; returns ``clock_ms`` and ``next_expiry_ms``."""
+        """Process all expired deadlines, and return ``clock_ms`` and ``next_expiry_ms``."""
         return {"clock_ms": context.epoch_ms(self.entry.clock_ms), **self._next_expiry()}
 
     @query
     def next_expiry(self) -> dict[str, Any]:
-        """Return ``next_expiry_ms``, in milliseconds since the epoch, or None."""
+        """Return the next deadline as ``next_expiry_ms``.
+
+        The value is in milliseconds since the epoch, or None if there is no deadline.
+        """
         return self._next_expiry()
 
     def _next_expiry(self) -> dict[str, Any]:
@@ -163,14 +166,16 @@ class TimedMachine(RowsMachine, adapter=_new_adapter):
 async def tick_while_leading(
     node: Node, machine: type[TimedMachine], interval_s: float = TICK_INTERVAL_S
 ) -> None:
-    """Propose a ``tick`` when something has expired while this node leads.
+    """Propose a ``tick`` whenever a deadline has expired and this node is the leader.
 
-    Only a bare ``Node`` needs it, as a task on every member. It ends when the node halts.
+    You need this function only with a bare ``Node``. Run it as a task on every member. It returns
+    when the node halts.
 
     Args:
-        node: a node of such a machine.
+        node: a node that runs a ``TimedMachine``.
         machine: the machine's class.
-        interval_s: seconds between two checks, and so the longest delay of an expiry.
+        interval_s: the time between checks in seconds, which is also the longest that an expiry is
+            delayed.
     """
     from consensus.group.expiries import propose_due_commands  # a client needs only the classes
 

@@ -55,21 +55,22 @@ def format_time(time: datetime) -> str:
 
 @attrs.frozen(kw_only=True)
 class LoggedCommand:
-    """One entry of a log.
+    """A log entry, decoded for inspection.
 
     Args:
-        index, term: those of the ``Entry``.
-        time: when it was proposed, as ``context.now()`` has it.
-        kind: "call" of a method; "repeat" for a call that was not applied, because it has the
-            number or idempotency key of the entry ``repeats``; "data" for other bytes; or the kind
-            of an entry of the framework, such as "vote" or "timer".
+        index, term: as in ``Entry``.
+        time: when the entry was proposed, according to ``context.now()``.
+        kind: "call" for a method call. "repeat" for a duplicate call, which was not applied because
+            it has the same call number or idempotency key as the entry at index ``repeats``. "data"
+            for any other bytes. Raftyard's own entries have kinds such as "vote" and "timer".
         machine, command: the names of the machine and of the method; "" if there are none.
-        arguments: as JSON values. For "data", the key is "text" or "base64".
-        verdict: "failed", "skipped" or "applied" if the members have voted about the command;
-            "dropped" if it had no effect, because the group switched its program.
+        arguments: the call's arguments as JSON values. A "data" entry has a single key, "text" or
+            "base64".
+        verdict: "failed", "skipped" or "applied" if the members held a failure vote on the command.
+            "dropped" if the command had no effect because the group switched to another program.
         committed: False if the member does not know whether the group has accepted the entry.
-        error: the class of the exception, other than ``Refused``, that a running member has seen
-            the command raise. A member remembers the last 1,000 errors of each command.
+        error: the class of the exception that the command raised, if a running member saw it and it
+            was not ``Refused``. A member remembers the last 1,000 errors of each command.
     """
 
     index: int
@@ -95,12 +96,12 @@ class LoggedCommand:
 
     @property
     def name(self) -> str:
-        """``machine.command``, or as much of it as the entry has."""
+        """The name in the form ``machine.command``, without any part that the entry is missing."""
         return ".".join(filter(None, (self.machine, self.command)))
 
     @property
     def is_renewal(self) -> bool:
-        """Whether a running consumer only renews its claim with this entry."""
+        """Whether this entry only renews the claim of a running event consumer."""
         return self.name == f"{CONSUMERS}.advance" and self.arguments.get("position") == 0
 
     def __str__(self) -> str:
@@ -135,13 +136,14 @@ class LogFilter:
 
     Args:
         start_index, end_index: the first and the last index.
-        since, until: the earliest and the latest time; without a zone, local time.
+        since, until: the earliest and the latest time. A time without a time zone is taken as local
+            time.
         command: the name of a method, of a machine, or ``machine.method``. A renamed method is
             logged under its oldest name.
         kind: see ``LoggedCommand``.
-        contains: text in the JSON of the arguments.
-        last: only so many of the last entries that meet the other conditions.
-        omit_renewals: leave out the entries with which running consumers renew their claims.
+        contains: a string that must occur in the JSON-encoded arguments.
+        last: return only this many of the most recent matching entries.
+        omit_renewals: leave out entries that only renew the claim of a running event consumer.
     """
 
     start_index: int | None = _optional(int)
@@ -187,7 +189,7 @@ class LogFilter:
 
 
 def read_log(directory: Path | str, where: LogFilter | None = None) -> list[LoggedCommand]:
-    """Return the entries in a member's data directory, which is not changed.
+    """Return the log entries in a member's data directory, without modifying the directory.
 
     Example: ``read_log("m1.raftyard", LogFilter(command="restock", last=10))``.
 

@@ -44,7 +44,7 @@ _DECOMPRESSORS: Final = {
 
 @attrs.frozen(kw_only=True)
 class BackupInfo:
-    """Describes a backup.
+    """The metadata of a backup.
 
     Args:
         index, term, clock_ms: the ``Position`` of its last command.
@@ -169,7 +169,10 @@ def _read(file: BinaryIO, name: object, files: contextlib.ExitStack) -> BackupRe
 
 
 class BackupWriter:
-    """Writes a file that only its owner can read. An existing file is replaced by ``finish``."""
+    """Writes a backup file that only its owner can read.
+
+    An existing file is not replaced until you call ``finish``.
+    """
 
     def __init__(self, path: Path | str) -> None:
         self._failed = f"cannot write the backup {path}"
@@ -195,7 +198,7 @@ class BackupWriter:
             self._file.write(data)
 
     def finish(self) -> BackupInfo:
-        """Sync the file, verify it by reading it back, and give it its name."""
+        """Sync the temporary file, verify it by reading it back, and rename it into place."""
         with storage_errors(self._failed):
             self._file.flush()
             sync_file(self._file.fileno())

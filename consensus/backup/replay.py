@@ -121,10 +121,11 @@ def _position(state: StoredState | None) -> Position:
 
 
 class Replay(Generic[M]):
-    """The state of a group at one index, in the objects of this program.
+    """Reconstructs a group's state at a given log index, so that you can inspect or repair it.
 
-    It changes neither the directory nor the backup, and contacts no member. Commands run as they
-    did on the members, with the same time and random numbers::
+    A replay runs in your own process. It does not modify the data directory or the backup, and does
+    not contact any member. Commands run as they did on the members, with the same time and random
+    numbers::
 
         with Replay(Shop(), "m1.raftyard", index=41) as replay:
             for command in replay:  # applies the following commands one by one
@@ -135,30 +136,35 @@ class Replay(Generic[M]):
 
     Args:
         machine: a new instance of the group's machine, or a ``MachineSet`` of several.
-        directory: a member's data directory, for its snapshots and its log.
-        backup: a backup to begin with, in place of the directory's snapshots.
-        index: the last command to apply at first. By default the backup's index, or else the last
-            command that is known to be committed.
-        time: in place of ``index``, the last command up to this time; without a zone, local time.
+        directory: a member's data directory, from which the snapshots and the log are read.
+        backup: a backup to start from, instead of the directory's snapshots.
+        index: the index up to which commands are applied when the replay opens. Defaults to the
+            backup's index or, without a backup, to the last command that is known to be committed.
+        time: an alternative to ``index``: apply the commands up to this time. A time without a time
+            zone is taken as local time.
         skip: the indexes of commands to leave out.
-        rerun_from: run the commands from this index on with the machine's code, also those that a
-            snapshot includes or another program has run. By default the replay begins with the
-            newest suitable snapshot. Before a command of another label, it applies the machine's
-            pending migrations, unless the replayed log contains them.
+        rerun_from: rerun all commands from this index on with the code of ``machine``, even if a
+            snapshot already includes them or a different program originally ran them. By default,
+            the replay starts from the newest suitable snapshot. Before it reruns a command that was
+            logged under another label, the replay applies the state machine's pending migrations,
+            unless the replayed log contains them.
         skip_calls: see ``Replica``.
-        uncommitted: also use the end of the log that is not known to be committed.
+        uncommitted: also replay the entries at the end of the log that are not known to be
+            committed.
 
     Attributes:
-        machine: the machine. The program may read and change its attributes between commands.
-        first_index: the index of the stored state with which the replay has begun.
-        result: the result of the last command; as JSON values if a client has sent it. A
-            refusal is ``{"refused": reason}``, and an exception ``{"failed": ...}``.
+        machine: the state machine. You can read and change its attributes between commands.
+        first_index: the index of the snapshot or backup from which the replay started.
+        result: the result of the last command, as JSON values if a client sent the command. It is
+            ``{"refused": reason}`` if the command raised ``Refused``, and ``{"failed": ...}`` for
+            any other exception.
 
     Raises:
-        ConfigError: that state is not available; the message names those that are. Or another
-            program of the member has run commands that lead to it, and ``rerun_from`` is not given.
-        StorageError: the data cannot be read, or belong to other machines.
-        Halted: a snapshot or a command has failed as it would halt a member.
+        ConfigError: the requested state is not available, in which case the message lists the
+            available states. Also raised if a different program ran some of the commands that have
+            to be replayed, and you did not pass ``rerun_from``.
+        StorageError: the data cannot be read, or belongs to other state machines.
+        Halted: a snapshot or a command failed in a way that would halt a member.
     """
 
     def __init__(
@@ -326,7 +332,7 @@ class Replay(Generic[M]):
 
     @property
     def index(self) -> int:
-        """The index of the last command in the state."""
+        """The index of the last command that has been applied."""
         return self._node.applied.index
 
     @property
@@ -371,12 +377,12 @@ class Replay(Generic[M]):
             self._apply(entries)
 
     def apply(self, command: bytes, machine: str = "") -> Any:
-        """Apply a new command at the next index, in place of the rest of the log.
+        """Apply a new command at the next index. The rest of the log is then no longer replayed.
 
         It returns the command's result, or raises ``Refused`` or ``CommandFailed``.
 
         Args:
-            command: as from ``MethodMachine.encode``.
+            command: the encoded command, for example from ``MethodMachine.encode``.
             machine: the name of its machine, if there are several.
         """
         node, history = self._node, self._history
@@ -429,7 +435,10 @@ class Replay(Generic[M]):
             return write_backup(path, attrs.evolve(info, cluster=self._cluster), snapshot.chunks())
 
     def close(self) -> None:
-        """Close the machine, and remove the temporary files. A state in memory stays readable."""
+        """Close the state machine, and remove the temporary files.
+
+        You can still read an in-memory state afterwards.
+        """
         self._resources.close()
 
     def __enter__(self) -> Self:

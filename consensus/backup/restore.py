@@ -73,15 +73,18 @@ def restore_backup(
     *,
     cluster: str | None = None,
 ) -> BackupInfo:
-    """Create the data directory of one member of a new group; repeat it after an interruption.
+    """Create the data directory for one member of a new group from a backup.
+
+    If the call is interrupted, run it again.
 
     Args:
-        path: the backup. All members need the same one.
+        path: the backup. Restore every member from the same backup.
         name, members, directory: as for the ``Replica`` that will use the directory.
-        cluster: the name of the new group; by default that of the saved one.
+        cluster: the name of the new group. Defaults to the name stored in the backup.
 
     Raises:
-        StorageError: the backup is damaged, or the directory has data. Nothing was changed.
+        StorageError: the backup is damaged, or the directory already contains data. Nothing was
+            changed.
     """
     name, members = named_members(name, members)
     directory = data_directory(name, directory)

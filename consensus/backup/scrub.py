@@ -41,11 +41,11 @@ kind of data that it has removed, or None if the snapshot has another format.
 
 @attrs.frozen
 class ScrubReport:
-    """The result of ``scrub_backup``, as lines for an operator.
+    """The result of ``scrub_backup``, as lines of text to show to an operator.
 
     Args:
-        removed: Each line names a kind of data that the copy no longer has.
-        kept: Each line names a place in the copy that can still have deleted data.
+        removed: the kinds of data that were removed from the copy.
+        kept: the places in the copy that may still contain deleted data.
     """
 
     removed: list[str]
@@ -55,19 +55,21 @@ class ScrubReport:
 def scrub_backup(
     source: Path | str, target: Path | str, machine: StateMachine | None = None
 ) -> ScrubReport:
-    """Copy a backup without results of calls, past events, free pages and dropped values.
+    """Copy a backup, leaving out the places where deleted data can linger.
 
-    Pending timers stay, and so do events that a named consumer has not handled.
+    The copy omits stored call results, past events, free database pages and dropped values. It
+    keeps pending timers, and events that a named consumer has not handled yet.
 
     Args:
-        source: The backup is not changed.
-        target: Its directory also receives the temporary files.
-        machine: A new instance of the group's machine or ``MachineSet`` is needed for the values in
-            ``__dropped__``, and for a database whose schema uses the machine's functions.
+        source: the backup to copy. It is not modified.
+        target: the file to write. Temporary files are created in the same directory.
+        machine: a new instance of the group's state machine or ``MachineSet``. It is needed to
+            remove the values listed in ``__dropped__``, and for a database whose schema uses
+            functions that the state machine defines.
 
     Raises:
-        ConfigError: The machine is needed, or both paths name one file.
-        StorageError: A file cannot be used, or the backup does not belong to the machine.
+        ConfigError: ``machine`` is needed but was not given, or both paths refer to the same file.
+        StorageError: a file cannot be used, or the backup belongs to another state machine.
     """
     target = Path(target)
     with open_backup(source) as backup, storage_errors(f"cannot write the backup {target}"):

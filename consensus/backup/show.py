@@ -30,11 +30,12 @@ SQLITE_MAGIC: Final = b"SQLite format 3\0"
 
 
 def write_backup_json(path: Path | str, output: TextIO) -> None:
-    """Write the fields of a backup's ``BackupInfo``, and the state of each of its ``machines``.
+    """Write a backup as JSON: its ``BackupInfo`` fields, and the states under ``machines``.
 
-    A state that is not JSON is written by the package of its machine: a database, for example, as
-    ``{"tables": {name: rows}}``. Any other state is written as ``{"base64": text}``.
-    ``not_shown`` lists the further data in the file, such as results of calls and events.
+    If a state is not stored as JSON, the state machine's package converts it. For example, a
+    database is written as ``{"tables": {name: rows}}``. A state that cannot be converted is written
+    as ``{"base64": text}``. ``not_shown`` lists the other data in the file, such as call results
+    and events.
 
     Raises:
         StorageError: the backup is damaged or cannot be read.

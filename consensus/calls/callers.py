@@ -183,12 +183,12 @@ class BlockingMethod(Generic[P, Result]):
 
 
 class BlockingCaller:
-    """Blocking calls to an object whose methods are coroutines.
+    """A blocking wrapper for an object whose methods are coroutines.
 
-    Coroutines await ``propose.aio(command)`` and ``query.aio(request)``.
+    In async code, await ``propose.aio(command)`` and ``query.aio(request)`` instead.
 
     Args:
-        caller: the object.
+        caller: the object to wrap.
         name: name of the thread that runs the event loop.
     """
 
@@ -209,7 +209,7 @@ class BlockingCaller:
 class MachineCaller(BlockingCaller):
     """What ``Replica.replicate`` returns for a machine that is not a ``MethodMachine``.
 
-    Without ``timeout_s``, a call has the timeout of the replica.
+    If you omit ``timeout_s`` from a call, the replica's timeout applies.
     """
 
     def __init__(

@@ -16,12 +16,12 @@ from consensus.types import Consistency
 
 
 class ResultChange:
-    """The next result of a serializable query that differs from ``known``.
+    """Waits until a serializable query returns a result that differs from ``known``.
 
     Args:
-        proxy: of the machine.
+        proxy: a proxy for the state machine.
         query: the name of the method.
-        arguments: by their names.
+        arguments: the query's arguments, by name.
         known: the result that the query had when the caller's last call was answered.
     """
 
@@ -37,10 +37,10 @@ class ResultChange:
         self._poll = TimedPoll("query", cursor=cursor, waits=True, request=request)
 
     def wait(self, timeout_s: float) -> Any:
-        """Return the changed result, or the known one after ``timeout_s`` seconds.
+        """Return the new result, or ``known`` if nothing changes within ``timeout_s`` seconds.
 
         Raises:
-            ReadFailed: no member could be asked in that time.
+            ReadFailed: no member could be reached in that time.
         """
         options = CallOptions(Consistency.SERIALIZABLE, timeout_s)
         dispatcher = self._channel.dispatcher()

@@ -116,7 +116,7 @@ class Dispatcher:
         """Functions that ``leave`` awaits, such as one that gives up a place in a queue."""
 
     async def propose(self, command: bytes, timeout_s: float = PROPOSE_TIMEOUT_S) -> Applied:
-        """Replicate bytes as they are; repeat them only if they were certainly not applied."""
+        """Replicate a raw command. It is retried only if it was definitely not applied."""
         await self.portal.wait_async(job := self.raw_command(command, timeout_s))
         return cast(Applied, job.outcome())
 
@@ -143,7 +143,7 @@ class Dispatcher:
         consistency: Consistency = Consistency.LINEARIZABLE,
         timeout_s: float = READ_TIMEOUT_S,
     ) -> Any:
-        """Return the answer to a request as it is."""
+        """Send a raw read-only request, and return the answer."""
         return await self.read(Target(), request, CallOptions(consistency, timeout_s))
 
     async def read(

@@ -48,21 +48,22 @@ class _JsonChannel(MachineChannel):
 class Handle:
     """The commands and queries of a replicated machine as coroutines, without static types.
 
-    It remains for existing programs. New programs use ``proxy``, whose calls are typed and can
-    block. Arguments arrive as described in ``MethodMachine.encode``, and calls are repeated as
-    those of a proxy are.
+    This class is kept for existing programs. In new code, use ``proxy``, which is typed and also
+    supports blocking calls. Arguments are passed as described in ``MethodMachine.encode``, and
+    calls are retried in the same way as with a proxy.
 
     Args:
         caller: a ``Node``, ``Client``, ``Session``, ``SyncNode`` or ``SyncClient``.
         machine: the machine's class.
-        consistency: consistency of queries.
-        timeout_s: how long a call may take with all retries, in seconds.
+        consistency: the consistency level for queries.
+        timeout_s: the timeout for a call in seconds, including all retries.
 
     Raises (by each method, besides the errors of ``Node.propose`` and ``Node.query``):
         AttributeError: the machine has no such command or query.
         TypeError: the arguments do not match the method, or have an unsupported type.
         Refused: the command or query was refused; the message says why.
-        CommandFailed: the command raised an exception; what it had changed before remains.
+        CommandFailed: the command raised an exception. Changes that it made before raising are
+            kept.
     """
 
     def __init__(
@@ -88,5 +89,5 @@ class Handle:
 
 
 async def propose_with_retries(caller: Caller, command: bytes, timeout_s: float) -> Any:
-    """Return the result of a command; propose it again while it was certainly not applied."""
+    """Propose a command and return its result, retrying while it was definitely not applied."""
     return (await Retry(timeout_s).run(functools.partial(caller.propose, command))).result

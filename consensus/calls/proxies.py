@@ -115,7 +115,7 @@ def proxy(
     consistency: Consistency | str = Consistency.LINEARIZABLE,
     timeout_s: float = PROPOSE_TIMEOUT_S,
 ) -> Machine:
-    """Return a proxy that calls a machine through a client, node or session.
+    """Return a proxy that calls a state machine's methods through a client, node or session.
 
     Example::
 
@@ -125,11 +125,11 @@ def proxy(
 
     Args:
         caller: a ``SyncClient``, ``SyncNode`` or ``Replica``; or a ``Client``, ``Node`` or
-            ``Session`` of the running event loop.
+            ``Session`` that belongs to the running event loop.
         machine: the machine's class.
-        name: the machine's name in a ``Replica`` or ``MachineSet``; by default that of its class.
-        consistency: consistency of queries.
-        timeout_s: how long a call may take with all retries, in seconds.
+        name: the machine's name in a ``Replica`` or ``MachineSet``; by default its class name.
+        consistency: the consistency level for queries.
+        timeout_s: the timeout for a call in seconds, including all retries.
     """
     channel = MachineChannel(machine, target_of(machine, name), dispatcher_getter(caller))
     return create_proxy(machine, channel, CallOptions(consistency, timeout_s))
@@ -144,10 +144,11 @@ def member_proxy(
 
 
 def client_proxy(proxy: Machine, timeout_s: float) -> Machine:
-    """Return a linearizable proxy of the same machine that reports errors as a client does.
+    """Return a linearizable proxy for the same state machine that reports errors like a client.
 
-    The result of ``Replica.replicate`` raises the original exception of a query. This proxy raises
-    ``CommandFailed``, which a driver can tell from an exception of its own thread.
+    When a query fails, a proxy from ``Replica.replicate`` raises the original exception. This proxy
+    raises ``CommandFailed`` instead, so that a database driver can distinguish the failure from an
+    exception raised in its own thread.
     """
     own, _ = channel_of(proxy, "client_proxy")
     channel = MachineChannel(own.machine, own.target, own.dispatcher)
@@ -162,7 +163,7 @@ def with_options(
     timeout_s: float | None = None,
     idempotency_key: str | None = None,
 ) -> Machine:
-    """Return a proxy of the same machine with other options.
+    """Return a proxy for the same state machine with different call options.
 
     Example::
 
@@ -170,11 +171,11 @@ def with_options(
         with_options(shop, idempotency_key=request_id).buy("tea")
 
     Args:
-        proxy: from ``Replica.replicate`` or ``proxy``.
-        consistency: consistency of queries.
-        timeout_s: how long a call may take with all retries, in seconds.
-        idempotency_key: identifies one command. A repetition with this key, from any process,
-            returns the first result and changes nothing.
+        proxy: a proxy returned by ``Replica.replicate`` or ``proxy``.
+        consistency: the consistency level for queries.
+        timeout_s: the timeout for a call in seconds, including all retries.
+        idempotency_key: identifies one command for deduplication. If any process retries the
+            command with this key, it gets the original result, and the command does not run again.
     """
     machine, channel, options = _parts_of(proxy, "with_options")
     options = CallOptions(

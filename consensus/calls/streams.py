@@ -21,10 +21,10 @@ SKIP: Final[Any] = object()
 
 
 class Stream(Generic[T_co]):
-    """Values that arrive over time, for ``for`` and ``async for``.
+    """A stream of values that you read with ``for`` or ``async for``.
 
-    It continues across elections and lost connections, however long they take. ``close``, or the
-    end of a ``with`` or ``async with`` block, ends the iteration.
+    The stream resumes after elections and lost connections, however long they last. To end the
+    iteration, call ``close`` or leave the stream's ``with`` or ``async with`` block.
 
     Raises (when it is read):
         ReadFailed: the subscription could not begin within the timeout of its proxy.
@@ -47,7 +47,8 @@ class Stream(Generic[T_co]):
         """Block until the next value arrives, and return it.
 
         Raises:
-            TimeoutError: none arrived in ``timeout_s`` seconds. No value is lost.
+            TimeoutError: no value arrived within ``timeout_s`` seconds. You can call ``get`` again
+                without missing a value.
         """
         ends_s = None if timeout_s is None else time.monotonic() + timeout_s
         while (value := self._take()) is SKIP:
@@ -62,7 +63,7 @@ class Stream(Generic[T_co]):
         return value
 
     def close(self) -> None:
-        """End the iteration. Any thread and any signal handler may call it."""
+        """End the iteration. You can call this method from any thread or signal handler."""
         self._subscription.close()
 
     __del__ = close

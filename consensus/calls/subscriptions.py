@@ -21,10 +21,11 @@ T = TypeVar("T")
 
 
 class Event(NamedTuple, Generic[T]):
-    """What a command passed to ``context.emit``.
+    """An event that a command published with ``context.emit``.
 
     Args:
-        position: increases with each event and is equal on all members; see ``events``.
+        position: a number that increases with each event and is the same on every member. Pass it
+            to ``events`` to resume after this event.
         value: a copy of the emitted object.
     """
 
@@ -41,23 +42,24 @@ def events(
 def events(
     proxy: MethodMachine, kind: type[Any] = object, *, after: int | None = None
 ) -> Stream[Event[Any]]:
-    """Return the events of a machine in order, without gaps or duplicates.
+    """Return a stream of a state machine's events, in order and without gaps or duplicates.
 
     Example::
 
         for position, order in events(shop, Order): ...
 
     Args:
-        proxy: of the machine.
-        kind: skip events that are not instances of this class, also those of a class that this
-            program does not know.
-        after: the position of the last event that was handled, or 0 for the oldest that the group
-            keeps. By default the stream begins now; in a coroutine, when it is entered with
-            ``async with`` or first read.
+        proxy: a proxy for the state machine.
+        kind: deliver only instances of this class. All other events are skipped, including those
+            whose class is unknown to this program.
+        after: the position of the last event that you handled, or 0 to start at the oldest event
+            that the group retains. By default, the stream starts at the time of this call. In a
+            coroutine, it starts when you enter it with ``async with`` or first read from it.
 
     Raises:
-        EventsCompacted: when it is read, if the group no longer keeps the next event, or has not
-            reached the position, as after the restore of a backup.
+        EventsCompacted: raised while you read the stream, if the group no longer retains the next
+            event, or if the position is ahead of the group, for example after a backup was
+            restored.
     """
     channel, options = channel_of(proxy, "events")
     if after is not None and (type(after) is not int or after < 0):
@@ -122,10 +124,10 @@ class GroupStatus:
 
     Args:
         member: the name of that member.
-        leader: the name of the leader, or None if it knows none.
-        term: its term.
+        leader: the name of the leader, or None if the member does not know of a leader.
+        term: the member's current Raft term.
         members: the peer address of each member by its name.
-        learners: the members without a vote.
+        learners: the non-voting members.
         halted: why that member has halted; empty while it runs.
     """
 
@@ -138,17 +140,22 @@ class GroupStatus:
 
     @property
     def is_leader(self) -> bool:
-        """Whether ``member`` leads. It may not know yet that another has replaced it."""
+        """Whether ``member`` considers itself the leader.
+
+        It may have been replaced without knowing it yet.
+        """
         return self.leader == self.member
 
 
 def observe(caller: AnyCaller) -> Stream[GroupStatus]:
-    """Return the status now and after each change of leader, term or members, and after a halt.
+    """Return a stream of status updates for the group, starting with the current status.
 
-    A reader that is slower than the changes gets the latest status.
+    You get an update when the leader, the term or the membership changes, and when the member
+    halts. If you read more slowly than the status changes, you get only the latest status.
 
     Args:
-        caller: a replica or node; or a client, which reports the member that it uses.
+        caller: a replica, node or client. A client reports the status of the member that it is
+            connected to.
     """
 
     def decode(item: dict[str, Any]) -> GroupStatus:

@@ -16,9 +16,10 @@ _PATH_STEPS_MAX: Final = 12
 
 
 class InvalidValue(ConsensusError):
-    """A stored or received value cannot be decoded, because this program lacks its class.
+    """A stored or received value cannot be decoded, because its class is unknown here.
 
-    A client gets it for a result with a class of a later release of the machine. The call has run.
+    A client gets this error when a result contains a class that a later release of the state
+    machine introduced. The call itself has run.
     """
 
 

@@ -1,8 +1,8 @@
-"""LocalEngine: the members of a group in one process, which share one log object.
+"""An engine for tests, whose members run in one process and share an in-memory log.
 
 There is no network and no disk: a command is committed as soon as it is proposed. Use it to develop
 and test state machines. To "restart" a member, start a new engine on the same ``LocalLog``;
-truncate the log to test how a durable state machine handles the loss of its end.
+truncate the log to test how a durable state machine handles losing the most recent entries.
 """
 
 from __future__ import annotations

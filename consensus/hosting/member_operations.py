@@ -20,12 +20,13 @@ class MemberOperations(Operations):
     async def wait_ready(self, timeout_s: float = TIMEOUT_S) -> None:
         """Wait until the group has a leader and this member has joined and caught up.
 
-        A member with ``auto_switch`` and a new label returns when it is prepared. Its proxies work
-        only after the group's switch; see ``Health.serving``.
+        During a rollout (a new label with ``auto_switch``), the call returns as soon as this member
+        is prepared for the switch. The member's proxies do not work until the group has switched;
+        see ``Health.serving``.
 
         Raises:
-            ReadFailed: that did not happen within ``timeout_s`` seconds, or the check or the early
-                trial of the new program has failed.
+            ReadFailed: the member was not ready within ``timeout_s`` seconds, or the new program
+                failed its compatibility check or the early trial (dry run) of its migrations.
         """
 
     @abc.abstractmethod
@@ -34,34 +35,37 @@ class MemberOperations(Operations):
 
     @abc.abstractmethod
     async def health(self, timeout_s: float | None = None) -> Health:
-        """Check whether this member runs and can answer calls. It raises no ``ConsensusError``.
+        """Check whether this member is running and can answer calls.
+
+        Failures are reported in the result; the method never raises ``ConsensusError``.
 
         Args:
-            timeout_s: how long to wait for the group; by default 0.8 s. While the member knows a
-                leader, that default grows with an election timeout above 1 s.
+            timeout_s: how long to wait for the group. The default is 0.8 s. If the election timeout
+                is above 1 s and the member knows a leader, the default grows with the election
+                timeout.
         """
 
     @abc.abstractmethod
     async def metrics(self) -> str:
-        """Return this member's metrics in the text format of Prometheus."""
+        """Return this member's metrics in the Prometheus text format."""
 
     @abc.abstractmethod
     async def save_snapshot(self, timeout_s: float | None = None) -> int:
-        """Write a snapshot into this member's directory and shorten its log; return the index.
+        """Save a snapshot on this member, compact its log, and return the snapshot's index.
 
         Raises:
-            SnapshotFailed: the state cannot be stored, or not within the timeout.
+            SnapshotFailed: the state cannot be stored, or storing it timed out.
         """
 
     @abc.abstractmethod
     async def rebuild(self, timeout_s: float | None = None) -> None:
-        """Discard this member's state, and wait until it has the leader's.
+        """Discard this member's state, and wait until it has received the leader's state.
 
-        A leader transfers its leadership first. Proxies remain valid.
+        If this member is the leader, it transfers leadership first. Existing proxies remain valid.
 
         Raises:
-            GroupUnhealthy: the other members are no majority. Nothing was discarded.
-            ReadFailed: the member has not caught up in time; it continues to.
+            GroupUnhealthy: the other members do not form a quorum. Nothing was discarded.
+            ReadFailed: the member did not catch up in time. It keeps catching up in the background.
         """
 
 

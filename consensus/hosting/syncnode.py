@@ -30,8 +30,8 @@ class SyncNode(ThreadedMember, BlockingCaller):
 
     Args:
         machine, skip_calls, checking: see ``Node``.
-        engine: an engine, or a function that creates one. Only with a function does the node
-            continue after ``rebuild``; otherwise it halts, and is rebuilt at its next start.
+        engine: an engine, or a function that creates one. Pass a function if the node should keep
+            running after ``rebuild``. Otherwise the node halts, and is rebuilt at its next startup.
         switch_interval_s: see ``Replica``.
     """
 
@@ -63,7 +63,7 @@ class SyncNode(ThreadedMember, BlockingCaller):
         """Return the leader's name as soon as one is known.
 
         Raises:
-            TimeoutError: none is known after ``timeout_s`` seconds.
+            TimeoutError: no leader is known after ``timeout_s`` seconds.
         """
 
         async def wait() -> str:

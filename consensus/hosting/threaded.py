@@ -94,7 +94,7 @@ class RunnerThread:
 
 
 class ThreadedMember(BlockingOperations, abc.ABC):
-    """A member in a thread of its own, with blocking operations."""
+    """A member that runs in its own thread and offers blocking operations."""
 
     _host: RunnerThread | None = None
     _timeout_s = TIMEOUT_S
@@ -116,9 +116,9 @@ class ThreadedMember(BlockingOperations, abc.ABC):
         """Start the member."""
 
     def stop(self) -> None:
-        """Stop this member; it remains a member of the group.
+        """Shut this member down, without removing it from the group.
 
-        Safe to call twice, from any thread, and in a signal handler.
+        You can call this method more than once, from any thread, and from a signal handler.
         """
         if self._host is not None:
             self._host.stop()
@@ -147,7 +147,7 @@ class ThreadedMember(BlockingOperations, abc.ABC):
         await in_thread(self.stop)
 
     def collector(self) -> MemberCollector:
-        """Return the metrics for ``prometheus_client.REGISTRY.register``."""
+        """Return a metrics collector to pass to ``prometheus_client.REGISTRY.register``."""
         with needs_extra("server"):
             from consensus.hosting.metrics import MemberCollector, read_metrics
 

@@ -76,7 +76,7 @@ def command(
     renamed_arguments: Renames | None = None,
     atomic: bool | None = None,
 ) -> Any:
-    """Mark a method as a command: it may change the state and is replicated.
+    """Mark a method as a command, which may change the state and runs on every member.
 
     Example::
 
@@ -84,11 +84,12 @@ def command(
         def increase(self, by: int) -> int: ...
 
     Args:
-        renamed_from: the name of the method in earlier releases of the machine, or all such names,
-            the oldest first. Calls are logged with the oldest name.
-        renamed_arguments: former names of arguments with the current ones.
-        atomic: undo the command's changes if it raises. Each call copies the machine's state. The
-            default is the class argument of the same name.
+        renamed_from: the name that the method had in earlier releases, or all of its earlier names,
+            oldest first. Calls are always logged under the oldest name.
+        renamed_arguments: maps old argument names to their current names.
+        atomic: roll back the command's changes if it raises an exception. To make this possible,
+            every call copies the state, apart from its tables. Defaults to the ``atomic`` class
+            argument.
     """
     mark = MethodMark("command", names_of(renamed_from), dict(renamed_arguments or {}), atomic)
     return _decorate(mark, function)
@@ -105,7 +106,7 @@ def query(
     renamed_from: Names = (),
     renamed_arguments: Renames | None = None,
 ) -> Any:
-    """Mark a method as a query: it only reads the state and is answered by one member.
+    """Mark a method as a query, which only reads the state and runs on a single member.
 
     Args:
         renamed_from, renamed_arguments: see ``command``.

@@ -26,7 +26,8 @@ from consensus.types import Entry, Position
 class MachineSet(StateMachine):
     """Several state machines that share one group, port and data directory.
 
-    A ``Replica`` has one. For ``raftyard serve shop:machines``, define it in ``shop.py``::
+    A ``Replica`` creates its own set. To run several state machines with
+    ``raftyard serve shop:machines``, define the set in ``shop.py``::
 
         machines = MachineSet(visits=Counter(), jobs=Queue())
 
@@ -43,7 +44,7 @@ class MachineSet(StateMachine):
             self.add(name, machine)
 
     def add(self, name: str, machine: StateMachine) -> None:
-        """Add a machine before the member starts.
+        """Add a state machine. Call this method before the member starts.
 
         Raises:
             ConfigError: the name is in use or not an identifier.

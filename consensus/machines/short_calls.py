@@ -32,7 +32,7 @@ Rule = Callable[[Any, Mapping[str, Any]], bool]
 
 
 class NeedsThread(StorageError):
-    """Ends a call that the event loop has attempted, so that a thread repeats it.
+    """Abandons a call that is running on the event loop, so that it is retried in a thread.
 
     Like any ``StorageError``, it never becomes the result of a command.
     """
@@ -46,9 +46,9 @@ ATTEMPT: Final = _Attempt()
 
 
 def attempt_deadline_s() -> float | None:
-    """Return the monotonic time by which a store must end a call that the event loop attempts.
+    """Return the monotonic deadline for a call that is being attempted on the event loop.
 
-    The result is None in any other call.
+    Your store must finish or abandon the call by that time. In any other call, the result is None.
     """
     return ATTEMPT.ends_s
 

@@ -28,10 +28,11 @@ if TYPE_CHECKING:
 
 
 class Client(RemoteOperations):
-    """A client of one group.
+    """An asyncio client for a group.
 
-    It uses one member at a time, and the next one if that member cannot answer. Concurrent calls
-    share one connection. It belongs to the event loop in which it is first used.
+    The client talks to one member at a time, and fails over to the next if that member cannot
+    answer. Concurrent calls share one connection. The client is bound to the event loop in which
+    you first use it.
 
     Example::
 
@@ -41,7 +42,8 @@ class Client(RemoteOperations):
     Args:
         endpoints: client addresses of the members, "host:port" or URLs. Without a scheme,
             TLS is used if a certificate or a secret is given.
-        cacert: file with the CA of the members' certificates; by default the system's CAs.
+        cacert: the file with the CA that signed the members' certificates. Defaults to the system's
+            CAs.
         cert, key: files with this client's certificate and its private key. When these files or
             ``cacert`` are renewed, the next connection uses the new files.
         secret: the shared secret of the group, or a credential from ``create_credential``, instead
@@ -49,7 +51,8 @@ class Client(RemoteOperations):
         operation_timeout_s: how long an operation such as ``add_member`` may take, in seconds.
 
     Raises:
-        ConfigError: there is no endpoint, one is not an address, or a file cannot be used.
+        ConfigError: no endpoint was given, an endpoint is not a valid address, or a file cannot be
+            used.
     """
 
     def __init__(
@@ -91,17 +94,18 @@ class Client(RemoteOperations):
     async def propose(self, command: bytes, timeout_s: float = PROPOSE_TIMEOUT_S) -> Applied:
         """Replicate a command and return its result.
 
-        Unlike the call of a proxy, it is sent again only if it was certainly not applied.
+        Unlike a call through a proxy, the command is retried only if it was definitely not applied.
 
         Args:
-            command: as from ``MethodMachine.encode``.
-            timeout_s: how long it may take with all retries, in seconds.
+            command: the encoded command, for example from ``MethodMachine.encode``.
+            timeout_s: the timeout for a call in seconds, including all retries.
 
         Raises:
             ProposalDropped: the command was not applied; its subclasses name the reason.
             OutcomeUnknown: the command may have been applied, or may be applied later.
-            CommandFailed: the command raised an exception; what it had changed before remains.
-            BadRequest: the machine does not accept the command; it was not logged.
+            CommandFailed: the command raised an exception. Changes that it made before raising are
+                kept.
+            BadRequest: the state machine rejected the command, so it was not logged.
         """
         applied = await self._get_dispatcher().propose(command, timeout_s)
         raise_failure(applied.result)
@@ -116,9 +120,10 @@ class Client(RemoteOperations):
         """Return the machine's answer to a read-only request.
 
         Args:
-            request: bytes, as from ``MethodMachine.encode``.
-            consistency: whether the answer must include every write acknowledged before.
-            timeout_s: how long it may take with all retries, in seconds.
+            request: the encoded request, for example from ``MethodMachine.encode``.
+            consistency: whether the answer must reflect every write that was acknowledged before
+                the query.
+            timeout_s: the timeout for a call in seconds, including all retries.
 
         Raises:
             ReadFailed: no member answered within ``timeout_s`` seconds.
@@ -176,7 +181,7 @@ def _configure(endpoints: list[str], files: TlsFiles, secret: str | bytes | None
 
 
 class SyncClient(BlockingCaller, BlockingOperations):
-    """A ``Client`` with blocking calls. It can be shared by threads, and works after ``fork``.
+    """A blocking version of ``Client``. It is thread-safe, and keeps working after ``fork``.
 
     Args:
         endpoints, cacert, cert, key, secret, operation_timeout_s: see ``Client``.

@@ -78,18 +78,22 @@ class RemoteOperations(Operations):
     async def _diagnose(self, endpoint: str, error: Exception, began_s: float) -> Failure: ...
 
     async def status(self, timeout_s: float | None = None) -> dict[str, dict[str, Any]]:
-        """Return the status of each endpoint, or ``{"error": text, "reason": ...}``.
+        """Return the status of each endpoint.
 
-        The reason is "unreachable", "closed", "timeout" or "refused".
+        If an endpoint fails, its entry is ``{"error": text, "reason": ...}``, where the reason is
+        "unreachable", "closed", "timeout" or "refused".
 
         Args:
-            timeout_s: how long to wait for each endpoint. By default the first answer may take a
-                quarter of ``operation_timeout_s``, and the others two election timeouts longer.
+            timeout_s: how long to wait for each endpoint. By default, the client waits up to a
+                quarter of ``operation_timeout_s`` for the first response, and two more election
+                timeouts for the others.
         """
         return with_different_groups(await self._ask_all("/status", "name", timeout_s))
 
     async def health(self, timeout_s: float | None = None) -> dict[str, Health]:
-        """Return the health of each endpoint. One that does not answer is not live.
+        """Return the health of each endpoint.
+
+        An endpoint that does not respond is reported as not live.
 
         Args:
             timeout_s: see ``status``.
@@ -117,10 +121,10 @@ class RemoteOperations(Operations):
         return from_json(tuple[PendingTimer, ...], answer["timers"])
 
     async def save_snapshot(self, member: str | None = None, timeout_s: float | None = None) -> int:
-        """Let a member write a snapshot; return its index. See ``Replica.save_snapshot``.
+        """Make a member save a snapshot, and return its index; see ``Replica.save_snapshot``.
 
         Args:
-            member: its name; not needed if the client has one endpoint.
+            member: the member's name. You can omit it if the client has only one endpoint.
         """
         answer = await self._post(await self._endpoint_of(member), "/snapshot", {}, timeout_s)
         return int(answer["index"])
@@ -129,7 +133,7 @@ class RemoteOperations(Operations):
         """Replace a member's state with the leader's; see ``Replica.rebuild``.
 
         Args:
-            member: its name; not needed if the client has one endpoint.
+            member: the member's name. You can omit it if the client has only one endpoint.
         """
         await self._post(await self._endpoint_of(member), "/rebuild", {}, timeout_s)
 
@@ -218,12 +222,12 @@ class RemoteOperations(Operations):
     async def change_membership(
         self, changes: Sequence[MemberChange], timeout_s: float = CHANGE_TIMEOUT_S
     ) -> None:
-        """Make all changes or none; see ``Node.change_membership``.
+        """Apply several membership changes atomically; see ``Node.change_membership``.
 
         Raises:
             ProposalDropped: nothing was changed; its subclasses name the reason.
             OutcomeUnknown: the change may have been made, or may be made later.
-            BadRequest: the change was refused; the message says why.
+            BadRequest: the change was rejected; the message says why.
         """
         try:
             await self._try_changes(changes, timeout_s)

@@ -1,7 +1,8 @@
 """Replicated data structures, for the ``consumers`` of a ``SyncObj``.
 
-Methods that change data are ``replicated``; the others read this node's copy. Names of methods and
-private attributes are those in PySyncObj's journals and dumps, which can therefore be converted.
+Methods that change data are ``replicated``; the others read this node's local copy. Methods and
+private attributes have the same names as in PySyncObj, so that its journals and dumps can be
+converted.
 """
 
 from __future__ import annotations

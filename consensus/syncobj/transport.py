@@ -1,4 +1,4 @@
-"""The hooks that programs use in subclasses of ``TCPTransport``.
+"""The hooks that you can use in a subclass of ``TCPTransport``.
 
 The native engine sends Raft's messages itself, so a transport cannot replace TCP.
 """

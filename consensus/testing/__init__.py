@@ -1,4 +1,4 @@
-"""A group in one process for tests, and contract test suites for engines and state machines.
+"""An in-process group for tests, and contract test suites for engines and state machines.
 
 Subclass a suite in a test module and implement its abstract methods. The suites require only
 pytest::

@@ -11,7 +11,10 @@ START: Final = datetime(2030, 1, 1, tzinfo=UTC)
 
 
 class ManualClock:
-    """The time of commands, for ``Replica(clock=...)``. Elections and timeouts use real time."""
+    """A test clock that moves only when you advance it. Pass it as ``Replica(clock=...)``.
+
+    It controls the time that commands see. Elections and timeouts still use real time.
+    """
 
     is_shared = True
     """All members read this one clock, so they do not compare their clocks."""
@@ -20,7 +23,7 @@ class ManualClock:
         self._now_ms = round(start.timestamp() * 1000)
 
     def advance(self, duration: float | timedelta) -> None:
-        """Add a duration, or a number of seconds."""
+        """Move the clock forward by a ``timedelta`` or a number of seconds."""
         seconds = duration.total_seconds() if isinstance(duration, timedelta) else duration
         if seconds < 0:
             raise ValueError("the time of a group cannot go back")
@@ -39,15 +42,15 @@ class ManualClock:
         return self._now_ms
 
     def steady_s(self) -> float:
-        """Return the same time in seconds, which members use as their monotonic clock."""
+        """Return the clock's time in seconds. Members use this value as their monotonic clock."""
         return self._now_ms / 1000
 
 
 class HostClocks(ManualClock):
-    """A manual clock from which the wall clock of each member can differ.
+    """A manual clock that can simulate clock skew between members.
 
     Attributes:
-        ahead_s: by how many seconds a member's wall clock is ahead; it may change at any time.
+        ahead_s: how many seconds each member's wall clock is ahead. You can change it at any time.
     """
 
     def __init__(self, start: datetime = START) -> None:

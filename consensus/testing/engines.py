@@ -33,14 +33,14 @@ POLL_S: Final = 0.01
 
 
 class EngineGroup(abc.ABC):
-    """The members of one group, with storage that remains when an engine stops."""
+    """Creates the engines for a test group, with storage that survives an engine restart."""
 
     names: tuple[str, ...]
-    """The ids of the founding members. A subclass must set them."""
+    """The IDs of the initial members. Your subclass must set them."""
 
     @abc.abstractmethod
     def engine(self, name: str) -> Engine:
-        """Return a new engine for a member, with the storage of its earlier engines."""
+        """Return a new engine for a member, reusing the storage of its previous engine."""
 
     def address(self, name: str) -> str:
         """Return the peer address of a member, which need not be one of ``names``."""
@@ -229,7 +229,7 @@ async def run_durable_follower(cluster: RunningNodes, count: int) -> str:
 
 
 class EngineContract(abc.ABC):
-    """Tests of an engine: subclass it and define ``make_group``."""
+    """The contract tests for an engine. Subclass this class and define ``make_group``."""
 
     @abc.abstractmethod
     def make_group(self, directory: Path) -> EngineGroup:
@@ -268,7 +268,7 @@ class EngineContract(abc.ABC):
 
     @with_cluster
     async def test_the_clock_never_runs_backwards(self, cluster: RunningNodes) -> None:
-        """The clocks of entries do not decrease, whichever member proposed them."""
+        """Entry timestamps never decrease, whichever member proposed the entries."""
         nodes = await cluster.start_all()
         for number in range(20):
             await propose(nodes[number % 3], b"tick")
@@ -289,7 +289,7 @@ class EngineContract(abc.ABC):
 
     @with_cluster
     async def test_a_serializable_read_needs_nobody(self, cluster: RunningNodes) -> None:
-        """A member without a quorum answers it from its own state."""
+        """A member without a quorum answers a serializable read from its local state."""
         await cluster.start_all()
         lone = cluster.leader()
         await propose(lone, b"together")
@@ -314,7 +314,10 @@ class EngineContract(abc.ABC):
 
     @with_cluster
     async def test_a_lost_leader_is_replaced_and_seen(self, cluster: RunningNodes) -> None:
-        """The others elect a leader of a later term, ``watch_status`` yields it, writes go on."""
+        """When the leader is lost, the others elect a new one in a later term and accept writes.
+
+        ``watch_status`` reports the new leader.
+        """
         await cluster.start_all()
         leader, survivor = cluster.leader(), cluster.follower()
         term = leader.status().engine.term
@@ -348,7 +351,7 @@ class EngineContract(abc.ABC):
 
     @with_cluster
     async def test_without_a_majority_nothing_is_acknowledged(self, cluster: RunningNodes) -> None:
-        """A member without a majority fails writes and linearizable reads."""
+        """Writes and linearizable reads fail on a member that has no quorum."""
         await cluster.start_all()
         lone = cluster.leader()
         if not lone.engine.capabilities.replicated:
@@ -368,7 +371,7 @@ class EngineContract(abc.ABC):
 
     @with_cluster
     async def test_a_restarted_member_has_everything(self, cluster: RunningNodes) -> None:
-        """A machine in memory is rebuilt from the log, with what was committed meanwhile."""
+        """A restarted in-memory state machine is rebuilt, including the commands that it missed."""
         await cluster.start_all()
         await propose_numbers(cluster.leader(), *range(10))
         name = await cluster.stop_follower()
@@ -379,7 +382,7 @@ class EngineContract(abc.ABC):
 
     @with_cluster
     async def test_the_whole_group_restarts(self, cluster: RunningNodes) -> None:
-        """After all members were stopped, everything acknowledged is there."""
+        """Every acknowledged command survives a restart of all members."""
         await cluster.start_all()
         if not cluster.leader().engine.capabilities.persistent:
             pytest.skip("this engine is not durable")
@@ -394,7 +397,7 @@ class EngineContract(abc.ABC):
 
     @with_cluster
     async def test_a_durable_machine_goes_on_where_it_stood(self, cluster: RunningNodes) -> None:
-        """Commands that it has applied are not applied again."""
+        """After a restart, a durable state machine does not apply the same commands again."""
         name = await run_durable_follower(cluster, 10)
         await propose_numbers(await cluster.agree(), *range(10, 15))
         machine = RecordingMachine(cluster.directory)
@@ -413,7 +416,7 @@ class EngineContract(abc.ABC):
     async def test_a_machine_of_another_log_is_discarded(
         self, cluster: RunningNodes, case: str
     ) -> None:
-        """A position is valid only with the term that the log has there, in the same group."""
+        """A stored state is discarded unless its group and term match the log at its index."""
         name = await run_durable_follower(cluster, 8)
         machine = RecordingMachine(cluster.directory)
         machine.commands = [b"of another log"]
@@ -432,7 +435,7 @@ class EngineContract(abc.ABC):
 
     @with_cluster
     async def test_a_member_far_behind_catches_up(self, cluster: RunningNodes) -> None:
-        """It gets a snapshot if the log was compacted meanwhile."""
+        """A lagging member catches up, from a snapshot if the log has been compacted."""
         await cluster.start_all()
         await propose(cluster.leader(), b"first")
         await cluster.caught_up(1)
@@ -451,7 +454,7 @@ class EngineContract(abc.ABC):
     # -- members ------------------------------------------------------------------------------
 
     def test_members_change_only_where_it_says_so(self, tmp_path: Path) -> None:
-        """An engine without the capability raises ``Unsupported`` at once."""
+        """An engine that cannot change its membership raises ``Unsupported`` immediately."""
         group = self.make_group(tmp_path)
         engine = group.engine(group.names[0])
         if engine.capabilities.membership_change:
@@ -464,7 +467,10 @@ class EngineContract(abc.ABC):
 
     @with_cluster
     async def test_a_machine_that_raises_halts_its_node_there(self, cluster: RunningNodes) -> None:
-        """It applies nothing later, the others go on; once repaired, it continues there."""
+        """A node halts at a command that raises, and resumes there once it is repaired.
+
+        The other members continue in the meantime.
+        """
         await cluster.start_all()
         name = await cluster.stop_follower()
         machine = BreakableMachine(cluster.directory)
@@ -493,7 +499,7 @@ class EngineContract(abc.ABC):
 
     @with_cluster
     async def test_stopping_twice_is_harmless(self, cluster: RunningNodes) -> None:
-        """A stopped node fails all requests."""
+        """A node can be stopped twice, and all requests to a stopped node fail."""
         node = await cluster.start(cluster.group.names[0])
         await node.stop()
         await node.engine.stop()

@@ -66,9 +66,11 @@ class _Member:
 
 
 class ReplicaGroup:
-    """Replicas named "a", "b", "c", with the native engine, real files and checking mode.
+    """A group of replicas that runs inside your test process.
 
-    The fixture ``replica_group`` creates and enters it::
+    The members are named "a", "b", "c" and so on. They use the native engine, real files and
+    checking mode. The ``replica_group`` fixture creates a group and enters it as a context
+    manager::
 
         def test_a_restart_keeps_the_count(replica_group):
             group = replica_group(Counter)
@@ -77,23 +79,26 @@ class ReplicaGroup:
             group.restart()
             assert counter.read() == 5
 
-    Leaving it raises ``AssertionError`` if there are ``problems`` that the test has not asked for.
+    On exit, the group raises ``AssertionError`` if the members have reported any problem that your
+    test did not retrieve with ``problems``.
 
     Args:
         machines: classes or functions that create the machines, or dictionaries of them by name.
         size: the number of members.
-        clock: the time of commands; by default a new ``ManualClock``.
-        ports: open ports on loopback, which ``join`` and ``client`` need.
-        power_loss: record what the members sync, which ``lose_power`` needs. Only on Linux.
+        clock: the clock from which commands get their time. Defaults to a new ``ManualClock``.
+        ports: listen on loopback ports. Required for ``join`` and ``client``.
+        power_loss: track which data the members have synced to disk. Required for ``lose_power``,
+            and available only on Linux.
         parent: where to create the temporary directory.
         start: start the members when the group is entered. New in 0.7.
-        options: further arguments of each ``Replica``. Without ``election_timeout_ms``, a leader
-            that is only slow is not replaced.
+        options: additional arguments for each ``Replica``. Unless you set ``election_timeout_ms``,
+            a leader is not replaced just because it is slow.
 
     Attributes:
         names: the names of all members.
         replicas: the running members by name.
-        callers: what ``Replica.replicate`` has returned for each member, in the machines' order.
+        callers: for each member, the proxies returned by ``Replica.replicate``, in the same order
+            as ``machines``.
     """
 
     def __init__(
@@ -163,7 +168,10 @@ class ReplicaGroup:
 
     @property
     def directory(self) -> Path:
-        """Holds the data directory of each member, under its name. New in 0.7."""
+        """The directory that holds each member's data directory, under the member's name.
+
+        New in 0.7.
+        """
         return self._directory
 
     def proxy(
@@ -172,10 +180,10 @@ class ReplicaGroup:
         """Return a proxy that remains valid when members restart.
 
         Args:
-            machine: its class.
-            name: its name, if it has another one than that of the class.
-            member: the member that receives the calls. By default calls, streams and recipes move
-                to a member with a majority, like those of a client.
+            machine: the state machine's class.
+            name: the state machine's name, if it differs from the class name.
+            member: the member to send calls to. By default, calls, streams and recipes fail over to
+                a member that has a quorum, as they would with a client.
         """
         self._chosen((member,) if member else ())
         return proxy(_GroupCaller(self, member), machine, name, timeout_s=self._timeout_s)
@@ -190,19 +198,22 @@ class ReplicaGroup:
         return member.client_address
 
     def client(self, *names: str) -> SyncClient:
-        """Return a client of these members, or of all. It is closed with the group."""
+        """Return a client for the given members, or for all members.
+
+        It is closed when the group is closed.
+        """
         endpoints = tuple(map(self.client_address, self._chosen(names)))
         if endpoints not in self._clients:
             self._clients[endpoints] = SyncClient(endpoints, secret=self._options.get("secret"))
         return self._clients[endpoints]
 
     def close_clients(self) -> None:
-        """Close the results of ``client``."""
+        """Close every client that ``client`` has returned."""
         while self._clients:
             self._clients.popitem()[1].close()
 
     def leader(self) -> str:
-        """Wait for the leader of the majority, and return its name."""
+        """Wait until the majority has a leader, and return the leader's name."""
         if not self.majority():
             raise ReadFailed("there is no leader: too many members are stopped or separated")
         while True:
@@ -212,9 +223,10 @@ class ReplicaGroup:
                 return str(name)
 
     def advance(self, duration: float | timedelta) -> None:
-        """Advance the clock by seconds or a ``timedelta``, and apply the expiries that are due.
+        """Advance the clock by seconds or a ``timedelta``, and process everything that falls due.
 
-        Each timer runs at its time, a periodic one once in each period.
+        Each timer runs at its scheduled time, and a periodic timer runs once for every interval
+        that passes.
         """
         seconds = duration.total_seconds() if isinstance(duration, timedelta) else duration
         if seconds < 0 or not self.majority():
@@ -232,13 +244,13 @@ class ReplicaGroup:
     def start(
         self, *names: str, machines: Machines = (), wait: bool = True, **options: Any
     ) -> None:
-        """Start these members, or all stopped ones.
+        """Start the given members, or all stopped members if you name none.
 
         Args:
-            machines: other machines than before, to test a new release of a program.
-            wait: wait for the members if they have a majority.
-            options: arguments of ``Replica`` for these members, which replace those of the group.
-                They also apply to later starts, unless this start fails. New in 0.7.
+            machines: state machines to run instead of the previous ones, for testing a new release.
+            wait: wait until the members are ready, provided that they have a quorum.
+            options: ``Replica`` arguments that override the group's options for these members. They
+                also apply to later restarts, unless this startup fails. New in 0.7.
         """
         if options and (running := self.replicas.keys() & names):
             raise ConfigError(f"{min(running)!r} is running: use restart() to change its options")
@@ -285,10 +297,10 @@ class ReplicaGroup:
             keep_leader(replica, self.replicas, self._network)
 
     def stop(self, *names: str, crash: bool = False) -> None:
-        """Stop these members, or all.
+        """Stop the given members, or all members if you name none.
 
         Args:
-            crash: write no snapshot, so that the next start applies the log again.
+            crash: stop without saving a snapshot, so that the next startup replays the log.
         """
         for replica in self._disconnect(names):
             if crash:
@@ -297,7 +309,7 @@ class ReplicaGroup:
             replica.stop()
 
     def lose_power(self, *names: str) -> None:
-        """Crash these members, or all, and discard what they have not synced."""
+        """Crash the given members (by default, all), and discard data that they have not synced."""
         if (disk := self._disk) is None:
             raise ConfigError("lose_power needs a group with power_loss=True")
 
@@ -344,13 +356,13 @@ class ReplicaGroup:
         self.forget(name)
 
     def forget(self, name: str) -> None:
-        """Stop a member that was removed in another way, and delete its directory."""
+        """Stop a member that you have already removed from the group, and delete its directory."""
         self.stop(name, crash=True)
         self._delete_directory(name)
         self.names = tuple(each for each in self.names if each != name)
 
     def restore(self, backup: Path | str, *, size: int = 3, machines: Machines = ()) -> None:
-        """Replace all members with a new group "a", "b", ... that begins with a backup."""
+        """Replace all members with a new group ("a", "b", ...) that is restored from a backup."""
         named = _named(machines) or self._members[self.names[0]].machines
         self.close_clients()
         self.stop(crash=True)
@@ -384,7 +396,7 @@ class ReplicaGroup:
         return self._ports
 
     def restart(self, *names: str, crash: bool = False, **arguments: Any) -> None:
-        """Stop these members, or all, and ``start`` them with new machine objects."""
+        """Stop the given members (by default, all), and ``start`` them with new state machines."""
         self.stop(*names, crash=crash)
         self.start(*names, **arguments)
 
@@ -396,12 +408,12 @@ class ReplicaGroup:
         self.start(machines=machines)
 
     def partition(self, name: str, *names: str) -> None:
-        """Separate these members from the others. It replaces an earlier partition."""
+        """Cut the given members off from the others. This replaces any earlier partition."""
         self._network.separate(self._chosen((name, *names)))
         self._move_calls()
 
     def heal(self, *, wait: bool = True) -> None:
-        """End the partition, and ``wait`` until the members have caught up."""
+        """End the partition. If ``wait`` is true, wait until the members have caught up."""
         self._network.separate(())
         if wait:
             self.settle()
@@ -409,8 +421,9 @@ class ReplicaGroup:
     def settle(self) -> None:
         """Wait until all members of the majority have applied every acknowledged command.
 
-        If they have run migrations, it also waits until the group takes commands. With
-        ``auto_switch``, a member with a new label must only be prepared.
+        If the members have run migrations, the call also waits until the group accepts commands
+        again. With ``auto_switch``, a member that has a new label only needs to be prepared for the
+        switch.
         """
         for name in self.majority() if self._switches_itself() else ():
             self.replicas[name]._run(lambda node: node.group.readiness.wait_prepared(TIMEOUT_S))
@@ -421,9 +434,9 @@ class ReplicaGroup:
             replica._run(partial(_wait_for_finish, self._timeout_s))
 
     def problems(self) -> list[str]:
-        """Return what members have reported so far: halts, different states, broken rules.
+        """Return the problems reported so far, such as halts, diverged states and broken rules.
 
-        It also compares the states of the running members now.
+        The call also compares the current states of the running members.
         """
         self._collect_problems()
         self._compare_states()
@@ -497,7 +510,7 @@ class ReplicaGroup:
         return replica is not None and replica._started().runner.is_live
 
     def majority(self) -> list[str]:
-        """Return the members that run and are connected, if they are a majority."""
+        """Return the members that are running and connected, if they form a quorum."""
         running = set(filter(self.is_live, self._intact()))
         side = max(running - self._network.separated, running & self._network.separated, key=len)
         return sorted(side) if is_quorum(len(side), len(self.names)) else []

@@ -14,7 +14,9 @@ POISON: Final = b"poison"
 
 
 class RecordingMachine(StateMachine):
-    """Records all commands, durably if it has a directory; results are their number.
+    """A state machine for tests that records every command, on disk if it has a directory.
+
+    Each command returns the number of commands recorded so far.
 
     Attributes:
         commands: the state: all applied commands in order, including those from a snapshot.
@@ -51,13 +53,13 @@ class RecordingMachine(StateMachine):
         self.commands = [bytes.fromhex(text) for text in json.loads(data)]
 
     def restore_steps(self, chunks: Iterable[bytes], position: Position) -> Iterator[Step]:
-        """Replace the list, and the file in the last step."""
+        """Replace the recorded commands. The file is replaced in the last step."""
         yield from super().restore_steps(chunks, position)
         self._position = position
         self._save()
 
     def position(self) -> Position:
-        """Return the position of a durable machine; index 0 for one in memory."""
+        """Return the stored position if the state machine is durable, and index 0 otherwise."""
         return self._position if self._file is not None else Position()
 
     def discard(self) -> None:
@@ -68,7 +70,7 @@ class RecordingMachine(StateMachine):
             self._file.unlink(missing_ok=True)
 
     def place(self, position: Position) -> None:
-        """Set another position, like that of a machine whose log was lost."""
+        """Overwrite the position, for example to simulate a state machine whose log was lost."""
         self._position = position
         self._save()
 

@@ -61,7 +61,10 @@ with_members = cluster_test(lambda suite, directory, story: suite.run(directory,
 
 
 class MembershipContract(EngineContract):
-    """Tests of an engine whose members can change; the group also defines ``joining``."""
+    """The contract tests for an engine that supports membership changes.
+
+    Your ``EngineGroup`` must also define ``joining``.
+    """
 
     def run(self, directory: Path, story: Story) -> None:
         """Run a test with a cluster of three running members."""
@@ -131,7 +134,7 @@ class MembershipContract(EngineContract):
     async def test_a_removed_leader_leaves_and_the_others_go_on(
         self, cluster: RunningNodes
     ) -> None:
-        """It halts as removed, stays removed after a restart, and cannot be added again."""
+        """A removed leader halts, stays removed after a restart, and cannot be added again."""
         leader = await cluster.agree()
         name = leader.engine.node_id
         index = await propose(leader, b"before")
@@ -187,7 +190,7 @@ class MembershipContract(EngineContract):
     async def test_a_group_does_not_come_to_depend_on_who_is_not_there(
         self, cluster: RunningNodes
     ) -> None:
-        """Changes are refused after which members that are not running would be needed."""
+        """A change is rejected if the quorum would then depend on members that are not running."""
         address = cluster.group.address
         leader = await cluster.agree()
         newcomers = [AddMember(name, address(name)) for name in ("dan", "eve", "fay")]

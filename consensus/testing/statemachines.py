@@ -103,7 +103,10 @@ def failing_chunks(chunks: Sequence[bytes], good: int) -> Iterator[bytes]:
 
 
 class StateMachineContract(abc.ABC):
-    """Tests of a state machine: subclass it and define the abstract methods."""
+    """The contract tests for a state machine.
+
+    Subclass this class and define its abstract methods.
+    """
 
     @abc.abstractmethod
     def make_machine(self, directory: Path) -> StateMachine:
@@ -114,7 +117,10 @@ class StateMachineContract(abc.ABC):
 
     @abc.abstractmethod
     def commands(self) -> list[bytes]:
-        """Return at least four commands that change all of the state; some should be invalid."""
+        """Return at least four commands that together change every part of the state.
+
+        Include some invalid commands.
+        """
 
     @abc.abstractmethod
     def queries(self) -> list[Any]:
@@ -133,7 +139,7 @@ class StateMachineContract(abc.ABC):
             assert self._answers(one) == self._answers(two)
 
     def test_batches_change_nothing(self, tmp_path: Path) -> None:
-        """Entries in one batch lead to the same state as one by one."""
+        """Applying entries in a batch gives the same state as applying them one by one."""
         entries = entries_of(self.commands())
         with self._machine(tmp_path, "one", 0) as one, self._machine(tmp_path, "many", 0) as many:
             singly = [one.apply_batch([entry])[0] for entry in entries]
@@ -211,7 +217,10 @@ class StateMachineContract(abc.ABC):
     # -- snapshots ----------------------------------------------------------------------------
 
     def test_a_snapshot_restores_the_state(self, tmp_path: Path) -> None:
-        """An empty machine and one with another state get that of the snapshot, and go on alike."""
+        """Restoring a snapshot reproduces its state, whatever the state machine held before.
+
+        The restored state machines then behave identically.
+        """
         last = entries_of(self.commands())[-1]
         more = entries_of(self.commands(), last.index + 1)
         for applied in (0, len(self.commands()) // 2):
@@ -253,7 +262,7 @@ class StateMachineContract(abc.ABC):
             assert target.state_hash() == before
 
     def test_chunks_are_bounded(self, tmp_path: Path) -> None:
-        """Chunks are so small that writing or sending one does not block the event loop."""
+        """Snapshot chunks are small enough to write or send without blocking the event loop."""
         with self._machine(tmp_path, "machine") as machine:
             assert max(map(len, chunks_of(machine)), default=0) <= SNAPSHOT_CHUNK_BYTES_MAX
 
@@ -290,7 +299,7 @@ class StateMachineContract(abc.ABC):
     # -- durable machines ---------------------------------------------------------------------
 
     def test_a_durable_machine_is_a_prefix_of_its_log(self, tmp_path: Path) -> None:
-        """Reopened, it has a position, and the state of the log up to there."""
+        """A reopened durable state machine has exactly the state of the log up to its position."""
         self._skip_unless_durable(tmp_path)
         entries = entries_of(self.commands())
         with self._machine(tmp_path, "machine"):
@@ -303,7 +312,7 @@ class StateMachineContract(abc.ABC):
                 assert again.state_hash() == twin.state_hash()
 
     def test_discarding_empties_it(self, tmp_path: Path) -> None:
-        """A discarded machine is like a new one, at index 0, also when it is opened again."""
+        """A discarded state machine is empty and at index 0, even after it is reopened."""
         with self._machine(tmp_path, "fresh", 0) as fresh:
             with self._machine(tmp_path, "machine") as machine:
                 durable = machine.position().index > 0

@@ -1,8 +1,8 @@
 """A Python client for any etcd v3 server: kvstore, or etcd itself.
 
-``AsyncClient`` is for programs with an event loop, ``Client`` for others; their methods are the
-same. Both use several endpoints with failover. A write is sent again only if it certainly was not
-sent before. Watches resume after a reconnect. Errors: ``kvstore.client.errors``.
+Use ``AsyncClient`` with asyncio and ``Client`` in blocking code. Both have the same methods, and
+fail over between several endpoints. A write is retried only if it definitely was not sent, and
+watches resume after a reconnect. The exceptions are in ``kvstore.client.errors``.
 
     >>> from kvstore.client import Client
     >>> with Client("127.0.0.1:2379") as client:

@@ -48,25 +48,25 @@ def consume(
     auto_ack: bool = True,
     unacked_max: int = UNACKED_MAX,
 ) -> Consumer:
-    """Return the items of a queue as they arrive, for ``for`` or ``async for``.
+    """Iterate over the jobs in a queue as they arrive, with ``for`` or ``async for``.
 
     Example::
 
         for job in consume(jobs):
             resize(job.item)
 
-    A job is removed when the loop asks for the next one. If the loop ends earlier, by an exception
-    or ``break``, or if the process dies, the job returns to the queue.
+    A job is acknowledged and removed when the loop asks for the next one. If you leave the loop
+    with ``break`` or an exception, or if the process dies, the current job returns to the queue.
 
     Args:
-        queue: a proxy.
-        ttl_s: seconds after which the job of a dead process returns.
-        idle_s: end the loop after so many seconds without a job; None waits without a limit.
-        deliveries_max: a job that was delivered so often without success moves to
-            ``Queue.failed_items``. None sets no limit.
-        auto_ack: with False, a job stays claimed until its ``ack``, ``release`` or ``fail``, or the
-            end of ``with job``. Use it if the loop hands jobs to a pool.
-        unacked_max: without ``auto_ack``, a loop waits while it has so many unfinished jobs.
+        queue: a proxy for a ``Queue``.
+        ttl_s: if this process dies, its job returns to the queue after this many seconds.
+        idle_s: end the loop after this many seconds without a job. None waits indefinitely.
+        deliveries_max: move a job to ``Queue.failed_items`` after this many unsuccessful
+            deliveries. None means no limit.
+        auto_ack: pass False if the loop hands jobs to a worker pool. A job then stays claimed until
+            you call its ``ack``, ``release`` or ``fail`` method, or leave a ``with job`` block.
+        unacked_max: when ``auto_ack`` is off, the loop pauses while this many jobs are unfinished.
     """
     check_proxy("consume", queue, Queue)
     check_seconds("ttl_s", ttl_s)
@@ -82,15 +82,16 @@ _Decision = Literal["ack", "release", "fail_item"]
 
 
 class Job(Lease):
-    """An item that this process has claimed.
+    """A queue item that this process has claimed.
 
-    A ``with`` or ``async with`` block acknowledges the job at its end, and releases the job at an
-    exception. Of all these decisions about a job, the first one counts.
+    If you use the job in a ``with`` or ``async with`` block, it is acknowledged when the block ends
+    normally, and released if the block raises an exception. If you acknowledge, release or fail a
+    job more than once, only the first action takes effect.
 
     Attributes:
-        item: what was pushed.
-        id: its number in the queue.
-        deliveries: how often it was claimed, including this time.
+        item: the value that was pushed.
+        id: the item's ID in the queue.
+        deliveries: how many times the item has been claimed, including this time.
     """
 
     def __init__(self, queue: Queue, ttl_s: float, closed: Flag | None = None) -> None:
@@ -109,7 +110,10 @@ class Job(Lease):
         self._on_settled: Callable[[], object] = lambda: None
 
     def ack(self) -> None:
-        """Remove the job now, as before a ``break``. Raises ``LeaseLost`` if it has returned."""
+        """Acknowledge and remove the job now, for example before you ``break`` out of the loop.
+
+        Raises ``LeaseLost`` if the job has already returned to the queue.
+        """
         self._portal.run(self._settle("ack"))
 
     async def ack_async(self) -> None:
@@ -117,7 +121,7 @@ class Job(Lease):
         await self._settle_async("ack")
 
     def release(self, delay_s: float = 0) -> None:
-        """Return the job to its place in the queue, where it waits for ``delay_s`` seconds."""
+        """Put the job back in its original position, available after ``delay_s`` seconds."""
         check_seconds("delay_s", delay_s, 0, DELAY_MS_MAX)
         self._portal.run(self._settle("release", delay_s))
 
@@ -127,7 +131,7 @@ class Job(Lease):
         await self._settle_async("release", delay_s)
 
     def fail(self) -> None:
-        """Move the job to ``Queue.failed_items``, because another delivery would not help."""
+        """Move the job to ``Queue.failed_items``. Use this when a retry would not help."""
         self._portal.run(self._settle("fail_item"))
 
     async def fail_async(self) -> None:

@@ -38,14 +38,14 @@ ANSWER_S: Final = 3.0
 
 
 class LeaseLost(ConsensusError):
-    """A lock, permit or claim was not renewed in time. Another process may have it."""
+    """A lock, permit or claim was not renewed in time, so another process may now hold it."""
 
 
 class Lease:
-    """A lock, permit or claim of this process, which is renewed in the background.
+    """A lock, permit or claim that this process holds. It is renewed in the background.
 
     Attributes:
-        token: the fencing token, which is larger for each later holder.
+        token: the fencing token. Each new holder gets a larger token than the previous one.
     """
 
     def __init__(self, what: str, ttl_s: float) -> None:
@@ -58,18 +58,18 @@ class Lease:
 
     @property
     def lost(self) -> bool:
-        """Whether another process may have it. Once true, it stays true."""
+        """Whether another process may now hold the lease. Once true, it stays true."""
         if _now_s() >= self._valid_until_s:  # the whole process may have been paused
             self._lost.set()
         return self._lost.is_set()
 
     def check(self) -> None:
-        """Raise ``LeaseLost`` if it is lost."""
+        """Raise ``LeaseLost`` if the lease has been lost."""
         if self.lost:
             raise LeaseLost(f"{self._what} (token {self.token}) is no longer held")
 
     def wait_lost(self, timeout_s: float | None = None) -> bool:
-        """Block until it is lost or ``timeout_s`` seconds have passed; return ``lost``."""
+        """Block until the lease is lost or ``timeout_s`` seconds pass, and return ``lost``."""
         for wait_s in self._waits(timeout_s):
             self._lost.wait(wait_s)
         return self.lost

@@ -55,50 +55,52 @@ def hold(
     timeout_s: float | None = None,
     permits: int = 1,
 ) -> Hold:
-    """Hold a lock, or permits of a semaphore, for a ``with`` or ``async with`` block.
+    """Hold a lock or semaphore permits for the duration of a ``with`` or ``async with`` block.
 
     Example::
 
         with hold(locks, "report") as lock:
             storage.write(report, fence=lock.token)
 
-    The end of the block waits at most three seconds for the release, which then continues in the
-    background.
+    When the block ends, it waits up to three seconds for the lock to be released. If that takes
+    longer, the release continues in the background.
 
-    For a distant group, raise ``ttl_s`` and the proxy's timeout. The rules for ``timeout_s`` also
-    apply to ``idle_s`` of ``consume``.
+    If the network latency to the group is high, increase ``ttl_s`` and the proxy's timeout. What is
+    said below about ``timeout_s`` also applies to the ``idle_s`` argument of ``consume``.
 
-    A renewal counts as soon as it is committed, so a holder keeps its grant through a long command
-    of SQLite or another machine on disk, such as ``CREATE INDEX``. Calls that need a result wait
-    for that command, so a loop with ``idle_s`` can raise ``ReadFailed``. A member that restarts
-    repeats the command before it accepts renewals, so give a client several endpoints. A long
-    command of a machine in memory blocks the members instead.
+    A renewal takes effect as soon as it is committed, so you keep the lock while SQLite or another
+    on-disk state machine runs a long command such as ``CREATE INDEX``. Calls that need a result do
+    wait for that command, so a loop with ``idle_s`` can raise ``ReadFailed``. A member that
+    restarts reruns the command before it accepts renewals, so give your client several endpoints.
+    In contrast, a long command in an in-memory state machine blocks the members.
 
-    If another process releases a grant with its token, the holder's ``lost`` becomes true when the
-    holder's member has applied the next renewal. The next holder can have the grant before that.
+    If another process uses your token to release your lock, ``lost`` becomes true only when your
+    member has applied the next renewal. The next holder may get the lock before then.
 
-    A group that is restored from a backup does not know the grants that followed the backup, and
-    issues their tokens again. The former holder cannot renew or release the grant of a new holder.
-    Its ``lost`` becomes true at its next renewal, within a third of ``ttl_s``. To exclude an
-    overlap, wait for ``ttl_s`` between the end of the old group and the start of the restored
-    group. Programs that call the commands themselves get this protection if they pass ``owner`` to
-    ``renew`` and ``release``.
+    A group that is restored from a backup knows nothing about locks granted after the backup was
+    taken, and issues their tokens again. An old holder cannot renew or release a new holder's lock.
+    (If you call the commands directly, pass ``owner`` to ``renew`` and ``release`` to get this
+    protection.) The old holder's ``lost`` becomes true at its next renewal, within a third of
+    ``ttl_s``. To make sure that the two holders never overlap, wait ``ttl_s`` between stopping the
+    old group and starting the restored one.
 
-    After a grant has expired, every waiter must repeat its request within half its ``ttl_s``. A
-    waiter that is too slow for that moves to the end of the queue.
+    When a lock expires, every waiter has to repeat its request within half of its ``ttl_s``. A
+    waiter that takes longer moves to the end of the queue.
 
     Args:
-        proxy: of ``Locks`` or ``Semaphores``.
-        name: of the lock, or of a semaphore that was configured. Locks are not reentrant.
-        ttl_s: seconds after the last renewal until others can have it.
-        timeout_s: how long to wait for other holders and for the group; 0 tries once, None waits
-            without a limit. A group that does not answer gets half of ``ttl_s``, at most the
-            proxy's timeout and at least three seconds.
+        proxy: a proxy for ``Locks`` or ``Semaphores``.
+        name: the name of the lock, or of a semaphore that you have configured. Locks are not
+            reentrant.
+        ttl_s: how many seconds after its last renewal the lock expires, so that others can acquire
+            it.
+        timeout_s: how long to wait for the current holders and for the group. 0 tries once, and
+            None waits indefinitely. If the group does not respond, it is given half of ``ttl_s`` to
+            do so, but no more than the proxy's timeout and no less than three seconds.
         permits: how many permits of a semaphore to take.
 
     Raises:
-        TimeoutError: it was not granted within ``timeout_s`` seconds.
-        LeaseLost: at the end of the block, if it was not held throughout.
+        TimeoutError: the lock was not granted within ``timeout_s`` seconds.
+        LeaseLost: raised at the end of the block if the lock was lost at any point.
     """
     machine = check_proxy("hold", proxy, Locks, Semaphores)
     check_seconds("ttl_s", ttl_s)

@@ -41,31 +41,34 @@ def singleton(
     interval_s: float | None = None,
     ttl_s: float = TTL_S,
 ) -> Singleton:
-    """Run a function in the background of a ``with`` block, on one process at a time.
+    """Run a function in one process at a time, in the background of a ``with`` block.
 
     Example::
 
         with singleton(locks, "report", write_report, interval_s=60):
             serve_forever()
 
-    The process that holds the lock calls ``function(lease)`` in a thread; a coroutine function runs
-    as a task of an ``async with`` block. When the lock is lost or the block ends, ``lease.lost``
-    becomes true and a coroutine is cancelled. An exception, also ``SystemExit``, is logged without
-    its message and passes the lock on. On a member that was removed from its group, the singleton
-    logs that once and stops.
+    The processes compete for a lock, and the holder calls ``function(lease)`` in a thread. With
+    ``async with``, a coroutine function runs as a task instead. When the lock is lost or the block
+    ends, ``lease.lost`` becomes true, and a coroutine is cancelled.
+
+    If the function raises an exception, including ``SystemExit``, the exception is logged without
+    its message and the lock passes to the next process. If the member is removed from its group,
+    the singleton logs this once and stops.
 
     Args:
-        locks: a proxy.
-        name: of the lock.
-        function: takes the ``Lease``.
-        interval_s: call it again so many seconds after each return, in whichever process has the
-            lock then; the group remembers the last return. With None it is called once
-            each time that this process gets the lock, which it keeps after the return.
-        ttl_s: seconds after which another process replaces a dead one.
+        locks: a proxy for ``Locks``.
+        name: the name of the lock.
+        function: the function to run. It receives the ``Lease``.
+        interval_s: call the function again this many seconds after it returns, in whichever process
+            holds the lock by then. The group records when the last run finished. With None, the
+            function is called once each time this process acquires the lock, and the process keeps
+            the lock after the function returns.
+        ttl_s: if the active process dies, another takes over after this many seconds.
 
     Raises:
-        PermissionDenied: the client's credential allows no commands. The singleton logs that error
-            at once and stops, and the end of the block raises it.
+        PermissionDenied: the client's credential does not permit commands. The singleton logs the
+            error and stops immediately, and the error is raised when the block ends.
     """
     check_proxy("singleton", locks, Locks)
     check_text("name", name)

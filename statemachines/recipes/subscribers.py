@@ -49,14 +49,15 @@ RETRY_S: Final = 1.0
 
 
 class Delivery(NamedTuple, Generic[T]):
-    """An event for a named consumer.
+    """An event that ``subscribe`` delivers to a named consumer.
 
     Args:
         position: as in ``Event``.
         value: a copy of the emitted object.
-        id: equal in each delivery of this event, and different for every other event of the group,
-            also after the restore of a backup.
-        lease: its ``lost`` is true before another process gets events of this consumer.
+        id: an ID for deduplication. It is the same every time this event is delivered, and differs
+            from the ID of every other event in the group, even after a backup is restored.
+        lease: this process's lease on the consumer. Its ``lost`` becomes true before another
+            process receives the consumer's events.
     """
 
     position: int
@@ -96,7 +97,7 @@ def subscribe(
     skip_missed: bool = False,
     start: Literal["oldest", "now"] = "oldest",
 ) -> Subscriber[Any]:
-    """Return the events of a machine at least once and in order, in one process at a time.
+    """Deliver a state machine's events in order and at least once, to one process at a time.
 
     Example::
 
@@ -106,19 +107,23 @@ def subscribe(
     An event counts as handled when the loop asks for the next one.
 
     Args:
-        proxy: of the machine.
+        proxy: a proxy for the state machine.
         kind: skip events that are not instances of this class.
-        name: of the consumer. Loops with the same name share one position.
-        ttl_s: seconds after which another process replaces a dead one.
-        idle_s: end the loop after so many seconds without an event; None waits without a limit.
-        skip_missed: continue with the oldest event that is kept if unhandled events were dropped.
-        start: where a new consumer begins: with the oldest event that the group keeps, or with the
-            first one after the start of its loop. An existing consumer keeps its position.
+        name: the name of the consumer. Loops with the same name share one position in the event
+            stream.
+        ttl_s: if the active process dies, another takes over after this many seconds.
+        idle_s: end the loop after this many seconds without an event. None waits indefinitely.
+        skip_missed: if events were dropped before they were handled, continue with the oldest
+            retained event instead of raising an exception.
+        start: whether a new consumer starts at the oldest retained event, or at the first event
+            emitted after its loop starts. An existing consumer keeps its position.
 
     Raises:
-        InvalidValue: in the loop, if the next event may belong to ``kind`` and this program cannot
-            decode it. The consumer stays before that event; see ``move_subscription``.
-        EventsCompacted: in the loop, if the consumer was so far behind that events were dropped.
+        InvalidValue: raised in the loop if this program cannot decode the next event, and the event
+            might be an instance of ``kind``. The consumer does not advance past the event; use
+            ``move_subscription`` to skip it.
+        EventsCompacted: raised in the loop if the consumer fell so far behind that events were
+            dropped.
     """
     _check_consumer("subscribe", proxy, name)
     check_kind(kind)
@@ -132,9 +137,10 @@ def subscribe(
 
 
 def unsubscribe(proxy: MethodMachine, name: str) -> bool:
-    """Remove a consumer, so that no events are kept for it; return whether it existed.
+    """Remove a consumer, and return whether it existed.
 
-    End its loops first: a running loop creates the consumer again.
+    The group stops retaining events for the consumer. Stop its loops first, because a running loop
+    would create the consumer again.
     """
     _check_consumer("unsubscribe", proxy, name)
     return portal_of(proxy).run(_remove(proxy, name))
@@ -149,13 +155,13 @@ async def unsubscribe_async(proxy: MethodMachine, name: str) -> bool:
 def move_subscription(
     proxy: MethodMachine, name: str, *, after: int | Literal["oldest", "now"]
 ) -> int:
-    """Let a consumer continue at another event, also while it runs; return its new position.
+    """Move a consumer to another event, even while it is running, and return its new position.
 
     Args:
-        proxy: of the machine.
-        name: of the consumer.
-        after: the position of the last event that counts as handled; "now" for all events so far;
-            or "oldest" to deliver all events that are kept again.
+        proxy: a proxy for the state machine.
+        name: the name of the consumer.
+        after: the position of the last event to treat as handled. Pass "now" to skip all events so
+            far, or "oldest" to redeliver every retained event.
 
     Raises:
         Refused: there is no such consumer, or the group does not have that position.
@@ -175,8 +181,8 @@ async def move_subscription_async(
 def subscriptions(proxy: MethodMachine) -> dict[str, dict[str, Any]]:
     """Return the consumers of a machine by name.
 
-    Each has its ``position``, the numbers of ``pending`` and ``missed`` events, and the ``owner``,
-    which names the process that gets its events, or is None.
+    Each entry contains the consumer's ``position``, its counts of ``pending`` and ``missed``
+    events, and its ``owner``. The owner is the process that currently receives the events, or None.
     """
     return dict(portal_of(proxy).run(_describe(proxy), writes=False)["consumers"])
 

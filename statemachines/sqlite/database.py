@@ -34,7 +34,11 @@ _decode: Final = protocol.Statement.decode
 
 
 class Result(TypedDict):
-    """``rowcount`` and ``lastrowid`` as in ``sqlite3``, and the ``rows`` of RETURNING or SELECT."""
+    """The result of an SQL statement.
+
+    ``rowcount`` and ``lastrowid`` have the same meaning as in ``sqlite3``. ``rows`` holds the rows
+    from a SELECT or a RETURNING clause.
+    """
 
     rowcount: int
     lastrowid: int | None
@@ -56,14 +60,15 @@ def _sql_in(arguments: Mapping[str, Any]) -> list[str]:
 
 
 class Database(SqliteMachine):
-    """Runs the SQL of its callers. Each call is one transaction.
+    """A replicated SQLite database that runs any SQL you send. Each call is one transaction.
 
-    The methods whose names begin with ``transaction_`` are the protocol of
-    ``statemachines.sqlite.dbapi``, whose transactions span several calls.
+    For transactions that span several calls, use the driver ``statemachines.sqlite.dbapi``. The
+    methods whose names start with ``transaction_`` implement its protocol, in which a transaction
+    is identified by a ticket and must hold the write lease in order to write.
     """
 
     transaction_timeout_s: ClassVar[float] = _TRANSACTION_TIMEOUT_S
-    """For how long a transaction can renew its lease, from the time when it began to wait."""
+    """How long a transaction can keep renewing its write lease, counted from when it queued."""
 
     _raftyard_wakeups: ClassVar = {"transaction_turn": (SIGNALLED, ("ticket",))}
     _raftyard_writing_queries = frozenset({"transaction_execute", "transaction_execute_part"})
@@ -116,7 +121,7 @@ class Database(SqliteMachine):
 
     @command
     def batch(self, statements: Sequence[str | Sequence[Any]]) -> list[Result]:
-        """Run all statements or none. Each is SQL, or a pair of SQL and its parameters."""
+        """Run several statements atomically. Each is an SQL string or an (SQL, parameters) pair."""
         results = []
         for statement in in_order(statements, "statements"):
             match statement:
@@ -132,7 +137,10 @@ class Database(SqliteMachine):
     def query(  # type: ignore[override]
         self, sql: str, parameters: Parameters | None = None, named: bool = False
     ) -> list[Any]:
-        """Return the rows of a statement that only reads: tuples, or dictionaries if ``named``."""
+        """Run a read-only statement, and return its rows.
+
+        The rows are tuples, or dictionaries if ``named`` is true.
+        """
         cursor = self.db.execute(sql, bound(parameters))
         if not named:
             return cursor.fetchall()
@@ -143,7 +151,10 @@ class Database(SqliteMachine):
 
     @command
     def execute_json(self, sql: str, parameters: Parameters | None = None) -> JsonResult:
-        """Run one statement. The result names its columns, and a BLOB is ``{"base64": ...}``."""
+        """Run one statement, and return a result that is suitable for JSON.
+
+        The result includes the column names, and represents a BLOB as ``{"base64": ...}``.
+        """
         return encode_result(self.db.execute(sql, decode_parameters(bound(parameters))))
 
     @_query
@@ -160,25 +171,25 @@ class Database(SqliteMachine):
 
     @command
     def transaction_lock(self, ticket: str, lease_ms: int, shared: bool) -> dict[str, Any]:
-        """Join the queue of writers."""
+        """Join the queue of transactions that are waiting for the write lease."""
         scope, limit_s = _command(self), self.transaction_timeout_s
         return transactions.commands.lock(scope, ticket, lease_ms, shared, limit_s).encode()
 
     @command
     def transaction_renew(self, ticket: str, lease_ms: int) -> dict[str, Any]:
-        """Extend a lease, or a place in the queue."""
+        """Renew a transaction's write lease, or its place in the queue."""
         return transactions.commands.renew(_command(self), ticket, lease_ms).encode()
 
     @command
     def transaction_unlock(self, ticket: str) -> None:
-        """Leave the queue without a write."""
+        """Give up the write lease or leave the queue, without writing anything."""
         transactions.commands.unlock(_command(self), ticket)
 
     @command
     def transaction_commit(
         self, ticket: str, writes: list[Any], time_ms: int, foreign_keys: bool | None
     ) -> dict[str, Any]:
-        """Run the writes of the transaction that has the lease."""
+        """Apply the writes of the transaction that holds the write lease."""
         scope, decoded = _command(self), map(protocol.Statement.decode_write, writes)
         return transactions.commands.commit(scope, ticket, decoded, time_ms, foreign_keys).encode()
 
@@ -186,14 +197,14 @@ class Database(SqliteMachine):
     def transaction_autocommit(
         self, ticket: str | None, statement: list[Any], foreign_keys: bool | None, types: bool
     ) -> dict[str, Any]:
-        """Run one statement, unless another transaction has the lease."""
+        """Run one statement, unless another transaction holds the lease."""
         return transactions.commands.autocommit(
             _command(self), ticket, statement, foreign_keys, types
         ).encode()
 
     @_query
     def transaction_turn(self, ticket: str) -> str:
-        """Return whether a ticket has the lease. Waiting clients watch this query."""
+        """Return whether a ticket holds the lease. Waiting clients watch this query."""
         return transactions.queries.turn(scope_of(self).store, ticket).value
 
     @_query
@@ -232,7 +243,7 @@ class Database(SqliteMachine):
         foreign_keys: bool | None,
         types: bool,
     ) -> dict[str, Any]:
-        """Run a statement of the transaction that has the lease, without committing it."""
+        """Run a statement of the transaction that holds the lease, without committing it."""
         answer = transactions.queries.execute(
             scope_of(self).store,
             ticket,
@@ -262,14 +273,14 @@ class Database(SqliteMachine):
     def transaction_execute_part(
         self, ticket: str, count: int, statement: list[Any], position: str, types: bool
     ) -> dict[str, Any]:
-        """Return a part of a large result from the transaction that has the lease."""
+        """Return a part of a large result from the transaction that holds the lease."""
         return transactions.queries.execute_part(
             scope_of(self).store, ticket, count, _decode(statement), position, types
         ).encode()
 
     @_query
     def transaction_foreign_keys(self) -> bool:
-        """Return whether foreign keys are enforced for a connection that has not chosen."""
+        """Return whether foreign keys are enforced on connections that do not set the option."""
         return bool(self.foreign_keys)
 
 

@@ -20,9 +20,9 @@ _BEFORE_TABLES: Final = ("into", "table", "references", "view")
 
 
 class Functions:
-    """The argument of ``SqliteMachine.define_functions``.
+    """Registers SQL functions. ``SqliteMachine.define_functions`` receives an instance.
 
-    The methods that begin with ``create`` are those of ``sqlite3.Connection``.
+    The methods whose names start with ``create`` work like those of ``sqlite3.Connection``.
     """
 
     def __init__(
@@ -39,7 +39,10 @@ class Functions:
     def create_function(
         self, name: str, narg: int, func: Callable[..., Any], *, deterministic: bool = False
     ) -> None:
-        """Define a scalar function. Indexes and generated columns need ``deterministic``."""
+        """Define a scalar function.
+
+        To use it in an index or a generated column, set ``deterministic``.
+        """
         func = watched(func, f"the SQL function {name}", self._report)
         self._connection.create_function(name, narg, func, deterministic=deterministic)
         self._names.add(f"SQL function {name.lower()}/{narg}")
@@ -65,7 +68,7 @@ class Functions:
         self._names.add(f"collation {name.lower()}")
 
     def random(self) -> Random:
-        """Return the generator for the running statement. Call this within a function."""
+        """Return the running statement's random number generator, for use in an SQL function."""
         return self._random()
 
 

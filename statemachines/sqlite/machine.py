@@ -50,24 +50,25 @@ class SqliteMachine(DurableMethodMachine):
             def count(self) -> int:
                 return self.db.execute("SELECT count(*) FROM notes").fetchone()[0]
 
-    An object that belongs to no member, as in a unit test, has a temporary database.
+    An instance that is not attached to a member, for example in a unit test, uses a temporary
+    database.
     """
 
     __slots__ = ("_raftyard_sqlite",)
     _raftyard_sqlite: _Parts
 
     migrations: ClassVar[Sequence[str]] = ()
-    """SQL scripts that are applied once, in order. A new release only appends to them."""
+    """SQL scripts that are applied once each, in order. A new release may only append scripts."""
     foreign_keys: ClassVar[bool] = True
     """Whether foreign keys are enforced."""
     query_timeout_s: ClassVar[float] = 5.0
     """Seconds after which a query's statements are interrupted with ``OperationalError``."""
     result_bytes_max: ClassVar[int] = 16 * 1024 * 1024
-    """Limit for the rows that are read from one statement."""
+    """The maximum total size, in bytes, of the rows that are read from one statement."""
     statement_steps_max: ClassVar[int] = 2_000_000_000
-    """Limit for one statement of a command, in instructions of SQLite's virtual machine."""
+    """The maximum number of SQLite virtual machine instructions for one statement in a command."""
     sqlite_version_min: ClassVar[tuple[int, ...]] = SQLITE_VERSION_MIN
-    """A member with an older library does not start."""
+    """The minimum SQLite version. A member with an older SQLite library fails to start."""
 
     _raftyard_hides_store = True  # no ordinary attribute leads to the database
     _raftyard_setup_prefix = "migrate_to_"
@@ -107,7 +108,7 @@ class SqliteMachine(DurableMethodMachine):
 
     @property
     def db(self) -> Connection:
-        """The database, while a command or query runs."""
+        """The database connection. It is available only while a command or query is running."""
         return scope_of(self).connection
 
     @classmethod
@@ -242,7 +243,7 @@ class SqliteMachine(DurableMethodMachine):
         _directory(self).discard()
 
     def hash_steps(self) -> Steps[Hashes]:
-        """Return the future hashes of the schema and of each table."""
+        """Return futures for the hashes of the schema and of each table."""
         yield from ()
         return cast(Hashes, _store(self).hashes())
 

@@ -13,7 +13,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple, Self, dataclass_transform
 
 RESERVED_PREFIX: Final = "_raftyard"
-"""Raftyard's own tables begin with this. The names in your schema must not."""
+"""The name prefix of Raftyard's internal tables. Do not use it in your own schema."""
 RESERVED: Final = f"names that begin with {RESERVED_PREFIX} are reserved"
 
 ROW_BYTES_MAX: Final = 64 * 1024 * 1024

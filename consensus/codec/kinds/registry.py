@@ -62,24 +62,28 @@ def register_type(
     *,
     name: str | None = None,
 ) -> type[T]:
-    """Allow instances of a class in the state, arguments and results of all machines.
+    """Register a class so that state machines can use it in their state, arguments and results.
 
-    Call it in the machine's module, so that all members and clients run it::
+    Call this function in the module that defines your state machine, so that it runs on every
+    member and client::
 
         register_type(SortedDict)   # stored as ``copy.copy`` would copy it
         register_type(Version, str, Version)
 
-    Classes that the machine's module defines need no registration. A registration stays in force
-    when a later release supports the class itself, so stored values keep their format.
+    You do not need to register classes that are defined in that module. If a later Raftyard release
+    adds built-in support for the class, your registration still applies, so stored values keep
+    their format.
 
     Args:
         kind: the class. Subclasses are registered separately.
-        encode: returns a value of supported types, the same on every member.
-        decode: returns the object for that value, without changing the value.
-        name: the name in stored data; by default that of the class.
+        encode: converts an instance to a value made of supported types. It must give the same
+            result on every member.
+        decode: converts that value back to an instance. It must not modify the value.
+        name: identifies the class in stored data. Defaults to the class name.
 
     Raises:
-        TypeError: only one function is given, the class is built in, or its name is taken.
+        TypeError: you passed only one of ``encode`` and ``decode``, the class is built in, or the
+            name is already taken.
     """
     if not isinstance(kind, type):
         raise TypeError(f"register_type expects a class, not a {type(kind).__name__}")

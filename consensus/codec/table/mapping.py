@@ -72,7 +72,7 @@ class _ValuesView(ValuesView[V]):
 
 
 class Table(MutableMapping[K, V]):
-    """A mapping for an attribute with many rows. No cost of a command grows with its size.
+    """A sorted mapping for large collections. A command decodes only the rows that it uses.
 
     ::
 
@@ -84,30 +84,38 @@ class Table(MutableMapping[K, V]):
             def pay(self, number: int) -> None:
                 self.orders[number].paid = True
 
-    It differs from a ``dict`` mainly in two ways. Iteration is in the order of the keys. A row
-    belongs to the table only until the command ends; the next command gets a new object.
+    A table differs from a ``dict`` in two main ways. It iterates in key order rather than insertion
+    order. And a row object is attached to the table only until the command ends: the next command
+    gets a new object for the same row.
 
-    As keys, members of enumerations are ordered by their values. Members of different enumerations
-    are different keys, but a member that is an ``int`` or a ``str``, as in ``IntEnum`` and
-    ``StrEnum``, is the same key as its value.
+    Enum keys sort by their values. Members of different enums are different keys, except that a
+    member that is also an ``int`` or a ``str``, as in ``IntEnum`` and ``StrEnum``, is the same key
+    as its value.
 
-    For the limits of ``range`` and for ``prefix``, all numbers are one kind. A ``date``, a naive
-    ``datetime``, a ``datetime`` with a time zone and each enumeration are separate kinds. ``None``
-    fits every kind. Tuples are compared part by part.
+    The bounds of ``range`` and the arguments of ``prefix`` must be the same kind of value as the
+    keys. All numbers count as one kind. A ``date``, a naive ``datetime``, an aware ``datetime`` and
+    each enum are separate kinds. ``None`` is compatible with every kind, and tuples are compared
+    element by element.
 
-    An object that is in several places of one row stays one object, and a row can contain itself.
-    The exception is a row that ``__init__`` has stored: it gets copies, and the member logs a
-    warning if that concerns one of the first 100 rows. ``vars(row)`` has the declared fields in
-    their order, and other attributes in alphabetical order.
+    Object identity is preserved within a row: if two fields refer to the same list, they still do
+    in the next command, and a row can refer to itself. The exception is a row stored by
+    ``__init__``, where each reference gets its own copy. The member logs a warning if this affects
+    one of the first 100 rows.
 
-    A start with changed classes decodes and encodes their rows once, so that the rows get the new
-    fields. A subclass of ``Table`` cannot be stored.
+    ``vars(row)`` lists the declared fields in declaration order, and any other attributes in
+    alphabetical order.
+
+    When a member starts with a changed row class, it decodes and re-encodes the rows of that class
+    once, so that they get the new fields.
+
+    Subclasses of ``Table`` cannot be stored.
 
     Args:
-        rows: the first rows, as a mapping or as pairs of key and row.
-        indexes: each is the name of a field, or a tuple of names. If ``__init__`` assigns the
-            table to an attribute, a member builds these indexes when it loads the state. Any other
-            index is built by the first call that needs it. The results are the same.
+        rows: the initial rows, as a mapping or as (key, row) pairs.
+        indexes: the indexes to build in advance, each given as a field name or a tuple of field
+            names. A member builds them when it loads the state, provided that ``__init__`` assigns
+            the table to an attribute. Any other index is built by the first call that needs it, so
+            this argument never changes a result.
     """
 
     __slots__ = (
@@ -209,15 +217,16 @@ class Table(MutableMapping[K, V]):
     def range(
         self, start: Any = None, stop: Any = None, *, reverse: bool = False
     ) -> Iterator[tuple[K, V]]:
-        """Yield the keys from ``start`` to before ``stop``, each with its row.
+        """Yield the (key, row) pairs from ``start`` up to, but not including, ``stop``.
 
         Args:
-            start: the lowest key; None for no limit. It need not exist.
-            stop: the key after the highest one; None for no limit. It need not exist.
+            start: the inclusive lower bound, or None for no bound. The key does not have to exist.
+            stop: the exclusive upper bound, or None for no bound. The key does not have to exist.
             reverse: begin with the highest key.
 
         Raises:
-            TypeError: the table has keys, and none of them is of the kind of a limit.
+            TypeError: the table is not empty, and a bound is a different kind of value from all of
+                its keys, such as a string bound for numeric keys.
         """
         first = LOWEST if start is None else self._limit(start)
         end = HIGHEST if stop is None else self._limit(stop)
@@ -225,10 +234,11 @@ class Table(MutableMapping[K, V]):
         return ((key, self[key]) for key in self._keys(first, end, reverse, classes))
 
     def prefix(self, *parts: Any, reverse: bool = False) -> Iterator[tuple[K, V]]:
-        """Yield the keys that are tuples and begin with ``parts``, each with its row.
+        """Yield the (key, row) pairs whose key is a tuple that starts with ``parts``.
 
         Raises:
-            TypeError: the table has keys, and none of them has parts of these kinds.
+            TypeError: the table is not empty, and no key has elements of the same kinds as
+                ``parts``.
         """
         order = self._limit(parts)
         first, classes = keys.without_classes(order), keys.classes_in(order)
@@ -241,7 +251,7 @@ class Table(MutableMapping[K, V]):
     def order_by(
         self, *fields: str, start: Any = None, stop: Any = None, reverse: bool = False
     ) -> TableView[K, V]:
-        """Return the rows in the order of some fields; see ``TableView.order_by``."""
+        """Return the rows sorted by the given fields; see ``TableView.order_by``."""
         return TableView(self).order_by(*fields, start=start, stop=stop, reverse=reverse)
 
     def count_by(self, field: str) -> dict[Any, int]:
@@ -249,7 +259,7 @@ class Table(MutableMapping[K, V]):
         return TableView(self).count_by(field)
 
     def page(self, limit: int, after: str | None = None) -> tuple[Mapping[K, V], str | None]:
-        """Return rows in the order of their keys, and a cursor; see ``TableView.page``."""
+        """Return one page of rows in key order, and a cursor; see ``TableView.page``."""
         return TableView(self).page(limit, after)
 
     def keys(self) -> _KeysView[K]:
@@ -261,7 +271,7 @@ class Table(MutableMapping[K, V]):
         return _ValuesView(self)
 
     def items(self) -> _ItemsView[K, V]:
-        """Return a view of the pairs of key and row."""
+        """Return a view of the (key, row) pairs."""
         return _ItemsView(self)
 
     @classmethod

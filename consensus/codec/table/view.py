@@ -87,15 +87,18 @@ class _Values(ValuesView[V]):
 
 
 class TableView(Mapping[K, V]):
-    """Some rows of a ``Table`` by their keys; the result of ``where`` and ``order_by``.
+    """A filtered or sorted view of a ``Table``, as returned by ``where`` and ``order_by``.
 
-    A view always shows the table's present rows, and a command can change these rows in place. A
-    loop visits once each row that matched at the loop's first step and is still in the table.
-    A view cannot be stored. A caller receives it as a ``dict``, and its ``keys()``, ``values()``
-    and ``items()`` as lists.
+    A view maps keys to rows. It always reflects the table's current content, and a command can
+    modify its rows in place. If you change the table while looping over a view, the loop visits
+    each row once that matched when the loop started and has not been deleted since.
 
-    A use of a view raises ``TypeError`` if the class of the rows has no field of that name, if a
-    value is of another kind than its field, or if the values of an ordered field have no order.
+    You cannot store a view in the state. If a command or query returns a view, the caller receives
+    a ``dict``. The results of ``keys()``, ``values()`` and ``items()`` arrive as lists.
+
+    Using a view raises ``TypeError`` if the row class has no field with the given name, if you
+    compare a field with a different kind of value, or if you sort by a field whose values cannot be
+    ordered.
     """
 
     _selection = _ALL_ROWS
@@ -123,13 +126,16 @@ class TableView(Mapping[K, V]):
         return parts.wanted_part(value, TUPLE_AND_FRACTION_LOOKUPS.applies_in(self._release))
 
     def where(self, /, **values: Any) -> TableView[K, V]:
-        """Return the rows whose fields have these values. ``owner__team`` is a nested field.
+        """Return the rows whose fields equal the given values.
 
-        A field that is a list or set, or that is inside one, matches if one element matches.
-        So does a plain tuple, unless the value to look up is a tuple too.
+        Use a double underscore for a nested field, as in ``owner__team``.
+
+        If a field is a list or a set, or is nested inside one, the row matches when any element
+        matches. The same applies to a plain tuple, unless the value that you look up is also a
+        tuple.
 
         Raises:
-            TypeError: a value has no order, as a list or a record.
+            TypeError: a value cannot be ordered, for example a list or a record.
         """
         paths = in_release(self._release, parts.paths_of(values))
         wanted = zip(paths, map(self._wanted_part, values.values()), strict=True)
@@ -143,13 +149,16 @@ class TableView(Mapping[K, V]):
     def order_by(
         self, *fields: str, start: Any = None, stop: Any = None, reverse: bool = False
     ) -> TableView[K, V]:
-        """Return the rows in the order of some fields, and then of their keys.
+        """Return the rows sorted by the given fields, with ties broken by key.
 
         Args:
-            fields: names such as "due" or "owner.team". "-due" begins with the highest value.
-            start: the lowest value of the first field, or the lowest key if no field is given.
-            stop: the value after the highest one. A limit selects only values of its own kind.
-            reverse: invert the direction of each field and of the key.
+            fields: field names such as "due" or "owner.team". A leading minus sign, as in "-due",
+                sorts in descending order.
+            start: the inclusive lower bound for the first field, or for the key if you give no
+                field.
+            stop: the exclusive upper bound. Either bound selects only values of its own kind, so a
+                numeric bound selects only numbers.
+            reverse: reverse the sort direction of every field and of the key.
         """
         selection = self._selection
         if selection.ordered or selection.limit is not NONE or self._page:
@@ -171,12 +180,12 @@ class TableView(Mapping[K, V]):
         return self._with(Selection(selection.equal, ordered, descending, first, end, limit))
 
     def count_by(self, field: str) -> dict[Any, int]:
-        """Return the number of rows for each value of a field, in the order of the values.
+        """Return the number of rows for each value of a field, sorted by value.
 
-        A row with a list or set counts once for each of its distinct elements.
+        If the field is a list or a set, the row counts once for each distinct element.
 
         Raises:
-            TypeError: some values have no order.
+            TypeError: some of the values cannot be ordered.
         """
         view = self.order_by(field)
         found = view._find(LookupPurpose.GROUPS)
@@ -184,18 +193,20 @@ class TableView(Mapping[K, V]):
         return evaluation.count_groups(self._table, found, field)
 
     def page(self, limit: int, after: str | None = None) -> tuple[Mapping[K, V], str | None]:
-        """Return at most ``limit`` rows, and the cursor of the next page; None after the last page.
+        """Return up to ``limit`` rows and a pagination cursor, which is None on the last page.
 
-        Return the page's ``values()`` or ``items()``, which arrive as a list in this order. A query
-        then sends the stored texts of the rows, unless it has read them.
+        From your query, return the page's ``values()`` or ``items()``, which reach the caller as a
+        list in the same order. Rows that the query has not accessed are then sent in their
+        serialized form, without being decoded.
 
         Args:
-            limit: the number of rows.
-            after: a cursor. It is text for a URL, and is valid on each member at any later time.
+            limit: the maximum number of rows.
+            after: the cursor that came with the previous page. A cursor is a URL-safe string that
+                works on every member and does not expire.
 
         Raises:
-            ValueError: ``after`` is no cursor of this table and order, a release has changed the
-                values in it, or ``limit`` is not positive.
+            ValueError: ``after`` is not a cursor for this table and sort order, a new release has
+                changed the values that the cursor contains, or ``limit`` is not positive.
         """
         if not isinstance(limit, int) or limit < 1:
             raise ValueError("the limit of a page must be a whole number, and at least 1")
@@ -213,10 +224,11 @@ class TableView(Mapping[K, V]):
         return dict(page.items()), following
 
     def cursor(self, key: K) -> str:
-        """Return the cursor after which ``page`` continues behind a row.
+        """Return a cursor that makes ``page`` continue after the row with this key.
 
-        The cursor of the last row later gives the rows that were added behind it. With the reverse
-        order, the cursor of a page's first row gives the previous page.
+        For example, keep the cursor of the last row to fetch, later on, any new rows that sort
+        after it. To get the previous page, reverse the order and use the cursor of the current
+        page's first row.
 
         Raises:
             KeyError: the table has no such key.
@@ -237,7 +249,7 @@ class TableView(Mapping[K, V]):
         return _Keys(self) if self._is_extended else KeysView(self)
 
     def items(self) -> _Items[K, V]:
-        """Return the pairs of key and row."""
+        """Return the (key, row) pairs."""
         return _Items(self)
 
     def values(self) -> _Values[V]:

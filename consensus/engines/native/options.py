@@ -33,46 +33,62 @@ class MemberOptions(TypedDict, total=False):
     """The optional settings of a member.
 
     Args:
-        cluster: the cluster's name; members and data of other clusters are refused. By default
-            the name in the directory, or "raftyard".
-        origin: tells new groups of one cluster name apart: members of different origins refuse each
-            other. None: the founding members' ids, and data of other founders are refused.
+        cluster: the name of the cluster. The member rejects peers and data directories that have
+            another cluster name. Defaults to the name stored in the directory, or "raftyard".
+        origin: distinguishes groups that were bootstrapped separately under the same cluster name.
+            Members with different origins reject each other. With None, the IDs of the initial
+            members are the origin, and a data directory from a group with other initial members is
+            rejected.
         election_timeout_ms: a follower that hears nothing from a leader starts an election after a
             random time between this value and twice this value. Raise it on slow networks.
-        heartbeat_interval_ms: how often the leader sends heartbeats, and members check timeouts.
-        leader_priority: the leadership moves to the voter with the highest number that keeps up
-            with the log. Any voter can still be elected, also with the default of 0.
-        snapshot_entries: number of applied commands after which the log is compacted. Unless it
-            is above the default, costly commands cause an earlier snapshot.
-        history_snapshots: number of earlier snapshots that stay on disk with the log since then,
-            for inspection and repair; see docs/library/INSPECTION.md.
-        dial: replaces peers' addresses when connecting to them, for proxies.
+        heartbeat_interval_ms: how often the leader sends heartbeats. Members check their timeouts
+            at the same interval.
+        leader_priority: makes this member a preferred leader. Leadership is transferred to the
+            voter with the highest priority, provided that it keeps up with the log. Any voter can
+            still be elected, even with the default of 0.
+        snapshot_entries: how many commands the member applies before it takes a snapshot and
+            compacts its log. Expensive commands trigger an earlier snapshot, unless you set this
+            option above its default.
+        history_snapshots: how many older snapshots to keep on disk, along with the log that follows
+            them, so that you can inspect and repair past states. See docs/library/INSPECTION.md.
+        dial: addresses to connect to instead of the peers' own addresses. Use it to reach peers
+            through a network proxy.
         listen: "host:port" to listen on, if it differs from this member's address.
-        contexts: the application's data about the founding members, the same on all of them.
-        pre_vote: ask the other members before an election whether it can be won.
-        strict_reconfig_check: refuse changes that depend on members which have not started.
-        learners_max: number of learners that the group may have; the leader's setting applies.
-            By default a ``Replica`` limits only the number of members.
-        force_new_cluster: continue as the only member with all entries of this member's log,
-            committed or not. For the last member of a group that lost its majority for good.
-            A ``Replica`` and ``raftyard serve`` ignore it if it was also set at the last start, if
-            the directory is new or was just restored, if a majority answers, or if another member
-            has continued without this member. A ``NativeEngine`` of your own acts at every start.
-        bootstrap: whether a member with an empty directory may found a group. With False it
-            refuses to start unless it joins one, so that a lost disk cannot become a second group.
-        feature_level: the features that this member's program supports (see ``Node.propose``).
-        oldest_feature_level: the feature level of the oldest release in the group; assumed of
-            members that have not connected yet.
-        tls_server: TLS for incoming connections of members; None for plain TCP.
-        tls_client: TLS for outgoing connections; all members use TLS, or none.
-        command_bytes_max: length of the longest command that this member proposes, at most
-            128 MiB. Above the default, election timeouts must be longer too.
-        network: for members with several addresses or unix sockets, or only some with TLS;
-            replaces ``listen`` and ``dial``.
-        log_bytes_max: size above which the log, which is also in memory, is compacted before it has
-            ``snapshot_entries`` commands; 0 for no limit. The log may have twice this size while
-            a member receives a snapshot, and the size of the last snapshot file in addition.
-        shared_port: makes and accepts the connections, if the port also serves other protocols.
+        contexts: application data to attach to each initial member; see ``Member.context``. Pass
+            the same value on all of them.
+        pre_vote: before starting an election, ask the other members whether they would vote for
+            this member.
+        strict_reconfig_check: reject a membership change if the group would then depend on members
+            that have not started.
+        learners_max: the maximum number of learners (non-voting members). The leader's setting
+            applies. By default, a ``Replica`` limits only the total number of members.
+        force_new_cluster: recover from permanent quorum loss by continuing as a single-member
+            group. The member keeps every entry in its log, committed or not. ``Replica`` and
+            ``raftyard serve`` ignore the option if it was already set at the previous startup, if
+            the directory is new or was just restored, if a quorum responds, or if another member
+            has already continued without this member. A ``NativeEngine`` that you create yourself
+            applies the option at every startup.
+        bootstrap: whether a member with an empty data directory may bootstrap a new group. With
+            False, the member fails to start unless it joins an existing group. This keeps a member
+            that has lost its disk from creating a second group.
+        feature_level: a number that stands for the features that this member's program supports;
+            see ``Node.propose``.
+        oldest_feature_level: the feature level of the oldest release in the group. Members that
+            have not connected yet are assumed to have this level.
+        tls_server: the TLS settings for incoming connections from other members, or None for plain
+            TCP.
+        tls_client: the TLS settings for outgoing connections. Either all members use TLS or none
+            does.
+        command_bytes_max: the maximum size of a command that this member proposes, up to 128 MiB.
+            If you raise it above the default, raise the election timeouts too.
+        network: replaces ``listen`` and ``dial`` when members have several addresses, when they use
+            Unix sockets, or when only some of them use TLS.
+        log_bytes_max: compact the log once it exceeds this size, even if it has fewer than
+            ``snapshot_entries`` commands; 0 means no limit. The size matters because the log is
+            also held in memory. The log may exceed the limit by the size of the last snapshot file,
+            and the limit is doubled while a member is receiving a snapshot.
+        shared_port: the object that opens and accepts peer connections when the port also serves
+            other protocols.
     """
 
     cluster: str

@@ -19,10 +19,11 @@ def check_release(
     skip_calls: Sequence[str] = (),
     **options: Any,
 ) -> list[str]:
-    """Run the check of ``raftyard check``, and return its warnings. It changes nothing.
+    """Check a release of your application against existing data, and return the warnings.
 
-    The warnings include the blockers, which stop a rollout: for example a missing SQL script, or
-    changed code under an unchanged label. Notes are not returned.
+    This is the compatibility check that ``raftyard check`` runs, and it changes nothing. The
+    warnings include blockers, which would stop a rollout: for example, a missing SQL script, or
+    code that has changed while the label has not. Informational notes are not returned.
 
     Example::
 
@@ -30,14 +31,16 @@ def check_release(
             assert check_release([Shop(), Locks()], "tests/shop.backup") == []
 
     Args:
-        machine: a new instance of the group's machine. For several machines, a list if they have
-            the default names of ``Replica.replicate``, and otherwise a ``MachineSet``.
+        machine: a new instance of the group's state machine. If the group has several, pass a list
+            if they have the default names from ``Replica.replicate``, and a ``MachineSet``
+            otherwise.
         against: a backup, a member's data directory, or the client addresses of a running group.
         skip_calls: see ``Replica``.
-        options: for the ``SyncClient`` of a running group, such as ``secret``.
+        options: passed to the ``SyncClient`` that connects to a running group, for example
+            ``secret``.
 
     Raises:
-        IncompatibleProgram: the release cannot start, or cannot serve from these data.
+        IncompatibleProgram: the release cannot start, or cannot serve calls with this data.
         ConsensusError: the data cannot be read, or the group does not answer.
     """
     if isinstance(machine, Sequence) and not isinstance(machine, StateMachine):

@@ -15,7 +15,10 @@ _CONTROL_CHARACTER: Final = re.compile(r"[\x00-\x1f]")
 
 
 def in_utf8(call: bytes) -> bytes:
-    """Return compact ASCII JSON with the same meaning in UTF-8. Every release reads both forms."""
+    """Convert compact ASCII JSON to the equivalent UTF-8 JSON.
+
+    Every Raftyard release can read both forms.
+    """
     if b"\\u" not in call:
         return call
     text = call.decode("raw_unicode_escape")
@@ -30,9 +33,10 @@ def as_sent(call: bytes) -> bytes:
 
 
 def command_bytes_max(machine: StateMachine) -> int:
-    """Return the limit of the machine's member for a command, or 0 if it has no member.
+    """Return the maximum command size on the member that runs ``machine``.
 
-    Members can have different limits, so a command must not depend on the result.
+    The result is 0 if the state machine does not belong to a member. Members can have different
+    limits, so the effect of a command must not depend on this value.
     """
     context = adapter_of(machine).context
     return context.command_bytes_max if context else 0

@@ -56,20 +56,21 @@ _ERRORS: Final[dict[str, str]] = {}
 
 
 def source_label(*modules: str, extra: str = "") -> str:
-    """Return a label that changes with the source of some modules or packages.
+    """Return a label (build ID) computed from the source files of the given modules or packages.
 
-    The call reads their ``.py`` and ``.sql`` files, and imports nothing. The result depends neither
-    on the place of the installation, nor on the system, Python's version or Raftyard's version.
-    If the source is missing, a member refuses to start, but a client can still use the class.
+    The function reads their ``.py`` and ``.sql`` files without importing anything. The label does
+    not depend on the installation path, the operating system, or the versions of Python and
+    Raftyard. If the source files are missing, a member fails to start, but a client can still use
+    the class.
 
     Example::
 
         class Shop(MethodMachine, label=source_label("shop.domain")): ...
 
     Args:
-        modules: the absolute names of all modules and packages on which the effects of commands
-            depend. For a program in one file, pass ``__name__``.
-        extra: a further text to hash, such as the version of a dependency.
+        modules: the absolute names of all modules and packages that influence what your commands
+            do. For a single-file program, pass ``__name__``.
+        extra: an additional string to include in the hash, such as the version of a dependency.
     """
     if not modules or not all(isinstance(text, str) for text in (*modules, extra)):
         raise TypeError('source_label takes names of modules, as in source_label("shop.domain")')

@@ -43,9 +43,10 @@ _ABSENT: Final = object()
 
 
 class StoredTable(abc.ABC):
-    """A table of a machine on disk, as the console reads it.
+    """The interface through which the console reads a table of an on-disk state machine.
 
-    The machine's method ``_raftyard_tables`` returns such tables by name. It runs like a query.
+    To show your tables in the console, define a ``_raftyard_tables`` method on the state machine
+    that returns them by name. The method runs like a query.
     """
 
     @abc.abstractmethod

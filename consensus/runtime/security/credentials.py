@@ -29,10 +29,11 @@ _TOKEN_BYTES: Final = 16
 
 
 def create_credential(secret: str | bytes, allow: Literal["calls", "queries"] = "calls") -> str:
-    """Return a credential for applications. Clients take it as ``secret=``.
+    """Create a credential with limited permissions, which a client passes as ``secret=``.
 
-    It allows no administration, backup, log or connection to a peer port. The same arguments always
-    give the same credential, which is valid until the group's secret is changed.
+    The credential does not permit administration, taking backups, reading the log or connecting to
+    a peer port. The same arguments always produce the same credential, and it stays valid until you
+    change the group's secret.
 
     Example::
 

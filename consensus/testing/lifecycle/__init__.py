@@ -1,4 +1,4 @@
-"""The lifecycle test: random histories of a group, checked against a model.
+"""The lifecycle test, which checks random sequences of calls and faults against a model.
 
 ::
 
@@ -48,45 +48,49 @@ def check_lifecycle(
     replay: History | None = None,
     **options: Any,
 ) -> None:
-    """Run a machine through random calls, faults and operations, and check the guarantees.
+    """Test a state machine with random calls, faults and administrative operations.
 
-    A warning names the commands that never succeeded. It does not fail the test. The members log
-    nothing unless the level is ``INFO`` or lower, as with pytest's ``--log-level=INFO``.
+    Each random sequence of steps is called a history, and is checked against Raftyard's guarantees.
+    If some commands never succeed, you get a warning, but the test does not fail. The members log
+    nothing unless the log level is ``INFO`` or lower, for example with pytest's
+    ``--log-level=INFO``.
 
     The test has these limits:
 
-    - The members are threads of one process, with the native engine. A crash halts a member between
-      two iterations of its event loop. chaos kills processes and tears writes.
-    - ``lose_power`` needs Linux, and sees only the syncs of ``os.fsync`` and ``os.fdatasync``, and
-      SQLite's syncs of its database file. Omit it for a machine that stores its state with another
-      C library.
-    - The test does not call ``tick`` and migrations, which the members propose themselves.
-    - If the members cannot decide about a failed command because one has restarted or is gone, the
-      test skips that command, as an operator would. It starts an absent member for a vote.
-    - It does not check the timers of a history in which it has skipped a command, and does not wait
+    - The members are threads in one process, and use the native engine. A simulated crash stops a
+      member between two iterations of its event loop. To test killed processes and torn writes, use
+      chaos.
+    - ``lose_power`` needs Linux. It tracks only ``os.fsync``, ``os.fdatasync``, and SQLite's syncs
+      of its database file. Exclude it if your state machine stores its state with another C
+      library.
+    - The test does not call ``tick`` or migrations, because the members propose those themselves.
+    - If a failure vote cannot be decided because a member has restarted or is gone, the test skips
+      the failed command, as an operator would. It starts a stopped member if a vote needs it.
+    - Timers are not checked in a history in which a command was skipped, and the test does not wait
       for a timer that is more than 400 days away.
-    - The election timeout is 250 ms, and up to six times as long on a host with a high load
-      average.
-    - The files are in ``/dev/shm`` unless ``TMPDIR`` is set.
+    - The election timeout is 250 ms, or up to six times that on a host with a high load average.
+    - Files are stored in ``/dev/shm`` unless ``TMPDIR`` is set.
 
     Args:
-        machine: its class, or a ``functools.partial`` of the class with its arguments.
-        arguments: by the name of a method, Hypothesis strategies for some of its arguments, one
-            strategy of dictionaries with all of them, or None to omit the method. Other arguments
-            come from their annotations, and include extreme values and results of earlier commands.
-        earlier: an earlier release of the class, with which most histories begin. If it has
-            another label, the upgrade is a switch.
+        machine: the state machine's class, or a ``functools.partial`` of the class with its
+            arguments.
+        arguments: controls the generated calls. Map a method name to Hypothesis strategies for some
+            of its arguments, to one strategy that produces dictionaries of all its arguments, or to
+            None to exclude the method. All other arguments are generated from their annotations,
+            and include extreme values and the results of earlier commands.
+        earlier: an earlier release of the class, for testing upgrades. Most histories then start
+            with this release. If its label differs, the upgrade uses a switch.
         rolling: whether both releases can run in one group. If not, all members stop for the
             upgrade, and there is no rollback.
-        seeds: one history runs for each.
-        steps: the length of a history.
+        seeds: the random seeds. The test runs one history per seed.
+        steps: the number of steps in each history.
         without: the names of operations to omit.
         shrink_s: how long to search for a shorter history after a failure, in seconds.
-        replay: run only this history, as a failure has printed it.
+        replay: run only this history. Copy it from the output of a failed test.
         options: ``patience_s`` (see ``Lifecycle``), and further arguments of each ``Replica``.
 
     Raises:
-        AssertionError: a guarantee does not hold. The message has the steps.
+        AssertionError: a guarantee was violated. The message lists the steps.
     """
     __tracebackhide__ = True
     subject = Subject(machine, arguments=arguments, earlier=earlier, rolling=rolling)

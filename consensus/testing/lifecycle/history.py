@@ -23,11 +23,11 @@ GUARANTEES: Final = {
 
 
 class Violation(AssertionError):
-    """A guarantee does not hold.
+    """A guarantee was violated.
 
     Args:
         guarantee: a key of ``GUARANTEES``.
-        kind: a few words that are equal for all occurrences of one defect.
+        kind: a short description that is the same every time the same defect occurs.
         details: what was observed.
     """
 
@@ -39,14 +39,14 @@ class Violation(AssertionError):
 
 @attrs.frozen(repr=False)
 class Setup:
-    """The group with which a history begins.
+    """The initial configuration of the group in a history.
 
     Args:
-        machines: the names of its machines; empty for all.
+        machines: the names of the state machines to run. If empty, all of them run.
         size: the number of members.
-        founders: how many of them found the group. The others join it.
+        founders: how many members bootstrap the group. The others join afterwards.
         snapshot_entries: see ``Replica``; None for the default.
-        earlier: whether it begins with the earlier releases of the machines.
+        earlier: whether the group starts with the earlier releases of the state machines.
         secret: whether the members have a secret. The caller ``client`` then uses credentials.
     """
 
@@ -64,12 +64,13 @@ class Setup:
 
 
 class Step:
-    """One operation.
+    """One operation in a history.
 
     Args:
-        operation: its name.
+        operation: the name of the operation.
         overlap_ms: begin the next step after this time, even if the operation has not ended.
-        arguments: those of the operation. ``member`` is a place in the list of current members.
+        arguments: the operation's arguments. ``member`` is an index into the list of current
+            members.
     """
 
     def __init__(self, operation: str, /, overlap_ms: int | None = None, **arguments: Any) -> None:
@@ -86,7 +87,9 @@ class Step:
 
 @attrs.frozen(repr=False)
 class History:
-    """The steps of one group. After the last one all faults end, and the checks run.
+    """A sequence of steps to run on one group.
+
+    After the last step, all faults are healed and the checks run.
 
     Args:
         setup: the group with which the history begins.

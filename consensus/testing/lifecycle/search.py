@@ -117,7 +117,7 @@ class Lifecycle:
         search_again()
 
     def explore(self, seed: int, steps: int) -> Result:
-        """Run the history of a seed, until that many steps were possible."""
+        """Generate and run the history for a seed, until ``steps`` steps have been carried out."""
         random = Random(seed)
         count = min(len(self.subjects), random.randint(1, MACHINES_MAX))
         subjects = random.sample(list(self.subjects.values()), count)
@@ -139,7 +139,7 @@ class Lifecycle:
         return self._run(setup, self._generate(choices), self._patience_s, steps, last)
 
     def replay(self, history: History, patience_s: float | None = None) -> Result:
-        """Run the steps of a history. Threads and timeouts may interleave in another way."""
+        """Run a history again. Threads and timeouts may interleave differently this time."""
         return self._run(history.setup, history.steps, patience_s or self._patience_s)
 
     def _generate(self, choices: Choices) -> Iterator[Step]:
@@ -230,7 +230,10 @@ class Lifecycle:
         return Result(History(setup, done), run.counts, violation)
 
     def shrink(self, failure: Result, time_limit_s: float) -> Result:
-        """Return a simpler history with the same kind of violation, or ``failure`` itself."""
+        """Search for a simpler history that causes the same kind of violation.
+
+        Returns ``failure`` itself if none is found.
+        """
         ends_s = time.monotonic() + time_limit_s
         patience_s = min(self._patience_s, SHRINKING_PATIENCE_S)
         best = failure

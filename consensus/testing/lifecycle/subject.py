@@ -36,7 +36,7 @@ OBSERVERS: Final[dict[int, Observer]] = {}
 
 
 class Subject:
-    """One machine of a lifecycle test; see ``check_lifecycle`` for the arguments.
+    """A state machine under test; see ``check_lifecycle`` for the arguments.
 
     Attributes:
         latest: the argument ``machine``: the class to test, or a ``functools.partial`` of it.
@@ -46,7 +46,7 @@ class Subject:
         name: identifies the machine in a history: the name of the class, or the first of its
             ``former_names``.
         is_plain: whether the class is not a ``MethodMachine``.
-        kinds: "command" or "query" by the name of each method that can be called.
+        kinds: maps the name of each callable method to "command" or "query".
         examples: the source of arguments for each method that the test calls.
     """
 
@@ -66,7 +66,10 @@ class Subject:
         self.is_plain = not issubclass(kind, MethodMachine)
         former = class_of(earlier or machine)._raftyard_options.version
         self.has_new_version = kind._raftyard_options.version > former
-        """Whether the latest release activates a version, which ends the earlier release."""
+        """Whether the latest release activates a new schema version.
+
+        After that, the earlier release can no longer run.
+        """
         given = dict(arguments or {})
         if self.is_plain:
             self.kinds = {"apply": "command", "query": "query"}

@@ -15,12 +15,12 @@ from statemachines.sqlite.protocol import Answer
 
 
 def connect_async(target: Any, **options: Unpack[Keywords]) -> AsyncConnection:
-    """Like ``connect``, for asyncio. The result may be awaited, but need not be."""
+    """The asyncio version of ``connect``. Awaiting the result is optional."""
     return AsyncConnection(target, options)
 
 
 class AsyncConnection(BaseConnection):
-    """Like ``Connection``, with coroutines. A cancelled write ends its transaction."""
+    """The asyncio version of ``Connection``. Cancelling a write ends its transaction."""
 
     @property
     def isolation_level(self) -> str | None:
@@ -45,7 +45,7 @@ class AsyncConnection(BaseConnection):
         self._state.autocommit = checked_autocommit(value)
 
     def cursor(self) -> AsyncCursor:
-        """Return a new cursor. It may be awaited, but need not be."""
+        """Return a new cursor. Awaiting the result is optional."""
         return AsyncCursor(self)
 
     @returns_cursor
@@ -112,7 +112,7 @@ class AsyncConnection(BaseConnection):
 
 
 class AsyncCursor(BaseCursor):
-    """Like ``Cursor``, with coroutines."""
+    """The asyncio version of ``Cursor``."""
 
     def __init__(self, connection: AsyncConnection) -> None:
         super().__init__(connection)

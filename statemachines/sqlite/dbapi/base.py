@@ -23,7 +23,8 @@ class BaseConnection:
 
     Attributes:
         row_factory: the ``row_factory`` of new cursors, such as ``Row``; None for tuples.
-        text_factory: makes each fetched text from its UTF-8 bytes, unless it is ``str``.
+        text_factory: converts the UTF-8 bytes of each fetched TEXT value. With ``str``, you get
+            ordinary strings.
     """
 
     Warning, Error, InterfaceError = sqlite3.Warning, sqlite3.Error, sqlite3.InterfaceError
@@ -57,7 +58,10 @@ class BaseConnection:
 
     @property
     def foreign_keys(self) -> bool | None:
-        """Whether later transactions enforce foreign keys; None for the machine's setting."""
+        """Whether subsequent transactions enforce foreign keys.
+
+        None uses the state machine's setting.
+        """
         return self._state.foreign_keys
 
     @foreign_keys.setter
@@ -67,12 +71,18 @@ class BaseConnection:
         self._state.foreign_keys = None if value is None else bool(value)
 
     def set_trace_callback(self, trace_callback: Callable[[str], object] | None) -> None:
-        """Report each statement before it runs, without its parameters; None ends that."""
+        """Set a callback that receives each statement, without its parameters, before it runs.
+
+        Pass None to remove the callback.
+        """
         self._state.check_open()
         self._state.trace_callback = trace_callback
 
     def getlimit(self, category: int) -> int:
-        """Return a limit of the members, such as ``sqlite3.SQLITE_LIMIT_VARIABLE_NUMBER``."""
+        """Return one of the members' SQLite limits.
+
+        For example, pass ``sqlite3.SQLITE_LIMIT_VARIABLE_NUMBER``.
+        """
         if category not in LIMITS:
             raise sqlite3.NotSupportedError("this limit depends on how a member's SQLite was built")
         return LIMITS[category]
@@ -82,13 +92,15 @@ class BaseCursor:
     """The result of the last statement. A large result arrives in parts, as it is fetched.
 
     Attributes:
-        row_factory: makes each fetched row from the cursor and a tuple; None for tuples. At first
-            it is that of the connection.
+        row_factory: a function that builds each fetched row from the cursor and a tuple, or None
+            for plain tuples. Defaults to the connection's row factory.
     """
 
     description: Description | None = None
-    """A 7-tuple for each column of the result: its name, and six times None. None if the last
-    statement has no result columns."""
+    """A 7-tuple for each result column, with the column name followed by six Nones.
+
+    The attribute is None if the last statement has no result columns.
+    """
     rowcount = -1
     """How many rows the last statement changed, if it begins with INSERT, UPDATE, DELETE or
     REPLACE; otherwise -1."""

@@ -59,7 +59,7 @@ class Blob:
         self._offset += len(data)
 
     def seek(self, offset: int, origin: int = os.SEEK_SET) -> None:
-        """Set the offset, counted from the start, the present offset or the end."""
+        """Set the offset, relative to the start, the current offset or the end."""
         starts = {os.SEEK_SET: 0, os.SEEK_CUR: self._offset, os.SEEK_END: len(self)}
         if origin not in starts:
             raise ValueError("'origin' should be os.SEEK_SET, os.SEEK_CUR, or os.SEEK_END")
@@ -73,7 +73,7 @@ class Blob:
         return self._offset
 
     def close(self) -> None:
-        """Refuse further calls."""
+        """Close the BLOB. Any further call raises an exception."""
         self._is_closed = True
 
     def __len__(self) -> int:

@@ -16,37 +16,42 @@ from statemachines.sqlite.transfer.dumps import dump
 
 
 def connect(target: Any, **options: Unpack[Keywords]) -> Connection:
-    """Return a connection to a ``statemachines.Database``. The first statement reaches the group.
+    """Return a connection to a ``statemachines.Database``.
+
+    The group is not contacted until you run the first statement. Only one transaction can write at
+    a time: the one that holds the write lease.
 
     Args:
-        target: a URL such as ``raftyard://host1:8001,host2:8001/Name?secret_file=path``, which can
-            have all options; a list of endpoints; a ``Replica`` or a client; or a proxy.
+        target: a URL, a list of endpoints, a ``Replica``, a client or a proxy. A URL can include
+            any of the options, as in ``raftyard://host1:8001,host2:8001/Name?secret_file=path``.
         name: the name of the machine, if the group has several.
         transactions: with "serializable", the default, any statement begins a transaction. With
             "sqlite3" only INSERT, UPDATE, DELETE and REPLACE do, as in that module.
         reads: with "linearizable", the default, a read sees every earlier commit. With "local" the
-            connected member answers alone, and may lack recent commits.
+            connected member answers from its own copy, which may be missing recent commits.
         autocommit: True commits each statement, and with False any statement begins a transaction.
             By default ``transactions`` and ``isolation_level`` decide.
-        isolation_level: how a statement begins a transaction. With "DEFERRED" the transaction takes
-            the lease at its first write, and with "IMMEDIATE" at once. None commits each statement
-            outside ``BEGIN`` and ``COMMIT``.
+        isolation_level: when a transaction acquires the write lease: at its first write with
+            "DEFERRED", or as soon as it begins with "IMMEDIATE". With None, each statement outside
+            ``BEGIN`` and ``COMMIT`` is committed by itself.
         timeout: seconds to wait for the lease, and for the answer to each statement.
-        lease_s: for how long a transaction with the lease can pause while other writers wait.
-        foreign_keys: whether they are enforced; by default as the machine says.
+        lease_s: how long a transaction that holds the lease may be idle while other writers are
+            waiting.
+        foreign_keys: whether to enforce foreign keys. Defaults to the state machine's setting.
         detect_types: as in ``sqlite3``.
         secret, cacert, cert, key: see ``Client``.
         secret_file: a file with the secret.
-        check_same_thread, cached_statements: options of ``sqlite3``, which have no effect.
+        check_same_thread, cached_statements: accepted for compatibility with ``sqlite3``, and
+            ignored.
 
     Raises:
-        InterfaceError: the URL or an option is wrong, or a file cannot be used.
+        InterfaceError: the URL or an option is invalid, or a file cannot be used.
     """
     return Connection(target, options)
 
 
 class Connection(BaseConnection):
-    """See ``connect``. The methods are those of ``sqlite3.Connection``."""
+    """A connection returned by ``connect``, with the methods of ``sqlite3.Connection``."""
 
     @property
     def isolation_level(self) -> str | None:
@@ -87,9 +92,10 @@ class Connection(BaseConnection):
         return self.cursor().executescript(script)
 
     def commit(self) -> None:
-        """Commit the transaction. It has ended afterwards, also after an error.
+        """Commit the transaction.
 
-        With ``transactions="sqlite3"`` it stays open if a deferred foreign key is violated.
+        The transaction ends even if the commit fails. There is one exception: with
+        ``transactions="sqlite3"``, it stays open if a deferred foreign key is violated.
         """
         self._calls.run(self._state.commit())
 
@@ -98,16 +104,20 @@ class Connection(BaseConnection):
         self._calls.run(self._state.rollback())
 
     def close(self) -> None:
-        """Roll the transaction back, and refuse further statements."""
+        """Roll back any open transaction, and close the connection."""
         self._calls.run(self._state.close())
 
     def create_function(self, name: str = "", *definition: Any, **options: Any) -> None:
-        """Confirm that the members define a function. Statements use the members' definition.
+        """Check that the members define an SQL function with this name.
+
+        Statements run on the members, so they use the members' definition rather than the function
+        that you pass here.
 
         Raises:
-            NotSupportedError: the machine's ``define_functions`` does not define the name. With
-                ``transactions="sqlite3"``, only a name that SQLite has built in raises here; any
-                other raises in the statement that uses it.
+            NotSupportedError: the state machine's ``define_functions`` does not define the
+                function. With ``transactions="sqlite3"``, this call raises only for the name of a
+                built-in SQLite function. For any other name, the error comes from the statement
+                that uses it.
         """
         self._state.check_open()
         self._calls.run(require_definition("function", name, self._state.options))
@@ -123,7 +133,10 @@ class Connection(BaseConnection):
     def blobopen(
         self, table: str, column: str, row: int, /, *, readonly: bool = False, name: str = "main"
     ) -> Blob:
-        """Open the BLOB in the row with a rowid. Each write is an UPDATE of the whole value."""
+        """Open a BLOB in the row with the given rowid.
+
+        Each write runs an UPDATE of the whole value.
+        """
 
         def run(sql: str, parameters: Parameters) -> list[Any]:
             steps = self._state.execute(sql, parameters, is_dml=False)
@@ -134,7 +147,7 @@ class Connection(BaseConnection):
         return Blob(run, quoted(table), column, row, readonly=readonly)
 
     def iterdump(self) -> Iterator[str]:
-        """Yield the statements that create the database again. One transaction reads it."""
+        """Yield SQL statements that recreate the database, reading it in a single transaction."""
 
         def run(sql: str, parameters: Parameters = ()) -> list[Any]:
             return list(self._calls.run(self._state.execute(sql, parameters)).rows)
@@ -158,7 +171,7 @@ class Connection(BaseConnection):
 
 
 class Cursor(BaseCursor):
-    """The attributes and methods are those of ``sqlite3.Cursor``."""
+    """A cursor with the attributes and methods of ``sqlite3.Cursor``."""
 
     def __init__(self, connection: Connection) -> None:
         super().__init__(connection)
@@ -174,8 +187,8 @@ class Cursor(BaseCursor):
     def executemany(self, sql: str, parameters: Iterable[Parameters]) -> Self:
         """Run one writing statement for each item of ``parameters``, and return this cursor.
 
-        With ``isolation_level=None`` and no open transaction, all items are applied or none.
-        Otherwise the items before a failing one remain in the transaction.
+        With ``isolation_level=None`` and no open transaction, the items are applied atomically.
+        Otherwise, if an item fails, the changes from the earlier items remain in the transaction.
         """
         self._reset()
         self._receive(self._calls.run(self._state.executemany(sql, parameters)), is_many=True)
@@ -184,8 +197,9 @@ class Cursor(BaseCursor):
     def executescript(self, script: str) -> Self:
         """Run statements that are separated by semicolons, and discard their rows.
 
-        With ``transactions="sqlite3"``, this first commits the open transaction, and then each
-        statement outside BEGIN and COMMIT. Otherwise it runs each as ``execute`` would.
+        With ``transactions="sqlite3"``, any open transaction is committed first, and each statement
+        outside BEGIN and COMMIT is committed by itself. Otherwise, each statement runs as if you
+        had passed it to ``execute``.
         """
         self._reset()
         self._calls.run(self._state.executescript(script))

@@ -20,19 +20,22 @@ _TOO_BIG: Final = {"sqlite_errorcode": sqlite3.SQLITE_TOOBIG, "sqlite_errorname"
 
 
 class SerializationFailure(sqlite3.OperationalError):
-    """Another write came in between. The transaction was rolled back; run it again."""
+    """The transaction conflicted with a concurrent write and was rolled back. Retry it."""
 
     sqlite_errorcode = sqlite3.SQLITE_BUSY_SNAPSHOT
-    """517, the code of SQLite for a transaction that has read an outdated snapshot."""
+    """517, SQLite's error code for a transaction that has read an outdated snapshot."""
     sqlite_errorname = "SQLITE_BUSY_SNAPSHOT"
     """The name of ``sqlite_errorcode``, as in the exceptions of ``sqlite3``."""
 
 
 class LockTimeout(sqlite3.OperationalError):
-    """Other transactions had the lease for longer than ``timeout``. The statement has not run."""
+    """Other transactions held the write lease for longer than ``timeout``.
+
+    The statement did not run.
+    """
 
     sqlite_errorcode = sqlite3.SQLITE_BUSY
-    """5, the code of SQLite for "database is locked"."""
+    """5, SQLite's error code for "database is locked"."""
     sqlite_errorname = "SQLITE_BUSY"
     """The name of ``sqlite_errorcode``, as in the exceptions of ``sqlite3``."""
 
@@ -42,7 +45,7 @@ class Unavailable(sqlite3.OperationalError):
 
 
 class CommitUnknown(sqlite3.OperationalError):
-    """The commit may have been applied, or may be applied later. Only the data can tell."""
+    """The commit may have been applied, or may be applied later. To find out, read the data."""
 
 
 class CallRefused(sqlite3.OperationalError):

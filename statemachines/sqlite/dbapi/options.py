@@ -21,7 +21,7 @@ CALL_TIMEOUT_S_MIN: Final = 5.0
 """A call has at least this time, which covers an election, however short ``timeout`` is."""
 
 LEGACY_TRANSACTION_CONTROL: Final = -1
-"""The default of ``autocommit``, with which ``isolation_level`` decides, as in ``sqlite3``."""
+"""The default for ``autocommit``: as in ``sqlite3``, ``isolation_level`` controls transactions."""
 
 _SCHEMES: Final = {"raftyard": "", "raftyards": "https://", "http": "http://", "https": "https://"}
 _IDLE_CLIENTS_MAX: Final = 4

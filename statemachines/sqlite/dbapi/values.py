@@ -15,15 +15,15 @@ _DECLARED_NAME: Final = re.compile(r"[^ (]*")
 _COLUMN_TYPE: Final = re.compile(r" ?\[([^\]]*)\]")
 
 STRING: Final = str
-"""The type object of PEP 249 for text. ``Cursor.description`` reports no types."""
+"""The PEP 249 type object for text. ``Cursor.description`` reports no types."""
 BINARY: Final = bytes
-"""The type object of PEP 249 for BLOBs. ``Cursor.description`` reports no types."""
+"""The PEP 249 type object for BLOBs. ``Cursor.description`` reports no types."""
 NUMBER: Final = float
-"""The type object of PEP 249 for numbers. ``Cursor.description`` reports no types."""
+"""The PEP 249 type object for numbers. ``Cursor.description`` reports no types."""
 ROWID: Final = int
-"""The type object of PEP 249 for rowids. ``Cursor.description`` reports no types."""
+"""The PEP 249 type object for rowids. ``Cursor.description`` reports no types."""
 DATETIME: Final = datetime
-"""The type object of PEP 249 for times. ``Cursor.description`` reports no types."""
+"""The PEP 249 type object for times. ``Cursor.description`` reports no types."""
 
 Description = tuple[tuple[str, None, None, None, None, None, None], ...]
 

@@ -35,7 +35,8 @@ class _Registrar:
 class DjangoDatabase(Database):
     """A ``Database`` for Django: ``raftyard serve statemachines.sqlite.django:DjangoDatabase``.
 
-    The members run Django's functions, so they need the same version of Django, but no project.
+    Django's SQL functions run on the members, so every member needs the same version of Django. The
+    members do not need your Django project.
     """
 
     @classmethod
@@ -49,5 +50,5 @@ class DjangoDatabase(Database):
         )
 
     def environment(self) -> str:
-        """Let the status report members with different feature releases of Django."""
+        """Return Django's feature release, so that the status can report members that differ."""
         return f"{super().environment()}, Django {django.VERSION[0]}.{django.VERSION[1]}"

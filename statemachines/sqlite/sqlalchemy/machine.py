@@ -19,7 +19,10 @@ def _floor(number: float | None) -> int | None:
 
 
 class SqlalchemyDatabase(Database):
-    """A ``Database`` with ``REGEXP`` and ``floor``, for ``regexp_match`` and ``//``."""
+    """A ``Database`` with the additional SQL functions that SQLAlchemy expects.
+
+    It defines ``REGEXP`` for ``regexp_match``, and ``floor`` for the ``//`` operator.
+    """
 
     @classmethod
     def define_functions(cls, functions: Functions) -> None:

@@ -22,10 +22,11 @@ VALUE_BYTES: Final = 48
 
 
 class Connection:
-    """The database during one command or query.
+    """The database connection that a command or query uses through ``self.db``.
 
     Attributes:
-        row_factory: as in ``sqlite3``, for the rest of this call.
+        row_factory: works as in ``sqlite3``, but applies only until the current command or query
+            ends.
     """
 
     def __init__(self, session: StoreSession) -> None:
@@ -54,7 +55,7 @@ class Connection:
 
     @property
     def schema_version(self) -> int:
-        """The number of migrations that have been applied."""
+        """The schema level, which is the number of migration scripts that have been applied."""
         session = self._usable_session()
         try:
             return len(tables.read_migrations(session.run))
@@ -62,7 +63,7 @@ class Connection:
             session.fail(error)
 
     def commit(self) -> NoReturn:
-        """Refuse to end the transaction."""
+        """Raise ``NotSupportedError``. A command's transaction is committed automatically."""
         raise sqlite3.NotSupportedError(
             "commit() and rollback() are not allowed: a command is committed when it returns, "
             "and rolled back when it raises"
@@ -85,7 +86,7 @@ class Connection:
         self.execute("RELEASE with_block")
 
     def close(self) -> None:
-        """End the use of the database. This happens at the end of each call."""
+        """Close this connection. This happens automatically at the end of each call."""
         session, self._session = self._session, None
         for reference in self._unfinished:
             if cursor := reference():
@@ -106,16 +107,19 @@ class Connection:
 
 
 class Cursor:
-    """The rows of a statement, as in ``sqlite3.Cursor``. Read them before the method returns.
+    """A cursor like ``sqlite3.Cursor``. Fetch its rows before your command or query returns.
 
     Attributes:
         connection: the ``Connection`` that has created the cursor.
-        row_factory: as in ``sqlite3``; at first that of the connection. Set it before ``execute``.
+        row_factory: works as in ``sqlite3``, and defaults to the connection's row factory. Set it
+            before you call ``execute``.
     """
 
     description: Any = None
-    """A 7-tuple for each column of the result: its name, and six times None. None if the last
-    statement has no result columns."""
+    """A 7-tuple for each result column, with the column name followed by six Nones.
+
+    The attribute is None if the last statement has no result columns.
+    """
     rowcount = -1
     """How many rows the last statement changed, if it begins with INSERT, UPDATE, DELETE or
     REPLACE; otherwise -1."""
@@ -129,7 +133,10 @@ class Cursor:
         self.row_factory = connection.row_factory
 
     def execute(self, sql: str, parameters: Parameters = ()) -> Self:
-        """Run one statement and return this cursor. Unread rows of the last one are discarded."""
+        """Run one statement and return this cursor.
+
+        Any unread rows from the previous statement are discarded.
+        """
         return self._run(sql, parameters, many=False)
 
     def executemany(self, sql: str, parameters: Iterable[Parameters]) -> Self:

@@ -48,18 +48,21 @@ def import_database(
     *,
     schema_version: int | None = None,
 ) -> None:
-    """Write a backup of a group whose only machine has the content of an SQLite file.
+    """Convert an SQLite file to a backup from which you can bootstrap a group.
 
-    A warning lists all parts of the schema that commands will not be able to use. A warning
-    also says if the result has no tables, or if a dump has rolled back a transaction.
+    The database becomes the group's only state machine. You get a warning if commands will not be
+    able to use some parts of the schema, if the result has no tables, or if a dump rolled back a
+    transaction.
 
     Args:
-        source: the file, or a dump whose name ends with ``.sql``. It is not changed, and may be in
-            use. If the name has the further ending ``.gz``, the file is decompressed.
-        backup: the new file, for ``Replica(..., restore=backup)`` on every member.
+        source: an SQLite file, or an SQL dump whose name ends with ``.sql``. The file is not
+            modified, and may be in use. It is decompressed if its name has an additional ``.gz``
+            suffix.
+        backup: the backup file to create. Pass it to every member with
+            ``Replica(..., restore=backup)``.
         machine: the class that will use the database.
-        schema_version: how many of the class's migrations the file already reflects. A file from
-            ``export_database`` contains this number.
+        schema_version: how many of the class's migration scripts have already been applied to the
+            file. A file from ``export_database`` records this number itself.
 
     Raises:
         StorageError: the file cannot be read or is damaged, or the backup exists.
@@ -207,14 +210,17 @@ def export_database(
     machine: type[SqliteMachine] = Database,
     as_sql: bool = False,
 ) -> None:
-    """Write the database in a backup as an ordinary SQLite file, without deleted rows.
+    """Extract the database from a backup as an ordinary SQLite file.
+
+    The file contains no remnants of deleted rows.
 
     Args:
         backup: a file from ``Replica.backup``.
-        target: the new file.
+        target: the file to create.
         name: the name of the machine, if the group has several databases.
-        machine: its class, if the schema needs the functions or collations of that class.
-        as_sql: write a dump instead.
+        machine: the state machine's class. It is needed if the schema uses functions or collations
+            that the class defines.
+        as_sql: write an SQL dump instead of a database file.
 
     Raises:
         StorageError: the backup is damaged or has no such database, or the target exists.
