@@ -22,6 +22,7 @@ import structlog
 from click.testing import CliRunner, Result
 
 from chaos import guardian
+from consensus.machines.source.distributions import RELEASE_NAMES
 from consensus.machines.source.fingerprints import repeating
 from consensus.runtime.system import IS_LINUX
 from tests.gate.groups import shares_fixture
@@ -156,6 +157,12 @@ def reset_logging() -> Iterator[None]:
     """Reset the logging configuration after each test."""
     yield
     structlog.reset_defaults()
+
+
+@pytest.fixture(autouse=True)
+def forget_release_names() -> None:
+    """Unrelated tests use the same labels, and messages would show an earlier test's name."""
+    RELEASE_NAMES.clear()
 
 
 @pytest.fixture(autouse=True)
