@@ -12,6 +12,7 @@ import contextlib
 from collections.abc import Collection, Iterator
 from typing import Any
 
+from consensus.codec.kinds.modules import package_of
 from consensus.group.descriptions.findings import Change, file_of
 from consensus.group.descriptions.programs import CallDescription, MachineDescription, lost_calls
 from consensus.group.descriptions.shapes import Shape, changed_meaning, fields_in
@@ -108,7 +109,13 @@ class ClientChanges:
 
     def _result_classes(self) -> set[str]:
         """Return the classes in the events, and in the results of the former methods."""
-        known = set(filter(self._former_name, self._kinds.values()))
+        # A class also stands for its subclasses and fields. Every SQL machine inherits classes that
+        # lead to ``Exception``, so each new exception of the program would count as a result.
+        known = {
+            kind
+            for kind in filter(self._former_name, self._kinds.values())
+            if package_of(kind.__module__) not in ("builtins", "consensus", "statemachines")
+        }
         kinds = {self._kinds[name] for name in self._emitted & self._kinds.keys()}
         for method in self._table:
             if method.name.startswith(PREFIX):

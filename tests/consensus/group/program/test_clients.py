@@ -156,6 +156,12 @@ def test_a_result_without_an_annotation_can_have_each_class():
     assert "Zone.WEST is new" in warning
 
 
+def test_a_new_exception_is_not_taken_for_a_result():
+    untyped = (" -> list[Vm]", ""), ("class Fleet", "Failure = Exception\nclass Fleet")
+    added = "class Fleet", "class Full(Exception): ...\nclass Fleet"
+    assert warnings(described(program(*untyped)), program(*untyped, added)) == []
+
+
 def test_a_description_without_queries_shows_a_renamed_result():
     former = described(program())
     del former["queries"], former["query_classes"]
