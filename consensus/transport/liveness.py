@@ -2,8 +2,8 @@
 
 TCP alone takes 15 minutes to give up on a dead host, and after a partition it waits for up to two
 minutes before it sends again. So the receiver of messages returns receipts while data arrives, and
-the sender pings. Receipts also cover proxies, which acknowledge packets themselves, and long
-messages, behind which a ping would wait.
+the sender pings if it has sent nothing else since its last check. Receipts also cover proxies,
+which acknowledge packets themselves, and long messages, behind which a ping would wait.
 
 A connection without receipts stays in use until a new one is open. Its peer may only be busy, and
 then no message is lost.
@@ -28,7 +28,11 @@ SILENCE_ELECTIONS: Final = 1.5
 
 SILENCE_MIN_S: Final = 1.0
 
-PINGS_PER_SILENCE: Final = 4
+CHECKS_PER_SILENCE: Final = 4
+"""When traffic stops, the second check pings. With fewer checks, its receipt could be too late."""
+
+CHECKS_PER_SAMPLE: Final = 16
+"""Even a busy connection is pinged this often, to measure the round trip time for the metrics."""
 
 CLOSE_AFTER_SILENCES: Final = 6
 """The system closes a connection whose packets are not acknowledged for this multiple."""
@@ -43,14 +47,14 @@ class Receipts:
     """Reads the receipts of an outgoing connection."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: SocketWriter) -> None:
-        self.unanswered_pings = 0
+        self.unanswered_checks = 0
         """Counted instead of time, so that a pause of this process does not count as silence."""
         self.ended = asyncio.create_task(self._read(reader, writer))
         """Done when the connection has ended, or must end; the result describes any damage."""
 
     @property
     def is_silent(self) -> bool:
-        return self.unanswered_pings >= PINGS_PER_SILENCE
+        return self.unanswered_checks >= CHECKS_PER_SILENCE
 
     async def _read(self, reader: asyncio.StreamReader, writer: SocketWriter) -> str:
         try:
@@ -58,7 +62,7 @@ class Receipts:
                 receipt = await read_envelope(reader, RECEIPT_BYTES_MAX)
                 if receipt.frame_end > writer.written_bytes:
                     return "the peer has received a frame with a damaged length"
-                self.unanswered_pings = 0
+                self.unanswered_checks = 0
         except BadFrame as error:
             return str(error)
         except (OSError, asyncio.IncompleteReadError):

@@ -219,9 +219,10 @@ class PeerConnection:
                     connection.writer.close()
 
     async def _monitor(self, connection: Dialled, writer: SocketWriter) -> Dialled | None:
-        """Ping until a connection ends, or until it is silent and a new one can be returned."""
+        """Watch a connection until it ends, or until it is silent and a new one can be returned."""
         receipts = liveness.Receipts(connection.reader, writer)
-        interval_s = self._silence_s / liveness.PINGS_PER_SILENCE
+        interval_s = self._silence_s / liveness.CHECKS_PER_SILENCE
+        written = checks = 0
         dialling: asyncio.Task[Dialled] | None = None
         try:
             while True:
@@ -237,9 +238,11 @@ class PeerConnection:
                     if reason := receipts.ended.result():
                         log.warning("a peer connection was ended", peer=self._peer, reason=reason)
                     return None
-                self.send(wire.Envelope(ping=time.monotonic()))
-                self.flush()
-                receipts.unanswered_pings += 1
+                if writer.written_bytes == written or checks % liveness.CHECKS_PER_SAMPLE == 0:
+                    self.send(wire.Envelope(ping=time.monotonic()))
+                    self.flush()
+                written, checks = writer.written_bytes, checks + 1
+                receipts.unanswered_checks += 1
                 if receipts.is_silent and dialling is None:
                     dialling = asyncio.create_task(self._connect())
         finally:

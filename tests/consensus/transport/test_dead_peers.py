@@ -186,6 +186,25 @@ async def test_silent_connection_is_replaced(proxied):
     assert bob.transport.releases["ann"]
 
 
+async def test_a_busy_connection_is_pinged_only_for_the_metrics(proxied, monkeypatch):
+    ann, *_ = proxied
+    peer, pings, checks = ann.transport._peers["bob"], [], []
+    send, wait = peer.send, asyncio.wait
+
+    async def wait_with_traffic(tasks, **options):
+        if asyncio.current_task() is peer.task:
+            checks.append(len(pings))
+            send(wire.Envelope(term=7))
+            peer.flush()
+        return await wait(tasks, **options)
+
+    monkeypatch.setattr(liveness.Receipts, "is_silent", False)
+    monkeypatch.setattr(asyncio, "wait", wait_with_traffic)
+    monkeypatch.setattr(peer, "send", lambda it: (pings.append(it.ping), send(it)))
+    await wait_until(lambda: len(checks) > liveness.CHECKS_PER_SAMPLE, 30)
+    assert checks[liveness.CHECKS_PER_SAMPLE] - checks[0] == 1
+
+
 async def test_connection_ends_after_a_damaged_length(proxied, monkeypatch):
     """The receiver would wait for the rest of that frame, and confirm all data meanwhile."""
     monkeypatch.setattr(liveness.Receipts, "is_silent", False)
