@@ -6,6 +6,7 @@ Both need a round of heartbeats after the call, which confirms that the leader s
 from __future__ import annotations
 
 import asyncio
+import secrets
 from typing import Final
 
 import attrs
@@ -113,7 +114,8 @@ class LeaderRequests:
     _pending: dict[int, tuple[NodeId, asyncio.Future[bytes]]] = attrs.field(
         factory=dict, init=False
     )
-    _number: int = attrs.field(default=0, init=False)
+    _number: int = attrs.field(factory=lambda: secrets.randbits(62), init=False)
+    """Starts at random, because the leader may still answer a request from before a restart."""
 
     async def ask(self, request: bytes, timeout_s: float) -> bytes:
         """Return the leader's response; see ``Engine.ask_leader``."""
