@@ -12,6 +12,7 @@ from typing import Final
 from consensus import errors
 from consensus.group.node import Node
 from consensus.group.program.switch import rules
+from consensus.hosting.reports.idle import WATCH_REQUEST
 from consensus.hosting.reports.reporter import REQUEST, Reporter
 from consensus.node.voters import CATCH_UP_S, current_voters, voters_of
 from consensus.quorum import is_quorum
@@ -39,6 +40,8 @@ class LeaderService:
         """Return why a request is refused; empty if it is accepted."""
         if request.startswith(REQUEST.prefix):
             return self._reporter.answer(request)
+        if request.startswith(WATCH_REQUEST.prefix):
+            return await self._reporter.answer_watch(request)
         if not request.startswith(PREFIX):
             raise errors.ReadFailed("the leader does not know this request")
         match json.loads(request.removeprefix(PREFIX)):

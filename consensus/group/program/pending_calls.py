@@ -104,7 +104,7 @@ class PendingCallWatch:
             differing = {
                 member: report["program"]
                 for member, report in self._table.with_own_label().items()
-                if report["program"] != own
+                if not self._monitor.exchange.uniform and report["program"] != own
             }
             may_change = warnings or others or searched_index < self._monitor.replay.log_index
             if differing != others or (may_change and machine.applied_index != searched_index):

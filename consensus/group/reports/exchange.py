@@ -11,7 +11,7 @@ from typing import Final
 
 from consensus.engine import Engine
 from consensus.errors import ConsensusError
-from consensus.group.reports.table import REQUEST, ReportTable
+from consensus.group.reports.table import REQUEST, Ranks, ReportTable, newer
 
 TIMEOUT_S: Final = 2.0
 RETRY_S: Final = 0.05
@@ -32,6 +32,7 @@ class Exchange:
         self._wanted = asyncio.Event()
         self._next_round = asyncio.Event()
         self._was_answered = False
+        self._leader_has: Ranks = {}
         self.known = asyncio.Event()
         """Set after the first exchange with a leader."""
         self.uniform = False
@@ -99,10 +100,19 @@ class Exchange:
         timeout_s = min(TIMEOUT_S, RETRY_S + (time.monotonic() - self.started_s) / 4)
         timeout_s = self._engine.scaled_timeout_s(timeout_s)
         try:
-            self.table.receive(await REQUEST.ask(self._engine, self.table.message(), timeout_s))
+            if not await self._send(self._leader_has, timeout_s):
+                await self._send({}, timeout_s)
         except ConsensusError:
             return False
         return True
+
+    async def _send(self, known: Ranks, timeout_s: float) -> bool:
+        """Return whether the leader has the reports that were left out. A new leader may not."""
+        message = self.table.message(known)
+        answer = await REQUEST.ask(self._engine, message, timeout_s)
+        self.table.receive(answer)
+        self._leader_has = answer.get("ranks", {})
+        return all(name in message["reports"] for name in newer(message["ranks"], self._leader_has))
 
     def close(self) -> None:
         """Let nobody wait for an exchange any more."""

@@ -3,6 +3,9 @@
 Each member sends its table of reports to the leader, which answers with its own. Nothing of this is
 logged. ``group.json`` keeps the programs, because a member that is down still has to apply every
 call later.
+
+A message lists the ranks of the sender's reports, so that the other side can leave out those that
+have not changed. Release 0.8 lists none, and therefore receives all reports.
 """
 
 from __future__ import annotations
@@ -26,6 +29,9 @@ REPORTED_HASHES: Final = 8
 
 StateHashes = dict[str, dict[str, str]]
 """The hash of each part of each machine."""
+
+Ranks = Mapping[NodeId, Sequence[int]]
+"""The ``_rank`` of each report in a table. Only a report with a higher rank replaces another."""
 
 
 class MemberReport(TypedDict):
@@ -132,8 +138,14 @@ class ReportTable:
             **more,
         }
 
-    def message(self) -> dict[str, Any]:
-        return {"reports": self._reports()}
+    def message(self, known: Ranks | None = None) -> dict[str, Any]:
+        """Return the message for a member that already has the reports with the ``known`` ranks."""
+        reports = self._reports()
+        ranks = {name: _rank(report) for name, report in reports.items()}
+        sent = {name: reports[name] for name in newer(ranks, known or {})}
+        if sent:  # release 0.8 takes the last report for the sender's
+            sent[self.node_id] = self.own
+        return {"reports": sent, "ranks": ranks}
 
     def keep_only(self, members: Collection[NodeId]) -> None:
         self.others = {name: report for name, report in self.others.items() if name in members}
@@ -143,8 +155,6 @@ class ReportTable:
 
     def receive(self, table: Mapping[str, Any]) -> None:
         """Take the newer reports of another member's ``message``. The sender's is the last."""
-        if table["reports"]:
-            self._heard_s[next(reversed(table["reports"]))] = time.monotonic()
         for name, report in table["reports"].items():
             if not report.keys() >= {"version", "program", "hashes", "trace"}:
                 raise ValueError("a report is incomplete")
@@ -153,6 +163,17 @@ class ReportTable:
                     self.own["version"] = report["version"] + 1
             elif name not in self.others or _rank(report) > _rank(self.others[name]):
                 self.others[name] = report
+        ranks = table.get("ranks") or {name: _rank(it) for name, it in table["reports"].items()}
+        sender = next(reversed(ranks), "")
+        # A message that was meant for the previous leader may omit a report that is missing here.
+        # An older report must not count as fresh then, because it may have another label.
+        if sender in self.others and _rank(self.others[sender]) >= tuple(ranks[sender]):
+            self._heard_s[sender] = time.monotonic()
+
+
+def newer(ranks: Ranks, known: Ranks) -> list[NodeId]:
+    """Return the members whose reports would change a table with the ``known`` ranks."""
+    return [name for name, rank in ranks.items() if tuple(rank) > tuple(known.get(name, ()))]
 
 
 def _rank(report: MemberReport) -> tuple[int, bool]:

@@ -3,6 +3,7 @@
 Once a second, each member sends its details to the leader, which answers with its view of all
 members. So every member has a recent report, also for metrics and after the leader is lost. Nothing
 of this is logged or stored. Without an answer, a member reports what its own connections show.
+While nothing changes, the exchanges pause; see ``idle``.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from consensus.errors import ConsensusError
 from consensus.group.program.switch.messages import needed_label
 from consensus.group.program.switch.rules import latest_state
 from consensus.group.service import LeaderRequest
+from consensus.hosting.reports import idle
 from consensus.hosting.reports.failing_timers import failing_timers
 from consensus.hosting.reports.membership import (
     awaits_first_connection,
@@ -69,6 +71,11 @@ class Reporter:
         self._heard: dict[NodeId, tuple[float, MemberDetails]] = {}
         """The details of each other member, after the time at which it has taken them."""
         self._leaders_view: tuple[float, tuple[MemberView, ...]] = -math.inf, ()
+        self._exchanged: tuple[MemberDetails, idle.View] | None = None
+        """What the last exchange has sent and received, without times. None if it has failed."""
+        self._told: dict[NodeId, idle.View] = {}
+        """The last answer to each follower."""
+        self._watches = idle.ReportWatches(lambda: runner.node.engine, SILENCE_S)
         self._paused_index = 0
         self._paused_since_s = 0.0
         self._stalled: dict[tuple[str, str, int], float] = {}
@@ -79,21 +86,51 @@ class Reporter:
         self._started_s = monotonic()
         while True:
             await asyncio.sleep(INTERVAL_S)
+            before = self._exchanged
             await self.refresh()
             self._consumers()
+            if self._watches:
+                self._confirm_unchanged()
+                self._watches.end_outdated(self._own_view(self._runner.status().engine))
+            while before and before == self._exchanged and await self._watch(*before):
+                await self.refresh()
+
+    async def _watch(self, sent: MemberDetails, view: idle.View) -> bool:
+        """Wait until the next exchange is due. Return False if the group cannot be watched."""
+
+        def has_news() -> bool:
+            self._confirm_unchanged()
+            return idle.timeless(self.details()) != sent
+
+        watches = self._watches
+        return watches.can_watch(view) and await watches.watch(view, has_news, INTERVAL_S)
+
+    def _confirm_unchanged(self) -> None:
+        """Renew what is known about watched members, as an exchange would."""
+        for name, heard_s in self._watches.confirmations():
+            received_s, view = self._leaders_view
+            if name == self._runner.node.engine.status().leader:
+                self._leaders_view = max(received_s, heard_s), view
+            checked_s = heard_s - INTERVAL_S  # a later change may not have been sent yet
+            if name in self._heard and self._heard[name][0] < checked_s:
+                taken_s, details = self._heard[name]
+                self._heard[name] = checked_s, idle.later(details, checked_s - taken_s)
 
     async def refresh(self, timeout_s: float | None = None) -> None:
         """Ask for the leader's view, and keep the former one if no answer comes."""
         engine = self._runner.node.engine
+        self._exchanged = None
         if not self._asks_leader or engine.status().leader == engine.node_id:
             return
         with contextlib.suppress(ConsensusError):
-            request = engine.node_id, to_json(self.details())
+            details = self.details()
+            request = engine.node_id, to_json(details)
             timeout_s = timeout_s or engine.scaled_timeout_s(ASK_TIMEOUT_S)
             answer = await REQUEST.ask(engine, request, timeout_s)
             now_s = monotonic()
             members = from_json(tuple[MemberView, ...], answer)
             self._leaders_view = now_s, members
+            self._exchanged = idle.timeless(details), idle.timeless_view(members)
             self._heard |= {
                 member.name: (now_s - member.details.age_s, member.details)
                 for member in members
@@ -107,12 +144,23 @@ class Reporter:
         details = from_json(MemberDetails, fields)
         # A member that is behind does not know how much the group has committed.
         self._heard[name] = monotonic(), attrs.evolve(details, commit_index=status.commit_index)
-        return REQUEST.encode(to_json(self._own_view(status)))
+        self._confirm_unchanged()
+        view = self._told[name] = self._own_view(status)
+        if self._watches:
+            self._watches.end_outdated(view)
+        return REQUEST.encode(to_json(view))
+
+    async def answer_watch(self, request: bytes) -> bytes:
+        """Answer when the follower's view is outdated."""
+        name = idle.WATCH_REQUEST.decode(request)
+        await self._watches.hold(name, self._told.get(name, ()))
+        return idle.WATCH_REQUEST.encode(None)
 
     def report(self) -> GroupReport:
         """Return the report with what this member knows now. It asks nobody."""
         node = self._runner.node
         status = self._runner.status().engine
+        self._confirm_unchanged()
         received_s, members = self._leaders_view
         machine = node.group.machine
         is_current = monotonic() - received_s < node.engine.scaled_timeout_s(SILENCE_S)
