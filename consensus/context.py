@@ -114,8 +114,8 @@ def schedule(
 ) -> None:
     """Set a timer that calls a command of this state machine later.
 
-    The command runs once each time the timer is due. If the running command raises an exception,
-    the timer is not set.
+    The command runs exactly once, unless you make the timer periodic with ``every``. If the running
+    command raises an exception, the timer is not set.
 
     Example::
 

@@ -238,6 +238,7 @@ class Operations(abc.ABC):
 
         The command's effect is lost, even though its caller may have been told that it succeeded.
         Members that have already applied it replace their state with that of the other members.
+        However, changes that the command made before it failed can remain.
 
         The call returns once the request is on disk, and the group acts on it as soon as a quorum
         is running. A replica records the request only for itself, so call this method on every

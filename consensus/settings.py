@@ -30,16 +30,18 @@ class MemberSettings:
 
     Args:
         name: this member's id, a key of ``members``.
-        members: the peer address of each founding member by its name, including this member.
+        members: the peer address of each initial member by its name, including this member.
         directory: the data directory, which may not exist yet.
         engine: "native", "pysyncobj", "local", or the factory that receives these settings.
-        join: False for a founding member. Otherwise the member joins a running group: the address
-            of a member that it asks to add it, or True if it was added already.
-        replaces_lost: a member that joins may replace a lost member that has its address.
-        restore: a backup with which a new group begins; None for an empty state.
-        secret: the engine must protect its connections with it, or raise ``ConfigError``.
+        join: False for an initial member. For a member that joins a running group, this is the
+            address of an existing member to send the join request to, or True if the new member has
+            already been added.
+        replaces_lost: whether a joining member may replace a lost member that has the same address.
+        restore: a backup from which to bootstrap a new group, or None to start with an empty state.
+        secret: the group's secret. The engine must use it to protect its connections, or else raise
+            ``ConfigError``.
         default_cluster: the name of a new group if ``options`` has no ``cluster``.
-        options: the further keyword arguments of ``Replica``, or the flags of ``raftyard serve``
+        options: the remaining keyword arguments of ``Replica``, or the flags of ``raftyard serve``
             under the names of ``EngineOptions``.
     """
 

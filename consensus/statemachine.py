@@ -29,7 +29,10 @@ from consensus.runtime.releases import NEWEST_RELEASE, Release
 from consensus.types import Entry, Position
 
 SNAPSHOT_CHUNK_BYTES_MAX: Final = 256 * 1024
-"""Largest chunk of a snapshot, so that writing or sending one does not block the event loop."""
+"""The maximum size of a snapshot chunk.
+
+It keeps writing or sending a chunk from blocking the event loop.
+"""
 
 SLICE_S: Final = 0.005
 """Longest time for which work in steps should occupy the event loop, in seconds."""
@@ -37,14 +40,19 @@ SLICE_S: Final = 0.005
 T = TypeVar("T")
 
 Step = Future[Any] | None
-"""What ``Steps`` yield: None to let other work run, or a future to wait for."""
+"""A value that ``Steps`` yields: None to let other work run, or a future to wait for."""
 Steps = Generator[Step, None, T]
-"""A generator that does long work in parts. It yields a ``Step`` after each, and returns its
-result."""
+"""A generator that splits a long task into short steps.
+
+It yields a ``Step`` after each one, and returns the task's result.
+"""
 
 
 def run_steps(steps: Iterable[Step]) -> Any:
-    """Run all steps now, blocking for their futures; return the result of a generator."""
+    """Run a generator of steps to completion, and return its result.
+
+    The call blocks on any futures that the generator yields.
+    """
     iterator = iter(steps)
     try:
         while True:
@@ -62,26 +70,27 @@ class PendingAnswer(asyncio.Future[Any]):
 
 
 class StateSnapshot(abc.ABC):
-    """A frozen copy of a machine's state. It is written while later entries are applied."""
+    """A point-in-time copy of the state, which is written out while later entries are applied."""
 
     @abc.abstractmethod
     def chunks(self) -> Iterator[bytes]:
         """Yield the state in chunks of at most ``SNAPSHOT_CHUNK_BYTES_MAX`` bytes.
 
-        Each chunk must take well under 10 ms; the node runs other work in between. May be called
-        again and must then yield the same bytes, to resume an interrupted transfer.
+        Producing a chunk must take well under 10 ms, because the node can do other work only
+        between chunks. The node may call this method again to resume an interrupted transfer, and
+        it must then yield the same bytes.
         """
 
     def freeze_steps(self) -> Iterator[Step]:
         """Finish the frozen copy in steps of at most a few milliseconds.
 
-        The node applies no command before the last step. A snapshot that contains another one must
-        return the steps of that.
+        The node does not apply commands until the last step is done. If your snapshot wraps another
+        snapshot, return that snapshot's steps.
         """
         return iter(())
 
     def release(self) -> None:
-        """Free the copy. Called exactly once, also after an error."""
+        """Free the copy. The node calls this method exactly once, even after an error."""
 
 
 @attrs.frozen(slots=True)
@@ -188,7 +197,7 @@ class NodeContext:
 class StateMachine(abc.ABC):
     """A deterministic state machine that a group of nodes replicates.
 
-    A machine in memory implements ``apply``, ``query``, ``snapshot`` and ``restore``::
+    For an in-memory state machine, implement ``apply``, ``query``, ``snapshot`` and ``restore``::
 
         class Counter(StateMachine):
             value = 0
@@ -206,12 +215,12 @@ class StateMachine(abc.ABC):
             def restore(self, data: bytes) -> None:
                 self.value = int(data)
 
-    ``MethodMachine`` does this for classes whose methods are the commands. A durable machine, which
-    keeps its state on disk, also overrides ``open_storage``, ``position``, ``apply_batch``,
-    ``restore_steps`` and ``discard``.
+    ``MethodMachine`` implements these for you, and lets you write commands as ordinary methods. A
+    durable state machine, which keeps its state on disk, also overrides ``open_storage``,
+    ``position``, ``apply_batch``, ``restore_steps`` and ``discard``.
 
-    The data directory of a machine in memory can only be opened by a machine of the same name. A
-    renamed class declares its former name, or all former names, the oldest first:
+    The data directory of an in-memory state machine can be opened only by a class with the same
+    name. If you rename the class, declare its old name, or all of its old names, oldest first:
     ``class Tally(StateMachine, renamed_from="Counter")``.
     """
 
@@ -231,17 +240,18 @@ class StateMachine(abc.ABC):
             )
 
     def open_storage(self, directory: Path) -> None:
-        """Open the state of a durable machine. The node calls it first, at each start.
+        """Open a durable state machine's storage. The node calls this first at every startup.
 
         Args:
-            directory: an existing directory of this machine, inside the member's data directory.
+            directory: an existing directory reserved for this state machine, inside the member's
+                data directory.
         """
 
     def prepare_command(self, command: bytes) -> bytes:
         """Check a command before it is logged, and return the bytes to log.
 
-        Called on the member that proposes. The check must not depend on the state, which may change
-        before the command is applied.
+        This method runs on the member that proposes the command. The check must not depend on the
+        state, which may change before the command is applied.
 
         Raises:
             InvalidCommand: the machine cannot apply the command.
@@ -252,26 +262,27 @@ class StateMachine(abc.ABC):
     def apply(self, entry: Entry) -> Any:
         """Apply one committed entry and return its result.
 
-        The result is any object; the caller of ``Node.propose`` receives it. Errors of the
-        application are results, too. An exception halts the node: it applies no later entry.
+        The result can be any object, and is passed to the caller of ``Node.propose``. Return
+        application errors as results too, because raising an exception halts the node, which then
+        applies no further entries.
         """
 
     def apply_batch(self, entries: Sequence[Entry]) -> list[Any]:
         """Apply entries in order and return one result for each.
 
-        Override it to group disk writes. If it raises, the state on disk must be that after some
-        entry of this or an earlier batch.
+        Override this method to combine disk writes. If it raises an exception, the on-disk state
+        must be exactly as it was after some entry in this batch or an earlier one.
         """
         return [self.apply(entry) for entry in entries]
 
     def apply_steps(self, entries: Sequence[Entry]) -> Steps[list[Any]]:
         """Apply entries like ``apply_batch``, in steps; the node runs other work in between.
 
-        Override it if one entry can take so long that heartbeats would be late. Between two steps
-        the node may call ``query`` and ``position``, which must not show a part of an entry. It
-        closes the generator before it restores or closes the machine.
+        Override this method if a single entry can take long enough to delay heartbeats. The node
+        may call ``query`` and ``position`` between steps, and they must not expose a partly applied
+        entry. The node closes the generator before it restores or closes the state machine.
 
-        For work in another thread, yield its ``concurrent.futures.Future``.
+        To do work in another thread, yield a ``concurrent.futures.Future`` for it.
         """
         if type(self).apply_batch is not StateMachine.apply_batch:
             return self.apply_batch(entries)
@@ -281,12 +292,15 @@ class StateMachine(abc.ABC):
     def query(self, request: Any) -> Any:
         """Answer a read-only request from the current state.
 
-        For work in another thread, return its ``concurrent.futures.Future``.
+        To compute the answer in another thread, return a ``concurrent.futures.Future`` for it.
         """
 
     @abc.abstractmethod
     def snapshot(self) -> StateSnapshot:
-        """Return a frozen copy of the state. It must be fast: the copy is written later."""
+        """Return a point-in-time copy of the state.
+
+        This method must be fast. The copy is written out later.
+        """
 
     @abc.abstractmethod
     def restore(self, data: bytes) -> None:
@@ -295,21 +309,21 @@ class StateMachine(abc.ABC):
     def restore_steps(self, chunks: Iterable[bytes], position: Position) -> Iterator[Step]:
         """Replace the state with that of a snapshot, in steps; the node runs other work in between.
 
-        A durable machine must switch to the new state and ``position`` atomically: a crash leaves
-        either the old state or the new one.
+        A durable state machine must store the new state and ``position`` atomically, so that a
+        crash leaves either the old state or the new one.
 
         Args:
             chunks: the snapshot, as ``StateSnapshot.chunks`` returned it.
-            position: that of the last entry in the snapshot.
+            position: the position of the last entry that the snapshot includes.
         """
         data = b"".join(chunks)
         yield None
         self.restore(data)
 
     def position(self) -> Position:
-        """Return the position of the state on disk; index 0 for a machine in memory.
+        """Return the log position of the on-disk state, or index 0 if the state is in memory.
 
-        The log keeps all entries after it.
+        The log retains all entries after this position.
         """
         return Position()
 
@@ -322,10 +336,10 @@ class StateMachine(abc.ABC):
         return digest
 
     def hash_steps(self) -> Steps[Hashes]:
-        """Return a hash of each part of the state by its name, for the comparison of members.
+        """Return a hash for each named part of the state, so that members can compare states.
 
-        No command is applied before the last step. To let commands continue, return a future of the
-        hashes, or a frozen snapshot whose bytes are equal on all members.
+        The node does not apply commands until the last step is done. To avoid this pause, return a
+        future for the hashes, or a frozen snapshot whose bytes are the same on every member.
         """
         if type(self).state_hash is not StateMachine.state_hash:
             return {"": self.state_hash()}

@@ -37,9 +37,9 @@ class Code(enum.IntEnum):
     FAILED_PRECONDITION = 9
     """The cluster's state does not allow the request: for example, the role does not exist."""
     ABORTED = 10
-    """Not sent by kvstore's gRPC services. A transaction whose condition is false is no error."""
+    """Not sent by kvstore's gRPC services. A false transaction condition is not an error."""
     OUT_OF_RANGE = 11
-    """The revision is compacted or does not exist yet, or a lease's time to live is too long."""
+    """The revision is compacted or does not exist yet, or a lease's TTL is too long."""
     UNIMPLEMENTED = 12
     """The server does not have the method, or does not support an option of the request."""
     INTERNAL = 13
@@ -47,14 +47,14 @@ class Code(enum.IntEnum):
     UNAVAILABLE = 14
     """The member cannot be reached or cannot serve now, for example because it has no leader."""
     DATA_LOSS = 15
-    """The cluster refuses the request because the alarm ``CORRUPT`` is raised."""
+    """The cluster rejects the request because the ``CORRUPT`` alarm is active."""
     UNAUTHENTICATED = 16
     """The authentication token is invalid or has expired."""
 
 
 @attrs.frozen(slots=True)
 class Status:
-    """The gRPC code and the message of a failed call, or of a refused command.
+    """The gRPC code and message of a failed call or a rejected command.
 
     Args:
         code: the kind of error. Many errors share a code.
@@ -66,7 +66,11 @@ class Status:
 
 
 class EtcdError(Exception):
-    """A call ended with this status. Services and the client raise it; ``apply`` does not."""
+    """A call failed with an etcd error status.
+
+    The client and the server's services raise this exception. The state machine's ``apply`` does
+    not.
+    """
 
     def __init__(self, status: Status) -> None:
         super().__init__(status.message)

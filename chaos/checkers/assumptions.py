@@ -26,7 +26,7 @@ CHECKER: Final = "assumptions"
 
 @attrs.frozen(slots=True)
 class LoadFloor:
-    """Minimum load of a valid run.
+    """The minimum load that a run must achieve to be valid.
 
     Args:
         ok_per_s: successful operations per second, averaged over the whole history.

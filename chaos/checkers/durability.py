@@ -40,9 +40,10 @@ def check_durability(history: History) -> CheckResult:
 
 
 def check_convergence(history: History) -> CheckResult:
-    """Compare the logs of all members and the reference, and the hashes of the members' states.
+    """Check that all members end with the same log and the same state hash.
 
-    ``unknown`` if no two members can be compared, or if there are only hashes of several indexes.
+    The logs are compared with each other and with the reference log. The verdict is ``unknown`` if
+    no two members can be compared, or if the only evidence is hashes taken at different indexes.
     """
     findings = Findings()
     compacted = _compacted(history)

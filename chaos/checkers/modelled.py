@@ -21,24 +21,31 @@ CHECKER: Final = "model"
 
 
 class SequentialModel(Protocol):
-    """The expected behaviour of a machine whose calls are made one after the other.
+    """A model of how a state machine should behave when calls are made one at a time.
 
     States must be immutable and hashable.
     """
 
     per_key: bool
-    """True if calls with different keys are independent. Each key then has its own state and is
-    searched alone, which makes long histories feasible. Without it, all calls share one state."""
+    """Set this to True if calls with different keys are independent of each other.
+
+    Each key then has its own state and is checked separately, which makes it feasible to check long
+    histories. Otherwise, all calls share one state.
+    """
 
     def initial(self) -> Hashable:
-        """Return the state before the first call (of one key, with ``per_key``)."""
+        """Return the state before the first call.
+
+        With ``per_key``, this is the state of one key.
+        """
 
     def step(self, state: Any, method: str, arguments: dict[str, Any]) -> tuple[Hashable, Any]:
         """Return the state after a call, and the call's result.
 
-        A refusal is the result ``{"refused": "reason"}``; raising ``Refused`` means the same. An
-        exception is the result ``{"failed": {"error": "KeyError", "message": "..."}}``; an
-        exception of the program's own class can also be raised. Raising leaves the state unchanged.
+        If the call should be refused, raise ``Refused`` or return ``{"refused": "reason"}`` as the
+        result. If it should fail with another exception, return a result such as
+        ``{"failed": {"error": "KeyError", "message": "..."}}``. You can also raise the exception if
+        your program defines its class. Raising leaves the state unchanged.
         """
 
 
@@ -47,10 +54,11 @@ class _ModelMistake(Exception):
 
 
 def check_against(history: History, model: SequentialModel, machine: str = "") -> CheckResult:
-    """Search for an order of the calls that explains all answers.
+    """Check linearizability by searching for an order of the calls that explains every result.
 
     Args:
-        machine: "module:Machine" with the classes of the values, if the history names no machine.
+        machine: the state machine whose classes are needed to decode the values, as
+            "module:Machine". Pass it if the history does not name one.
     """
     operations = [operation for operation in history.operations if operation.is_call]
     machine = history.header.get("machine") or machine

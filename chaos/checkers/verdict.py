@@ -21,7 +21,7 @@ class Verdict(enum.Enum):
     """The result of a check or of a run."""
 
     OK = "ok"
-    """The check decided, and found no violation."""
+    """The check reached a conclusion and found no violation."""
     VIOLATED = "violated"
     """The history contradicts a guarantee. The findings have the evidence."""
     UNKNOWN = "unknown"
@@ -31,7 +31,7 @@ class Verdict(enum.Enum):
 
     @property
     def label(self) -> str:
-        """The verdict in reports; JSON has the value."""
+        """The verdict as reports display it. JSON output uses the enum's value instead."""
         return self.value if self in (Verdict.OK, Verdict.VIOLATED) else "inconclusive"
 
 
@@ -49,17 +49,17 @@ class Kind(enum.Enum):
     STALE_READ = "stale read"
     """A read missed a change that was acknowledged or read before the read began."""
     WRONG_READ = "read does not match its revision"
-    """A read returned other data than the store had at the read's revision."""
+    """A read returned data that differs from what the store held at the read's revision."""
     READ_OF_NOTHING = "read of a value that was never written"
     """A read returned a value, element or item that no recorded write explains."""
     REVISION_NOT_INCREASING = "revisions of writes do not increase"
-    """A write's revision is not above one that was returned before the write began."""
+    """A write's revision is not higher than a revision returned before the write began."""
     DUPLICATE_REVISION = "two writes have the same revision"
     """A write was acknowledged or read at a revision that belongs to another write."""
     MOVED_WRITE = "acknowledged write was stored at another revision"
     """The store's log has an acknowledged value at another revision, or under another key."""
     LOST_WRITE = "acknowledged write is lost"
-    """A member's log lacks an acknowledged write, or a counter lacks an acknowledged addition."""
+    """An acknowledged write is missing from a member's log, or an addition from a counter."""
     FAILED_WRITE_APPLIED = "write that was reported as failed was applied"
     """The value of an operation with the outcome ``FAIL`` was stored or read."""
     CAS_WRONGLY_APPLIED = "compare-and-set was applied although the comparison was false"
@@ -67,13 +67,13 @@ class Kind(enum.Enum):
     CAS_WRONGLY_REFUSED = "compare-and-set was refused although the comparison was true"
     """A compare-and-set did not write, but the key had the expected modification revision."""
     REVISION_GAP = "revisions are missing"
-    """Some revisions belong to no write, not even to one with an unknown outcome."""
+    """Some revisions cannot be attributed to any write, even one with an unknown outcome."""
     UNEXPLAINED_EVENT = "event of a write that no client sent"
     """A member's log has a key and value that no operation of the history sent."""
     MEMBERS_DISAGREE = "members store different data"
     """After the run, members have different logs, or different hashes at the same position."""
     NOT_LINEARIZABLE = "no order of the operations explains their results"
-    """The model gives the recorded results in no order of the calls that real time allows."""
+    """No order of the calls that is consistent with real time produces the recorded results."""
     G0 = "G0: cycle of transactions that overwrite each other"
     """The order of appends, together with real time, forms a cycle of transactions."""
     G1A = "G1a: a read returned data of an aborted transaction"
@@ -81,7 +81,7 @@ class Kind(enum.Enum):
     G1B = "G1b: a read returned an intermediate state of a transaction"
     """A transaction read some, but not all, of another transaction's appends to a list."""
     G1C = "G1c: cycle of transactions that read each other's writes"
-    """A cycle in which transactions read other transactions' appends, and no read missed one."""
+    """A dependency cycle in which transactions read each other's appends without missing any."""
     G_SINGLE = "G-single: dependency cycle in which one read missed a write"
     """A cycle with exactly one missed append, as in read skew, a lost update or a stale read."""
     G2 = "G2: dependency cycle in which several reads missed writes"
@@ -93,9 +93,9 @@ class Kind(enum.Enum):
     DUPLICATE_ELEMENT = "an element occurs twice"
     """One read of a list or set returned the same element more than once."""
     LOST_ELEMENT = "acknowledged element is lost"
-    """An element was acknowledged or read, and the last reads of the set lack it."""
+    """An element that was acknowledged or read is missing from the final reads of the set."""
     WRONG_TOTAL = "the sum of all accounts is wrong"
-    """A read of all accounts has another total than at the start, or a negative balance."""
+    """A read of all accounts shows a negative balance, or a total other than the initial one."""
     APPLIED_TWICE = "a command was applied more than once"
     """A counter is higher than its additions explain, or one command published two events."""
     RECEIVED_TWICE = "an item was returned twice"
@@ -103,7 +103,7 @@ class Kind(enum.Enum):
     LOST_ITEM = "acknowledged item was never returned"
     """The queue was emptied, and neither a pop nor an unknown outcome explains a missing item."""
     OUT_OF_ORDER = "items are out of order"
-    """A push or pop has an older item than one that had ended before it began."""
+    """A push or pop had an older item than another push or pop that finished before it began."""
     WRONGLY_EMPTY = "the queue was reported as empty although it had an item"
     """A pop returned nothing, but an acknowledged item was in the queue during the whole pop."""
     WATCH_ORDER = "watch events are out of order"
@@ -127,49 +127,56 @@ class Kind(enum.Enum):
     WATCH_CANCELED = "watch was cancelled without a reason"
     """A watch was canceled for a compaction that nobody requested, or that did not affect it."""
     LEASE_EARLY = "a lease expired although it was kept alive"
-    """A key was deleted before the time to live of a grant or renewal of its lease had passed."""
+    """A key was deleted before its lease's TTL had elapsed since a grant or renewal."""
     LEASE_LATE = "a lease did not expire in time"
     """A read returned a key more than 15 s after its lease should have expired."""
     LEASE_REVIVED = "a lease existed again after it had expired"
     """A lease was renewed, or its key was read, after that key had been deleted."""
     LEASE_PARTIAL = "keys of one lease were deleted at different revisions"
-    """The end of a lease did not delete all its keys in one revision."""
+    """When a lease ended, its keys were not all deleted in the same revision."""
     TWO_HOLDERS = "a lock has two holders"
     """A client got a lock while an earlier holder could still rely on its own grant."""
     NOT_THE_HOLDER = "a client wrote without holding the lock"
     """A write was applied at a revision at which its fencing token was not the holder's."""
     TOKEN_ORDER = "fencing tokens do not increase"
-    """A later holder got no higher token, or a write was applied after one with a higher token."""
+    """Fencing tokens were out of order.
+
+    Either a later holder did not get a higher token, or a write was applied after a write with a
+    higher token.
+    """
     WRONG_LEADER = "an observer read a wrong election winner"
-    """A read returned another winner, or another value, than the election had at its revision."""
+    """A read returned a leader or value that the election did not have at that revision."""
     WRONG_REFUSAL = "a request was refused without a reason"
-    """A revision was refused as compacted or as future, and the history shows that it was not."""
+    """A revision was rejected as compacted or in the future, but the history shows otherwise."""
     REMOVED_SERVES = "a removed member serves clients"
     """A member still served clients after its removal from the group."""
     GROUP_DISAGREES = "members have different member lists"
-    """After changes of the group, a member does not list the expected members."""
+    """After membership changes, a member does not list the expected members."""
     MEMBER_LOST = "an added member is missing from the member list"
-    """A list lacks a member whose addition was acknowledged, and that nobody removed."""
+    """A member list omits a member that was successfully added and never removed."""
     MEMBER_RETURNED = "a removed member is in the member list again"
-    """A list has a member whose removal was acknowledged or seen before the list was read."""
+    """A member list includes a member whose removal had already been acknowledged or observed."""
     MEMBER_DEMOTED = "a voting member became a learner"
     """A list shows a member as a learner after an earlier list showed it as a voter."""
     MEMBER_IDENTITY = "a member has two ids, or an id two members"
     """The member lists do not pair each ID with exactly one peer URL."""
     UNEXPLAINED_MEMBER = "the member list has a member that was never added"
-    """A list has a member whose addition had failed or was not requested."""
+    """A member list includes a member whose addition failed or was never requested."""
     WRONGLY_PROMOTED = "a learner without the data was promoted"
     """A learner that was never started became a voter."""
     TWO_LEADERS = "two leaders in one term"
     """Two members each reported that they were the leader of the same term."""
     NOT_RECOVERED = "the cluster does not serve after the faults ended"
-    """After a fault, a member did not serve or answer a method again, or no operation succeeded."""
+    """The system did not recover after a fault.
+
+    A member did not resume serving or answering one of the methods, or no operation succeeded.
+    """
     UNAVAILABLE = "a healthy member did not serve in time"
-    """A member completed no linearizable read, or no write, within ``available_within_s``."""
+    """A member failed to complete a linearizable read or a write within ``available_within_s``."""
     LEASE_NOT_RENEWED = "a living client could not renew its lease"
     """A member that should serve did not renew a lease within ``available_within_s``."""
     WATCH_STALLED = "a watch neither continued nor ended"
-    """A member did not continue a watch in time, or a hung member kept a silent watch open."""
+    """A member did not resume a watch in time, or a hung member kept a silent watch open."""
     CALL_FAILED = "a call or subscription failed in spite of its retries"
     """A call through a proxy, or a subscription, ended with an error or an unknown outcome."""
     REPORTED_PROBLEM = "a member reports a problem of its state machine"
@@ -185,20 +192,26 @@ class Kind(enum.Enum):
     FAULT_WITHOUT_EFFECT = "a fault had no visible effect"
     """No effect of a fault was observed, or no fault started at all. The run is invalid."""
     UNTESTED_METHOD = "a method was never tested"
-    """The workload called a method, and no call of it had a result. The run is invalid."""
+    """The workload called a method, but never got a result from it. The run is invalid."""
     UNANSWERED = "a method was not tested under a fault"
-    """A member got or answered no call of a method at that time. The verdict does not change."""
+    """A member did not receive or did not answer any call to a method during the stated period.
+
+    This does not affect the verdict.
+    """
     MISTAKE = "a model or checker failed"
     """A model or checker raised an exception, or returned no result. The run is invalid."""
     INTERRUPTED = "the run was interrupted"
     """The history ends before the members could recover. It is not a violation."""
     BROKEN_HISTORY = "the history is not well formed"
-    """A process had two operations at once, or a value was written twice. The run is invalid."""
+    """The history is malformed, so the run is invalid.
+
+    A process had two operations in progress at the same time, or a value was written twice.
+    """
 
 
 @attrs.frozen(slots=True)
 class Finding:
-    """One violation: a text for people, and the ids of the operations that show it.
+    """One violation, with a description and the IDs of the operations that demonstrate it.
 
     Args:
         kind: the rule that was broken. Reports count findings by kind.
@@ -215,11 +228,15 @@ class Finding:
 
 @attrs.frozen(slots=True)
 class CheckResult:
-    """Result of one checker: ``counts`` has all findings, ``findings`` the first of each kind.
+    """The result of one checker.
+
+    ``counts`` counts all findings by kind, while ``findings`` keeps only the first ones of each
+    kind.
 
     Args:
-        checker: its name in reports, such as "durability".
-        verdict: of this checker alone; ``Report.verdict`` combines all checkers.
+        checker: the checker's name in reports, such as "durability".
+        verdict: this checker's own verdict. ``Report.verdict`` combines the verdicts of all
+            checkers.
     """
 
     checker: str
@@ -255,7 +272,7 @@ class Findings:
             self._kept.append(Finding(kind, text, tuple(operations)))
 
     def result(self, checker: str, otherwise: Verdict = Verdict.OK) -> CheckResult:
-        """Return ``violated`` if there are violations, else ``otherwise``."""
+        """Return a result with the verdict ``violated``, or ``otherwise`` if nothing was found."""
         verdict = Verdict.VIOLATED if self.counts else otherwise
         return CheckResult(checker, verdict, tuple(self._kept), dict(self.counts))
 

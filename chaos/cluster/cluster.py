@@ -48,7 +48,10 @@ POLL_S: Final = 0.05
 
 
 class ClusterFailed(Exception):
-    """The cluster did not reach a state in time; the text has the members' last log lines."""
+    """The cluster did not reach the expected state in time.
+
+    The message includes the members' last log lines.
+    """
 
 
 @attrs.frozen(slots=True)

@@ -13,9 +13,10 @@ class MemberStatus:
     """A member's own view of the group.
 
     Args:
-        member_id: any number but 0 that identifies this member.
+        member_id: any nonzero number that identifies this member.
         leader_id: the ``member_id`` of the leader, or 0 if the member knows no leader.
-        term: of several members that claim to lead, the one with the highest term counts.
+        term: the member's term. If several members claim to be the leader, chaos believes the one
+            with the highest term.
         revision: how far the member has applied the changes.
     """
 
@@ -31,10 +32,11 @@ class MemberStatus:
 
 
 class Control(abc.ABC):
-    """A client of one member, which no fault of the network affects.
+    """A client that chaos uses to monitor one member. Network faults do not affect it.
 
-    A subclass defines ``probe``. If the system has a leader, it also defines ``leads`` or
-    ``status``. An exception means that the member does not answer. Late calls are cancelled.
+    Define ``probe`` in your subclass. If the system has a leader, also define ``leads`` or
+    ``status``. Any exception is taken to mean that the member is not responding, and calls that
+    time out are cancelled.
 
     Args:
         address: the "host:port" on which the member serves clients.
@@ -47,7 +49,7 @@ class Control(abc.ABC):
 
     @abc.abstractmethod
     async def probe(self, timeout_s: float | None = None) -> None:
-        """Return if the member serves, and raise any exception otherwise."""
+        """Return normally if the member is serving requests, and raise an exception otherwise."""
 
     async def leads(self) -> bool:
         """Return whether the member considers itself the leader."""

@@ -71,14 +71,20 @@ DEPLOYED: Final = "release.deployed"
 
 
 class Outcome(enum.Enum):
-    """Outcome of an operation. The values are the types of its last line."""
+    """The outcome of an operation.
+
+    In a history file, the value is the type of the operation's last line.
+    """
 
     OK = "ok"
     """The system answered. The answer can be negative, such as a refused compare-and-set."""
     FAIL = "fail"
     """The operation certainly had no effect. A read without an answer also has this outcome."""
     UNKNOWN = "info"
-    """No answer says what happened. The operation may take effect at any later time, or never."""
+    """The client did not learn what happened.
+
+    The operation may take effect at any later time, or never.
+    """
 
 
 @attrs.define(slots=True)
@@ -86,12 +92,13 @@ class Operation:
     """One operation of one client process.
 
     Args:
-        id: line number of the invocation.
-        process: client process; it has one operation at a time, and ends after an unknown outcome.
-        f: name of the operation; only those in ``READS`` never write.
+        id: the line number of the invocation in the history file.
+        process: the client process. A process runs one operation at a time, and ends after an
+            unknown outcome.
+        f: the name of the operation. Any operation that is not listed in ``READS`` may write.
         key: key that the operation uses; empty if it has none.
         start: when the request was sent (ns).
-        value: value that a put or cas writes, unique in the history.
+        value: the value that a put or a cas (compare-and-set) writes. It is unique in the history.
         expected: modification revision that a cas compares with (0: key absent).
         expected_value: value that a cas compares with, for stores without revisions.
         end: when the answer arrived; None if the outcome is unknown.
@@ -104,7 +111,8 @@ class Operation:
         error: text of the error that the client got; empty if there was none.
         input: request, as a JSON value.
         output: answer, as a JSON value.
-        encoded_output: the answer as a text of the library's codec, if JSON loses its types.
+        encoded_output: the answer encoded with Raftyard's codec, if plain JSON would lose its
+            types.
         refused: whether a failed operation was examined and refused by the system.
         traceback: where the called method raised an exception on the member.
     """
@@ -143,7 +151,7 @@ class Operation:
 
     @property
     def wrote(self) -> bool:
-        """Whether it certainly wrote: a successful put, or an applied cas."""
+        """Whether the operation definitely wrote: it is a successful put or an applied cas."""
         return self.outcome is Outcome.OK and (self.f == "put" or self.applied)
 
     @property
@@ -153,7 +161,7 @@ class Operation:
 
     @property
     def last_time(self) -> int:
-        """When it ended (ns); when it started if the outcome is unknown."""
+        """When the operation ended (ns), or when it started if its outcome is unknown."""
         return self.start if self.end is None else self.end
 
 
@@ -333,18 +341,20 @@ class MemberState:
 class History:
     """All records of one run.
 
-    ``watches`` has the events that each member returned after the run, and ``REFERENCE``;
-    ``administered`` has the compactions that were not requested by clients.
+    ``watches`` holds the events that each member returned after the run, and the reference log
+    under the key ``REFERENCE``. ``administered`` holds the compactions that no client requested.
 
     Args:
         header: the first line of the file, with the run's target, workload, seed and plan.
-        operations: those of all clients, in the order in which they started.
+        operations: the operations of all clients, in the order in which they started.
         faults: the start, effect and end of each fault, in the order of the file.
         statuses: the observed changes of each member's role or term.
         watchers: the clients' watches with their responses, by ``Watcher.id``.
         states: the hash of each member's state after the run.
-        footer: the last line, with the number of operations by outcome; empty if the run broke off.
-        availability: how soon members served during and after faults; empty if that was unchecked.
+        footer: the last line, with the number of operations by outcome; empty if the run was
+            interrupted.
+        availability: how quickly members served requests during and after faults. It is empty if
+            availability was not checked.
     """
 
     header: dict[str, Any] = attrs.field(factory=dict)
@@ -380,7 +390,10 @@ class History:
 
     @property
     def log(self) -> list[WatchEvent] | None:
-        """The events of all revisions: the reference, or else the longest complete member log."""
+        """The events of all revisions.
+
+        They come from the reference log or, without one, from the longest complete member log.
+        """
         if REFERENCE in self.watches:
             return self.watches[REFERENCE]
         compacted = {

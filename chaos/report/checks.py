@@ -73,14 +73,14 @@ class Report:
 
     @property
     def remedies(self) -> list[str]:
-        """What to do about an inconclusive run; empty for another verdict."""
+        """Advice on what to do about an inconclusive run. It is empty for any other verdict."""
         if self.verdict in (Verdict.OK, Verdict.VIOLATED):
             return []
         kinds = dict.fromkeys(finding.kind for finding in self.findings)
         return [text for kind in kinds for text in remedies_of(kind)]
 
     def explanation(self) -> list[str]:
-        """Return lines with the first findings, and the broken guarantees or the remedies."""
+        """Return lines showing the first findings, and the violated guarantees or the remedies."""
         violated = [result for result in self.results if result.verdict is Verdict.VIOLATED]
         findings = [finding for result in violated or self.results for finding in result.findings]
         diagnosis = self._diagnosis
@@ -119,7 +119,8 @@ def check_history(history: History, floor: LoadFloor | None = None) -> Report:
     """Run the general checks, and those of the history's workload.
 
     Args:
-        floor: minimum load of a valid run; by default that of the header, or of the workload.
+        floor: the minimum load for a valid run. Defaults to the value in the history's header, or
+            else the workload's.
 
     Raises:
         WorkloadFailed: the header names an unknown workload.

@@ -62,28 +62,34 @@ class NoNamespaces(TargetUnavailable):
 
 @attrs.frozen(slots=True)
 class CellOptions:
-    """Options of one cell.
+    """The options for a cell, which is one run of a workload on a new cluster under faults.
 
     Args:
         target: the server to test.
-        faults: names of packages (``chaos.nemesis.packages``), which alternate; none for a control.
+        faults: the names of fault packages (see ``chaos.nemesis.packages``), which take turns.
+            Leave it empty for a control run without faults.
         seconds: minimum duration of the load.
-        seed: decides the plan of faults and the clients' random choices.
+        seed: the random seed for the fault plan and the clients' choices.
         cluster: number of members, their timing, and the proxy server.
         workload: name of an included workload, or "module:Workload".
         load: number and rate of the clients; None for the workload's defaults.
         model: "module:Model" of a workload that is checked with a model.
         floor: minimum load of a valid cell; None for the workload's default.
-        replay: command that repeats this cell, for its report.
-        given_plan: plan to carry out completely, instead of one drawn from ``faults`` and ``seed``.
-        min_share: share of the requested load and faults below which the cell is inconclusive.
-        available_within_s: time in which members must serve during and after a fault; 0: unchecked.
-        script: injects the faults instead of a plan. ``check_cell`` runs a scenario with it.
+        replay: the command line that reproduces this cell, to show in the report.
+        given_plan: a fault plan to run in full, instead of generating one from ``faults`` and
+            ``seed``.
+        min_share: the cell is inconclusive if it achieves less than this fraction of the requested
+            load and faults.
+        available_within_s: how quickly members must serve requests during and after a fault. 0
+            disables this check.
+        script: a function that injects the faults, instead of a plan. ``check_cell`` uses it to run
+            a scenario.
         tested_before: the methods that had a result in an earlier cell of the same run.
-        answer_within_s: how long a request of an ``OwnApiWorkload`` stays open. One isolation lasts
-            until a call of each method was answered at the isolated member, or was open so long.
-        recover_within_s: time after the faults in which each member must again answer each method
-            of an ``OwnApiWorkload``; 0: unchecked.
+        answer_within_s: how long an ``OwnApiWorkload`` waits for the response to a request. One of
+            the isolation faults lasts until, for each method, a call to the isolated member has
+            been answered or has waited this long.
+        recover_within_s: how soon after the faults every member must again answer every method of
+            an ``OwnApiWorkload``. 0 disables this check.
     """
 
     target: Target
@@ -129,7 +135,8 @@ class CellOptions:
         """Return the plan of faults.
 
         Raises:
-            TargetUnavailable: the target or this machine lacks a feature; the text names it.
+            TargetUnavailable: the target or this host is missing a feature, which the message
+                names.
         """
         if self.script is not None and next_release_environment(self.target):
             raise TargetUnavailable("next_release needs packages of faults, not a function")
@@ -231,16 +238,19 @@ def run_command(options: CellOptions, faults: str) -> str:
 
 @attrs.frozen(slots=True)
 class CellResult:
-    """Result of one cell: ``operations`` by outcome, findings that were (un)expected by kind.
+    """The result of one cell.
+
+    ``operations`` counts the operations by outcome. Expected and unexpected violations are counted
+    by kind.
 
     Args:
         name: the cell's ``CellOptions.name``.
         report: the results of all checkers.
         history_path: the history file, which ``read_history`` reads.
         seconds: duration of the whole cell, including the start of the cluster and the checks.
-        expected: number of violations that a lost write can cause, if the cell had a fault that the
-            engine does not claim to survive.
-        unexpected: number of all other violations.
+        expected: the violations that a lost write can explain, if the cell included a fault that
+            the engine does not claim to survive.
+        unexpected: all other violations.
     """
 
     name: str
@@ -253,7 +263,7 @@ class CellResult:
 
     @property
     def verdict(self) -> Verdict:
-        """The verdict of ``report``. It is ``VIOLATED`` also if all violations were expected."""
+        """The verdict of ``report``. It is ``VIOLATED`` even if all violations were expected."""
         return self.report.verdict
 
     def as_json(self) -> dict[str, Any]:
@@ -274,14 +284,15 @@ Progress = Callable[[str], None]
 
 
 async def run_cell(options: CellOptions, directory: Path, progress: Progress) -> CellResult:
-    """Run one cell and check its history.
+    """Run one cell (a workload on a new cluster under faults), and check its history.
 
     Args:
-        directory: for history, logs and data; data is deleted unless there is a violation.
+        directory: where to store the history, the logs and the members' data. The data is deleted
+            afterwards unless there is a violation.
 
     Raises:
         ClusterFailed, ProcessFailed, ProxyServerError, TargetUnavailable: the cluster did not start
-            or recover, or lacks a feature that the plan needs.
+            or recover, or is missing a feature that the plan needs.
         WorkloadFailed: there is no such workload, or it does not fit the target.
     """
     began = time.monotonic()

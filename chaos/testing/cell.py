@@ -61,30 +61,35 @@ def check_cell(
     answer_within_s: float = ANSWER_WITHIN_S,
     recover_within_s: float = RECOVER_WITHIN_S,
 ) -> CellResult:
-    """Run a workload on new members under faults, and fail unless the verdict is "ok".
+    """Run a workload on a new cluster under faults, and fail unless the verdict is "ok".
 
     Args:
-        target: the class of a machine, a command line of ``ProgramTarget``, "kvstore", "etcd", or
+        target: a state machine class, a command line for ``ProgramTarget``, "kvstore", "etcd", or
             any ``Target``.
         workload: the class of a workload, or the name of an included workload.
         model: the class of the model, unless the workload names it or needs none.
-        faults: packages of faults joined by "+", each of which is injected at least once; or ""
-            for no faults; or a function that scripts the faults while the clients work.
+        faults: the names of fault packages, joined by "+". Each is injected at least once. Pass ""
+            for no faults, or pass a function that injects the faults itself while the clients are
+            running.
         seconds: the minimum duration of the load.
-        seed: decides the faults and the clients' choices; by default it is random.
+        seed: the random seed for the faults and the clients' choices. By default, a seed is chosen
+            at random.
         nodes: the number of members.
-        proxy: "toxid", "toxiproxy" for ``toxiproxy-server`` from PATH, or that program's path.
+        proxy: the network proxy to use: "toxid", "toxiproxy" to run ``toxiproxy-server`` from PATH,
+            or the path to that program.
         out: each call creates a directory here, for the history, the logs and the report.
-        answer_within_s: how long a request of an ``OwnApiWorkload`` stays open. One isolation lasts
-            until a call of each method was answered at the isolated member, or was open so long.
-        recover_within_s: time after the faults in which each member must again answer each method
-            of an ``OwnApiWorkload``; 0: unchecked.
+        answer_within_s: how long an ``OwnApiWorkload`` waits for the response to a request. One of
+            the isolation faults lasts until, for each method, a call to the isolated member has
+            been answered or has waited this long.
+        recover_within_s: how soon after the faults every member must again answer every method of
+            an ``OwnApiWorkload``. 0 disables this check.
 
     Raises:
-        CellFailed: its text has the violated guarantee and the path of the report.
+        CellFailed: the verdict is not "ok". The message names the violated guarantee and the path
+            of the report.
         ClusterFailed: the members did not start.
         TargetUnavailable: the target cannot run here, or does not support the faults.
-        WorkloadFailed: the workload has a mistake, or got status 500 before the first fault.
+        WorkloadFailed: the workload has a bug, or received HTTP status 500 before the first fault.
     """
     __tracebackhide__ = True
     if not (answer_within_s > 0 and recover_within_s >= 0):

@@ -37,11 +37,12 @@ T = TypeVar("T")
 
 
 class Scenario:
-    """A running cluster, which the fixture ``chaos_cluster`` or ``check_cell`` gives to a test.
+    """A running cluster into which your test injects faults.
 
-    Members are named "n1", "n2" and so on. A method that injects a fault returns when the fault
-    has a visible effect. The fault lasts until ``heal``. Methods that wait raise ``ClusterFailed``
-    when their time is over.
+    You get a scenario from the ``chaos_cluster`` fixture or from ``check_cell``. Its members are
+    named "n1", "n2" and so on. A method that injects a fault returns once the fault has a visible
+    effect, and the fault lasts until you call ``heal``. Methods that wait raise ``ClusterFailed``
+    if they time out.
 
     ``isolate``, ``kill`` and ``pause`` also take the names that ``start_clients`` returns.
     """
@@ -75,7 +76,10 @@ class Scenario:
         return self._cluster.link_addresses[link]
 
     def client(self, *members: str) -> SyncClient:
-        """Return a client of the machines in these members, or in all. It closes with the test."""
+        """Return a client for the given members, or for all members.
+
+        It is closed when the test ends.
+        """
         target = self._cluster.target
         if target.api is not Api.MACHINE:
             raise TargetUnavailable(f"{target.name} has no machines; connect to address(member)")
@@ -89,12 +93,13 @@ class Scenario:
     def start_clients(self, command: str | Sequence[object], count: int = 1) -> tuple[str, ...]:
         """Start copies of a client program, and return their names: "c1", "c2" and so on.
 
-        Each copy has its own link to each member, and ends with the scenario.
+        Each copy has its own link to each member, and is stopped when the scenario ends.
 
         Args:
-            command: a command line, which may begin with environment variables. No shell runs it.
-                ``{endpoints}`` is the "host:port" of each link, with commas; ``RAFTYARD_ENDPOINTS``
-                has the same value. ``{name}`` and ``{directory}`` are the copy's own.
+            command: a command line, which may start with environment variables. It is not run
+                through a shell. ``{endpoints}`` is replaced with the comma-separated "host:port"
+                addresses of the links, which are also in ``RAFTYARD_ENDPOINTS``. ``{name}`` and
+                ``{directory}`` are replaced with the copy's own name and directory.
             count: the number of copies.
 
         Raises:
@@ -117,7 +122,7 @@ class Scenario:
         return self._process(name).output()
 
     def wait_for_output(self, name: str, text: str, timeout_s: float = TIMEOUT_S) -> None:
-        """Wait until ``output`` contains a text. It fails at once if the process ends before."""
+        """Wait until ``output`` contains ``text``. Fails immediately if the process exits first."""
         process = self._process(name)
         deadline = time.monotonic() + timeout_s
         while True:
@@ -134,9 +139,9 @@ class Scenario:
     def wait_until(self, condition: Callable[[], T], timeout_s: float = TIMEOUT_S) -> T:
         """Call a function repeatedly until its result is true, and return that result.
 
-        ``cluster.wait_until(lambda: jobs.pending() == 0)`` waits for the work of clients. An
-        exception of the function ends the wait. After the timeout, the error has the end of each
-        client's output.
+        For example, ``cluster.wait_until(lambda: jobs.pending() == 0)`` waits for the clients to
+        finish their work. If the function raises an exception, the wait ends. On a timeout, the
+        error includes the last part of each client's output.
         """
         __tracebackhide__ = True
         if not callable(condition):
@@ -153,10 +158,11 @@ class Scenario:
         return result
 
     def leader(self, *, other_than: str = "", timeout_s: float = TIMEOUT_S) -> str:
-        """Wait until a member leads, and return its name.
+        """Wait until there is a leader, and return its name.
 
         Args:
-            other_than: a former leader, which may not know yet that it was replaced.
+            other_than: a previous leader to ignore, because it may not know yet that it has been
+                replaced.
         """
         candidates = [member for member in self.members if member != other_than]
         return self._run(self._cluster.leader(timeout_s, candidates))
@@ -164,7 +170,7 @@ class Scenario:
     def isolate(self, *members: str) -> None:
         """Cut the links between these members and all others. Clients still reach them.
 
-        A named client loses its links to all members that are not named.
+        If you name a client, it loses its links to every member that you did not name.
         """
         self.inject("net.partition", *members, mode="close")
 
@@ -177,7 +183,9 @@ class Scenario:
         self.inject("proc.pause", *members)
 
     def inject(self, kind: str, *members: str, **options: str | float | bool) -> None:
-        """Start a fault of ``chaos plan --list``: ``inject("net.latency", "n1", delay_ms=200)``.
+        """Inject any fault that ``chaos plan --list`` shows.
+
+        For example: ``inject("net.latency", "n1", delay_ms=200)``.
 
         Raises:
             TargetUnavailable: this cluster does not support the fault.
@@ -223,7 +231,7 @@ class Scenario:
         self._run(self._cluster.wait_serving(timeout_s))
 
     def wait_for_calls(self, count: int, timeout_s: float = TIMEOUT_S) -> None:
-        """Wait until so many further calls of the workload of ``check_cell`` have succeeded."""
+        """Wait until ``count`` more calls from the ``check_cell`` workload have succeeded."""
         outcomes = self._recorder.outcomes
         before = outcomes[Outcome.OK]
         deadline = time.monotonic() + timeout_s
@@ -302,11 +310,12 @@ def start_cluster(
     """Start members for a ``with`` block, and wait until they serve.
 
     Args:
-        target: the class of a machine, a command line of ``ProgramTarget``, "kvstore", "etcd", or
+        target: a state machine class, a command line for ``ProgramTarget``, "kvstore", "etcd", or
             any ``Target``.
         directory: a new directory for the members' logs and data. The logs remain.
         nodes: the number of members.
-        proxy: "toxid", "toxiproxy" for ``toxiproxy-server`` from PATH, or that program's path.
+        proxy: the network proxy to use: "toxid", "toxiproxy" to run ``toxiproxy-server`` from PATH,
+            or the path to that program.
     """
     directory = Path(directory).absolute()
     if directory.exists() and any(directory.iterdir()):

@@ -43,7 +43,7 @@ FINAL_TIMEOUT_S: Final = 10.0
 
 
 class WorkloadFailed(Exception):
-    """A workload cannot be found, start or continue; the text says why."""
+    """A workload cannot be found, or cannot start or continue. The message says why."""
 
 
 @contextlib.contextmanager
@@ -62,7 +62,7 @@ def workload_errors() -> Iterator[None]:
 
 
 class NotApplied(Exception):
-    """Raised by ``send`` functions if the system refused a request, which had no effect."""
+    """Raise this in a ``send`` function if the system rejected a request without applying it."""
 
 
 class NoAnswer(Exception):
@@ -75,7 +75,7 @@ C = TypeVar("C")
 """Class of the client library."""
 
 Check = Callable[[History], CheckResult]
-"""A checker."""
+"""A function that checks a history."""
 
 
 @attrs.frozen(slots=True)
@@ -84,8 +84,9 @@ class WorkloadOptions:
 
     Args:
         clients: number of client processes.
-        keys: number of registers, lists, ...; few, so that operations conflict.
-        rate: maximum operations per second of all clients.
+        keys: the number of registers, lists or similar objects. Keep it small, so that operations
+            conflict.
+        rate: the maximum number of operations per second, across all clients.
         hop: probability that a client switches to another member after an operation.
         timeout_s: how long a client waits for the answer to one request.
     """
@@ -115,11 +116,12 @@ class Setting:
 
 
 class Process(Generic[C]):
-    """A client process.
+    """A logical client, which runs one operation at a time.
 
     Args:
-        slot: number of the client, from 0; it stays when an unknown outcome ends the process.
-        rng: the source of this client's random choices, so that a seed repeats them.
+        slot: the client's number, starting at 0. It stays the same when an unknown outcome ends the
+            process.
+        rng: the source of this client's random choices, so that the same seed reproduces them.
         member: name of the member that gets the next request; ``switch_member`` changes it.
         timeout_s: how long to wait for the answer to one request.
     """
@@ -136,7 +138,10 @@ class Process(Generic[C]):
         self.failed = False
         """Whether the last operation did not succeed."""
         self.number = workload.new_process()
-        """The ``Operation.process`` of its operations. It changes after an unknown outcome."""
+        """The ``Operation.process`` number of this client's operations.
+
+        It changes after an unknown outcome.
+        """
         self.types = workload._machine_types
         """The classes with which arguments and results are recorded."""
         self._workload = workload
@@ -180,7 +185,9 @@ class Process(Generic[C]):
         expected: int | None = None,
         input: Any = None,
     ) -> Operation:
-        """Make and record one operation; after an unknown outcome this object is a new process.
+        """Run and record one operation.
+
+        If its outcome is unknown, this object continues under a new process number.
 
         Args:
             f, key, value, expected, input: the request, see ``Operation``.
@@ -238,13 +245,16 @@ Helper = Callable[[Process[C]], Awaitable[None]]
 
 
 class Workload(abc.ABC, Generic[C]):
-    """Clients that run until ``stop``. A subclass defines one step of a client."""
+    """Base class for workloads, whose clients run until ``stop`` is called.
+
+    Your subclass defines what a client does in one step.
+    """
 
     name: ClassVar[str]
-    """Value of ``chaos run --workload``."""
+    """The name that selects this workload in ``chaos run --workload``."""
 
     api: ClassVar[Api]
-    """The API that it uses."""
+    """The API that the workload uses."""
 
     machine: ClassVar[str] = ""
     """For ``Api.MACHINE``: the state machine to serve, "module:Machine"."""
@@ -256,18 +266,21 @@ class Workload(abc.ABC, Generic[C]):
     """The minimum load of a valid run."""
 
     wants: ClassVar[frozenset[Feature]] = frozenset()
-    """The features that it needs."""
+    """The features that the workload needs from the target."""
 
     unsafe: ClassVar[str] = ""
-    """Why violations are expected; such a workload tests the checkers."""
+    """If set, explains why this workload is expected to cause violations.
+
+    Such workloads exist to test the checkers.
+    """
 
     def __init__(self, setting: Setting) -> None:
         self.setting = setting
         """The members' addresses, the recorder of the history, and the run's random generator."""
         self.options = setting.options
-        """The load of this run: ``defaults``, unless the run sets another."""
+        """The load for this run, which is ``defaults`` unless the run overrides it."""
         self.stopping = asyncio.Event()
-        """Set by ``stop``. A helper must end when it is set."""
+        """An event that ``stop`` sets. The loops from ``helpers`` must exit when it is set."""
         self._machine_types = MachineTypes(setting.header.get("machine") or self.machine)
         self._processes = itertools.count()
         self._seeds = [setting.rng.randrange(2**63) for _ in range(setting.options.clients)]
@@ -284,13 +297,13 @@ class Workload(abc.ABC, Generic[C]):
 
     @abc.abstractmethod
     def outcome_of(self, error: Exception) -> Outcome | None:
-        """Return the outcome of a failed write, None if the error is a bug.
+        """Return the outcome of a write that raised ``error``, or None if the error is a bug.
 
         ``Outcome.FAIL`` is allowed only if the write certainly had no effect.
         """
 
     def is_refusal(self, error: Exception) -> bool:
-        """Return whether the system has examined a failed request, so that it counts as tested."""
+        """Return whether the system processed and refused a request, so it counts as tested."""
         return False
 
     @classmethod
@@ -314,13 +327,13 @@ class Workload(abc.ABC, Generic[C]):
 
     @abc.abstractmethod
     async def step(self, process: Process[C]) -> None:
-        """Make one operation, or a few that belong together."""
+        """Run one operation, or a few related operations."""
 
     async def setup(self) -> None:
-        """Prepare the system before any fault."""
+        """Prepare the system before any fault is injected."""
 
     def helpers(self) -> Sequence[Helper[C]]:
-        """Return loops to run beside the clients."""
+        """Return background loops to run alongside the clients."""
         return ()
 
     async def final_read(self, process: Process[C]) -> None:
@@ -333,13 +346,13 @@ class Workload(abc.ABC, Generic[C]):
         return next(self._processes)
 
     def untested_methods(self) -> set[str]:
-        """Return the methods that were called, but have had no result in the whole run so far."""
+        """Return the methods that have been called in this run but have never produced a result."""
         methods = self.setting.recorder.methods
         untested = {method for method, counts in methods.items() if not counts.is_tested}
         return untested.difference(self.setting.header.get("tested_before", ()))
 
     def stop(self) -> None:
-        """Let each client end after its current operation."""
+        """Tell each client to stop after its current operation."""
         self.stopping.set()
 
     async def run(self) -> None:

@@ -35,7 +35,7 @@ KvProcess = Process[AsyncClient]
 
 
 class KvWorkload(Workload[AsyncClient]):
-    """The base class of workloads on etcd's API."""
+    """Base class for workloads that use the etcd API."""
 
     api = Api.KV
 
@@ -81,7 +81,10 @@ class KvWorkload(Workload[AsyncClient]):
         return {"base_revision": found.header.revision}
 
     async def setup(self) -> None:
-        """Start the reference watch. A subclass that overrides this calls it first."""
+        """Start the watch that records the reference log.
+
+        If you override this method, call it first.
+        """
         self._watching = asyncio.create_task(self._watch_everything())
 
     async def close(self) -> None:
@@ -91,7 +94,7 @@ class KvWorkload(Workload[AsyncClient]):
             self._watching = None
 
     async def collect(self) -> None:
-        """Record the reference, and the log and a hash of every member."""
+        """Record the reference log, and each member's log and hash."""
         deadline = time.monotonic() + EVIDENCE_TIMEOUT_S
         newest = await self._newest_revision()
         while self._watched < newest and time.monotonic() < deadline:
@@ -106,7 +109,7 @@ class KvWorkload(Workload[AsyncClient]):
 
     @property
     def watched(self) -> int:
-        """The revision up to which the reference is complete."""
+        """The revision up to which the reference log is complete."""
         return self._watched
 
     # Operations that several workloads use.

@@ -38,7 +38,7 @@ MachineProcess = Process[Client]
 
 
 class MachineWorkload(Workload[Client]):
-    """The base class of workloads on a state machine."""
+    """Base class for workloads that call a state machine."""
 
     api = Api.MACHINE
     floor = LoadFloor(ok_per_s=1.0, reads=1)
@@ -51,7 +51,7 @@ class MachineWorkload(Workload[Client]):
         return Client([address])
 
     def connect_all(self, first: str) -> Client:
-        """Return a client that begins at one address, and also uses the other members."""
+        """Return a client that connects to ``first``, and can fail over to the other members."""
         return Client([first, *(one for one in self.setting.addresses.values() if one != first)])
 
     async def disconnect(self, client: Client) -> None:
@@ -68,7 +68,7 @@ class MachineWorkload(Workload[Client]):
         """Run and record a command.
 
         Args:
-            key: that the command uses, for models with ``per_key``.
+            key: the key that the call operates on, for models with ``per_key``.
         """
         return await self.make_call(process, Call(method, arguments, key))
 
@@ -87,7 +87,7 @@ class MachineWorkload(Workload[Client]):
         )
 
     async def collect(self) -> None:
-        """Record the hash of every member, at the same applied index if they reach one."""
+        """Record each member's state hash, at the same applied index if the members converge."""
         after_rollout = bool(next_release_of(self.setting.header))
         await collect_states(
             self.setting.direct, self.setting.recorder, after_rollout=after_rollout

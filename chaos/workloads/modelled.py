@@ -20,10 +20,10 @@ from chaos.workloads.registry import load
 
 
 class ModelWorkload(MachineWorkload):
-    """Clients that make the calls that ``draw`` returns; docs/chaos/CHAOS.md has an example.
+    """A workload whose clients make the calls that your ``draw`` method returns.
 
-    The answers must be those of the model in some order that real time allows, and all members must
-    end with the same state.
+    The results must match the model for some order of the calls that is consistent with real time,
+    and all members must end with the same state. See docs/chaos/CHAOS.md for an example.
     """
 
     floor = LoadFloor(ok_per_s=1.0, reads=0)  # the model checks the results of commands, too
@@ -36,7 +36,7 @@ class ModelWorkload(MachineWorkload):
         """Return the next call of a client; use ``process.rng`` for random choices."""
 
     def last_calls(self) -> Sequence[Call]:
-        """Return queries to make at every member after the recovery."""
+        """Return the queries to run on every member once the cluster has recovered."""
         return ()
 
     @classmethod

@@ -57,7 +57,7 @@ class _NotConnected(NotApplied):
 
 
 class OwnApiWorkload(Workload[Any]):
-    """The base class of workloads on any API. By default their clients use HTTP."""
+    """Base class for workloads that use a system's own API. By default, the clients use HTTP."""
 
     name = "own"
     api = Api.OWN
@@ -65,12 +65,18 @@ class OwnApiWorkload(Workload[Any]):
     floor = LoadFloor(ok_per_s=1.0, reads=0)
 
     errors: ClassVar[tuple[type[Exception], ...]] = ()
-    """The client's exceptions after which a call may have been applied or not. ``OSError`` and the
-    network errors of httpx always count. Any other exception is a mistake of the workload."""
+    """The client exceptions that mean that a call may or may not have been applied.
+
+    ``OSError`` and httpx's network errors are always included. Any other exception is treated as a
+    bug in the workload.
+    """
 
     refusals: ClassVar[tuple[type[Exception] | int, ...]] = ()
-    """The client's exceptions, and the HTTP statuses, after which a call was certainly not applied.
-    A member may refuse a method for ever, as a standby does, if another member answers it."""
+    """The client exceptions and HTTP statuses that mean that a call was definitely not applied.
+
+    A member may reject a method indefinitely, as a standby does, as long as another member answers
+    it.
+    """
 
     def __init__(self, setting: Setting) -> None:
         super().__init__(setting)
@@ -84,10 +90,10 @@ class OwnApiWorkload(Workload[Any]):
         self._error_types = (OSError, httpx.TransportError, *self.errors)
 
     def connect(self, address: str, timeout_s: float) -> Any:
-        """Return an asynchronous client of the member at "host:port", which repeats no request.
+        """Return an asynchronous client for the member at "host:port".
 
-        The client must wait ``timeout_s`` for an answer. With ``async def``, a client is replaced
-        after each error.
+        The client must not retry requests, and must wait ``timeout_s`` for a response. If you
+        define this method with ``async def``, the client is replaced after every error.
         """
         return httpx.AsyncClient(
             base_url=f"http://{address}",
@@ -187,10 +193,11 @@ def error_paths_of(workload: Workload[Any]) -> ErrorPaths | None:
 
 
 class ProgramWorkload(OwnApiWorkload):
-    """Clients that ``send`` the calls that ``draw`` returns. A model checks the results.
+    """A workload that passes each call from ``draw`` to ``send``, and checks it against a model.
 
-    Clients leave a member that fails. So each member has one further client that stays there and
-    repeats recent reads, which shows whether an isolated member returns old data.
+    Ordinary clients move away from a member that fails. Each member therefore gets one extra client
+    that stays with it and repeats recent reads, which reveals whether an isolated member returns
+    stale data.
     """
 
     model: ClassVar[str] = ""
@@ -214,7 +221,7 @@ class ProgramWorkload(OwnApiWorkload):
         """Make a call with a client from ``connect``; return the result that the model expects."""
 
     def last_calls(self) -> Sequence[Call]:
-        """Return reads to make at every member after the recovery."""
+        """Return the reads to run on every member once the cluster has recovered."""
         return ()
 
     @classmethod
@@ -276,10 +283,10 @@ class ProgramWorkload(OwnApiWorkload):
 
 
 class ElementsWorkload(OwnApiWorkload):
-    """Clients that add unique strings to one set. The check finds stale reads and lost writes."""
+    """A workload that adds unique strings to a set, and checks for stale reads and lost writes."""
 
     allow_stale_reads: ClassVar[bool] = False
-    """If true, each acknowledged element must only be in the final read of some member."""
+    """If true, an acknowledged element only has to appear in the final read of one member."""
 
     def __init__(self, setting: Setting) -> None:
         super().__init__(setting)

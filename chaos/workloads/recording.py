@@ -25,9 +25,9 @@ class Call:
     """A call of a machine's method.
 
     Args:
-        method: its name; "machine.method" in a ``MachineSet``.
+        method: the method's name, or "machine.method" for a ``MachineSet``.
         arguments: its arguments by name, of any type that the machine supports.
-        key: that the call uses, for models with ``per_key``.
+        key: the key that the call operates on, for models with ``per_key``.
         reads: True for a query.
     """
 

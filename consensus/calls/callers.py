@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
 P = ParamSpec("P")
 Result = TypeVar("Result")
-"""In type annotations, the result of a coroutine and of the blocking method made from it."""
+"""A type variable for the result of a coroutine and of its blocking counterpart."""
 
 
 class HasDispatcher(Protocol):

@@ -49,7 +49,7 @@ class LocalLog:
         return self.first_index + len(self.entries) - 1
 
     def term_at(self, index: int) -> int | None:
-        """Return the term of the entry at ``index``; None if the log does not have it."""
+        """Return the term of the entry at ``index``, or None if it is not in the log."""
         if self.snapshot is not None and self.snapshot[0].index == index:
             return self.snapshot[0].term
         if self.first_index <= index <= self.last_index:
@@ -74,8 +74,8 @@ class LocalEngine(Engine):
     Args:
         node_id: this member's id.
         shared: the group's log; None for a new group of one member.
-        feature_level: the features that the program of all members supports.
-        command_bytes_max: length of the longest command.
+        feature_level: the feature level that all members are assumed to have.
+        command_bytes_max: the maximum size of a command.
     """
 
     def __init__(
@@ -117,7 +117,7 @@ class LocalEngine(Engine):
         return self._command_bytes_max
 
     async def start(self, host: EngineHost) -> None:
-        """Compare the state machine with the log, and apply what it lacks."""
+        """Compare the state machine with the log, and apply the entries that it is missing."""
         log, position = self._log, host.position()
         if position.index and (
             position.group_id != log.group_id or log.term_at(position.index) != position.term
@@ -164,7 +164,7 @@ class LocalEngine(Engine):
         self.wake()
 
     def propose(self, proposals: Sequence[Proposal]) -> None:
-        """Commit proposals at once; drop them while disconnected."""
+        """Commit proposals immediately, or drop them if this member is disconnected."""
         if self._host is None:
             return
         if self._connected:
@@ -239,7 +239,7 @@ class LocalEngine(Engine):
             log.first_index = last_removed + 1
 
     def wake(self) -> None:
-        """Apply new entries in the next turn of the loop."""
+        """Apply new entries in the next iteration of the event loop."""
         if self._host is not None and self._connected and self._delivery is None:
             self._delivery = asyncio.get_running_loop().call_soon(self._deliver)
 

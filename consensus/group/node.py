@@ -33,7 +33,7 @@ declare_types(__name__, {"consensus.group.member": ("GroupMember",)})
 
 
 class Node(BaseNode):
-    """One member of a group that replicates a state machine.
+    """The low-level asyncio interface to one member of a group.
 
     Example::
 
@@ -44,16 +44,18 @@ class Node(BaseNode):
     Args:
         machine: the state machine. Only the node may call it from now on.
         engine: replicates the commands; the node starts and stops it.
-        answer: answers ``ask_leader`` requests of other members while this node leads.
-        answer_waits: call ``answer`` only after ``wait_delivered``.
-        skip_calls: names of logged calls that a ``MethodMachine`` skips if it does not know them;
-            otherwise such a call halts the node. Set the same names on all members.
-        checking: check each call against the rules for commands, at a cost that grows with the
-            state. A call that breaks one raises ``AssertionError``.
-        compare: let the members also compare the states of a machine that is neither a
+        answer: the handler for other members' ``ask_leader`` requests while this node is the
+            leader.
+        answer_waits: if true, the node awaits ``wait_delivered`` before it calls ``answer``.
+        skip_calls: the names of logged calls to skip if the ``MethodMachine`` does not define them.
+            Any other unknown call halts the node. Set the same names on all members.
+        checking: turn on checking mode, in which a call that breaks the rules for commands raises
+            ``AssertionError``. The cost of the checks grows with the size of the state.
+        compare: have the members compare their states even if the state machine is neither a
             ``MethodMachine`` nor a ``MachineSet``.
-        pause_at: apply no command from this index on, to read the state before that command.
-        clock: wall clock for the timestamps of commands; simulations replace it.
+        pause_at: stop applying commands just before this index, so that you can inspect the state
+            as it was before that command.
+        clock: the wall clock used to timestamp commands. Simulations pass their own.
 
     Raises:
         TypeError: ``machine`` is a class instead of an instance.
@@ -131,7 +133,7 @@ class Node(BaseNode):
 
         Raises:
             StorageError: the data directory cannot be used.
-            ConfigError: an address or setting is wrong.
+            ConfigError: an address or setting is invalid.
         """
         if isinstance(self._layer, PlainMember) and was_in_set(self.machine, self.engine):
             self._layer = self.group
@@ -144,22 +146,26 @@ class Node(BaseNode):
 
     @property
     def queries(self) -> MemoryQueries:
-        """The queries of the method machines in memory."""
+        """The object that runs queries on in-memory ``MethodMachine`` instances."""
         return self.group.queries
 
     def begin_query(self, request: Any, ends_s: float) -> Any:
-        """Return the answer to a query from the current state, or a future.
+        """Start a query on the current state, and return its answer or a future for it.
 
-        A ``MemoryAnswer`` needs a call of ``queries.run``, and fails at the time ``ends_s``.
+        If the result is a ``MemoryAnswer``, you must call ``queries.run`` to compute it. It fails
+        if it is not ready by the deadline ``ends_s``.
         """
         return self.group.begin_query(request, ends_s)
 
     def visible_index(self) -> int:
-        """Return the highest index whose effect a query may have seen, also within a batch."""
+        """Return the highest index whose effect a query may have seen, even within a batch."""
         return max(self._applier.applied.index, self._layer.machine.visible_index())
 
     def date_ms(self) -> int:
-        """Return ``context.now()`` of a command proposed now, in milliseconds since the epoch."""
+        """Return the ``context.now()`` that a command would see if it were proposed now.
+
+        The value is in milliseconds since the epoch.
+        """
         return self._clock.now_ms() + self.group.time.offset_ms
 
     def clock_deviation_s(self) -> float:
@@ -167,17 +173,18 @@ class Node(BaseNode):
         return self.group.timekeeper.deviation_ms / 1000
 
     async def correct_time(self, timeout_s: float = CHANGE_TIMEOUT_S) -> float:
-        """Set ``context.now()`` back to the wall clocks of a majority, if it is ahead of them.
+        """Move the group's time back if it is ahead of the members' wall clocks.
 
-        Durations, such as those of locks, are not affected. It is safe to repeat the call.
+        Afterwards, ``context.now()`` agrees with the wall clocks of a majority. Durations, such as
+        the TTLs of locks, are not affected. The call is safe to retry.
 
         Returns:
-            the step in seconds, which is negative or 0.
+            The adjustment in seconds, which is negative or 0.
 
         Raises:
             NotLeader, ReadFailed: the leader has not confirmed the correction.
             Unsupported: the machine is a plain ``StateMachine``.
-            Halted, Stopped: this node takes no part in its group any more.
+            Halted, Stopped: this node is no longer running.
         """
         if not self._state.is_running:
             raise self._state.error()
@@ -195,9 +202,10 @@ class Node(BaseNode):
         await self.group.admission.activate(propose)
 
     def state_hash(self) -> tuple[int, bytes]:
-        """Return the applied index and the hash of the machine's state, equal on all members.
+        """Return the applied index and a hash of the state.
 
-        For tests: it reads the whole state and blocks the event loop meanwhile.
+        All members have the same hash at the same index. Use this method only in tests, because it
+        blocks the event loop while it reads the whole state.
         """
         self._applier.scheduler.finish_batch()
         return self._applier.applied.index, self._layer.adapter.state_hash()
@@ -214,7 +222,7 @@ class Node(BaseNode):
 
     @property
     def stopped_at(self) -> range:
-        """The indexes of the commands of which one has halted the node; usually one or none."""
+        """The indexes of the commands that may have halted the node, usually one or none."""
         return self._layer.failures.stopped_at
 
     async def wait_paused(self) -> None:

@@ -39,7 +39,10 @@ def read_lines(chunks: Iterable[bytes], load: Callable[..., None]) -> Steps[None
 
 
 def machine_states(chunks: Iterable[bytes]) -> Iterator[tuple[str, Iterator[bytes]]]:
-    """Yield the name and the snapshot of each machine; a single machine's name may be ""."""
+    """Split a group's snapshot, yielding the name and snapshot of each state machine.
+
+    If the group has only one state machine, its name may be "".
+    """
     for section in read_sections(chunks):
         if section.is_machine:
             yield section.name, section.chunks

@@ -30,8 +30,7 @@ class LocalGroup:
         names: the members' names.
 
     Attributes:
-        client: a ``SyncClient`` with the addresses of all members. The end of the ``with`` block
-            closes it.
+        client: a ``SyncClient`` for all members. It is closed when the ``with`` block ends.
     """
 
     def __init__(self, machine: str, directory: Path, names: Sequence[NodeId] = NAMES) -> None:
@@ -52,7 +51,7 @@ class LocalGroup:
         self._data.cleanup()
 
     def start(self, name: NodeId) -> None:
-        """Start a member, or start it again with its data after ``kill``."""
+        """Start a member. After ``kill``, this restarts the member with its existing data."""
         self._cluster.launch(self._cluster.named(name))
 
     def kill(self, name: NodeId) -> None:

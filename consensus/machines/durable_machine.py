@@ -19,19 +19,24 @@ def _new_adapter(machine: Any, create: Callable[[], Any]) -> Adapter:
 
 
 class DurableMethodMachine(MethodMachine, adapter=_new_adapter):
-    """A method machine whose state is in a transactional store, such as a database.
+    """Base class for a ``MethodMachine`` that keeps its state in a transactional store.
 
-    Commands run in a thread of their own and queries in ``query_threads`` others, so neither delays
-    the member. A subclass implements the methods below, and ``open_storage``, ``position``,
-    ``snapshot``, ``restore_steps``, ``discard`` and ``close``. The event loop calls those; queries
-    may still be running then.
+    Use it to replicate a database, for example. Commands run in a dedicated thread, and queries run
+    in a pool of ``query_threads`` threads, so neither blocks the member.
+
+    Your subclass implements the methods below, as well as ``open_storage``, ``position``,
+    ``snapshot``, ``restore_steps``, ``discard`` and ``close``. These six are called from the event
+    loop, possibly while queries are still running.
     """
 
     query_threads: ClassVar[int] = 4
     ordinary_errors: ClassVar[tuple[type[Exception], ...]] = ()
-    """Errors of the store that all members have alike, and that therefore reach the caller. A
-    ``StorageError`` halts the member, and after ``DataDamaged`` it is rebuilt from the others.
-    The members vote about an ``UncertainError``."""
+    """The store's deterministic errors, which are passed on to the command's caller.
+
+    List only errors that occur in the same way on every member. In contrast, a ``StorageError``
+    halts the member, ``DataDamaged`` causes it to be rebuilt from the other members, and an
+    ``UncertainError`` starts a failure vote.
+    """
 
     @abc.abstractmethod
     def begin_batch(self) -> None:
@@ -39,9 +44,10 @@ class DurableMethodMachine(MethodMachine, adapter=_new_adapter):
 
     @abc.abstractmethod
     def command_scope(self) -> contextlib.AbstractContextManager[Any]:
-        """Return the context of one command, which undoes its changes after an exception.
+        """Return a context manager for one command that rolls its changes back on an exception.
 
-        A command that a unit test calls directly has this context, but no batch.
+        When a unit test calls a command directly, the command runs in this context but outside any
+        batch.
         """
 
     def ends_batch(self) -> bool:
@@ -50,16 +56,17 @@ class DurableMethodMachine(MethodMachine, adapter=_new_adapter):
 
     @abc.abstractmethod
     def commit_batch(self, position: Position, outcomes: bytes, obsolete_index: int) -> None:
-        """Commit the batch together with its position and its outcomes. It need not be synced.
+        """Commit the batch along with its position and outcomes. Syncing to disk is optional.
 
         Args:
-            position: that of the batch's last command.
-            outcomes: results and events, for ``stored_outcomes``. They differ between members.
+            position: the position of the last command in the batch.
+            outcomes: the batch's results and events, which ``stored_outcomes`` must return later.
+                They differ between members.
             obsolete_index: the outcomes of batches up to this index can be deleted.
 
         Raises:
-            RolledBack, UncertainError: because of the last command, for which ``ends_batch`` was
-                true.
+            RolledBack, UncertainError: the commit failed because of the last command.
+                ``ends_batch`` must have returned true for that command.
         """
 
     @abc.abstractmethod
@@ -67,7 +74,10 @@ class DurableMethodMachine(MethodMachine, adapter=_new_adapter):
         """Roll the batch back, after an error."""
 
     def interrupt_batch(self) -> None:
-        """Let the running batch fail soon, from another thread. It must not commit a part."""
+        """Make the running batch fail soon, without committing any part of it.
+
+        This method is called from another thread.
+        """
 
     @abc.abstractmethod
     def stored_outcomes(self) -> Iterable[bytes]:
@@ -79,47 +89,53 @@ class DurableMethodMachine(MethodMachine, adapter=_new_adapter):
 
     @abc.abstractmethod
     def query_scope(self) -> contextlib.AbstractContextManager[Any]:
-        """Return the context of one query, which sees all committed batches and cannot write."""
+        """Return a read-only context manager for one query, which sees all committed batches."""
 
     def quick_query(
         self, function: Callable[..., Any], arguments: Mapping[str, Any]
     ) -> Callable[[], Any] | None:
-        """Return a shortcut for the query with this function, or None.
+        """Return an optional fast path for the query implemented by ``function``, or None.
 
-        The shortcut may run in any thread, also in that of the caller, and has no ``query_scope``.
-        It reads the store that is open now, and ends within milliseconds. It returns the query's
-        result as new objects, or None to let the query run as usual. It raises no errors.
+        The fast path may run in any thread, including the caller's, and runs outside
+        ``query_scope``. It must read from the store that is currently open, finish within
+        milliseconds, and never raise. It returns the query's result as new objects, or None to fall
+        back to running the query normally.
         """
         return None
 
     def quick_view(self) -> contextlib.AbstractContextManager[Any]:
-        """Return a context in which the shortcuts of this thread may share one transaction."""
+        """Return a context manager in which this thread's quick queries may share a transaction."""
         return contextlib.nullcontext()
 
     def setup_commands(self) -> list[bytes]:
-        """Return the commands that the machine still needs, such as schema migrations.
+        """Return the setup commands that still have to run, such as schema migrations.
 
-        Each is proposed once all members can apply it, before other calls, and perhaps repeatedly.
+        Each command is proposed ahead of other calls as soon as all members can apply it. It may be
+        proposed more than once.
         """
         return []
 
     def environment(self) -> str:
-        """Return what must be equal on all members, such as the version of a library."""
+        """Describe the environment that all members must share, such as a library's version."""
         return ""
 
     def own_capabilities(self) -> list[str]:
-        """Name what commands can use and another release may lack, such as SQL functions."""
+        """Return the names of features that commands can use, but another release may not have.
+
+        SQL functions are an example.
+        """
         return []
 
     def needs_capability(self, method: str, arguments: Mapping[str, Any], capability: str) -> bool:
         """Return whether a command uses a capability that only some members have.
 
-        Such a command is refused before it is logged. This member may be one that lacks it.
+        If it does, the command is rejected before it is logged. This method must also work on a
+        member that does not have the capability.
         """
         return False
 
     def problems(self) -> list[str]:
-        """Return texts for ``NodeStatus.problems``."""
+        """Return messages to include in ``NodeStatus.problems``."""
         return []
 
     def _raftyard_short_calls(self) -> Mapping[Callable[..., Any], Any]:

@@ -100,7 +100,7 @@ class NodeLifecycle:
 
         Raises:
             StorageError: the data directory cannot be used.
-            ConfigError: an address or setting is wrong.
+            ConfigError: an address or setting is invalid.
         """
         failpoints.arm_from_environment()
         forksafety.notify_in_children(self)
@@ -123,12 +123,13 @@ class NodeLifecycle:
     async def stop(self) -> None:
         """Stop the engine, fail all pending calls and close the machine. Safe to call twice.
 
-        The state is saved first, so that the next start, perhaps of a new release, applies no
-        command again. That of a plain ``StateMachine`` is saved only with ``compare=True``.
+        The node saves its state first, so that no commands have to be replayed at the next startup,
+        which may be with a new release. The state of a plain ``StateMachine`` is saved only with
+        ``compare=True``.
 
-        A running query prevents saving. If a program with a label has unsaved commands, the node
-        waits up to 30 seconds for the query, and otherwise one second. If the query is still
-        running then, the node stops without saving.
+        The state cannot be saved while a query is running. The node waits up to 30 seconds for the
+        query if the program has a label and there are unsaved commands, and one second otherwise.
+        If the query still has not finished, the node stops without saving.
         """
         try:
             if self._state.is_running:
@@ -213,13 +214,13 @@ class NodeLifecycle:
 
     @property
     def wants_restart(self) -> bool:
-        """Whether the node halted for a reason that a restart removes."""
+        """Whether the node halted because of a problem that a restart will fix."""
         return self._state.wants_restart
 
     def rebuild(self, reason: str) -> None:
-        """Halt because the machine's data on disk are damaged.
+        """Halt the node because the state machine's on-disk data is damaged.
 
-        If the other members have the data, the next start rebuilds the machine from them; see
+        If the other members have the data, the state is rebuilt from them at the next startup; see
         ``wants_restart``.
         """
         self._state.rebuild(reason)
@@ -237,7 +238,10 @@ class NodeLifecycle:
         return self._layer.machine.position()
 
     def damage(self, after_index: int) -> str:
-        """Return how a state on disk that may be later than ``after_index`` was lost, or ""."""
+        """Describe the loss of an on-disk state that may have been newer than ``after_index``.
+
+        The result is "" if no such state was lost.
+        """
         self._open_storage()
         return self._layer.damage(after_index)
 
@@ -257,7 +261,10 @@ class NodeLifecycle:
         self._proposals.drop(proposal, error)
 
     async def between_batches(self) -> None:
-        """Wait until ``snapshot`` can be called without blocking, up to the caller's next await."""
+        """Wait until ``snapshot`` can be called without blocking.
+
+        This remains true until the caller's next await.
+        """
         await self._applier.between_batches()
 
     def snapshot(self) -> tuple[Position, StateSnapshot]:
@@ -303,7 +310,7 @@ class NodeLifecycle:
     def halt(self, reason: str, logged_reason: str = "") -> None:
         """Stop applying commands and fail all pending calls; ``wait_halted`` returns ``reason``.
 
-        ``logged_reason`` replaces a reason that may contain user data in the log.
+        If ``reason`` may contain user data, pass a ``logged_reason`` to be logged in its place.
         """
         self._state.halt(reason, logged_reason)
 
@@ -314,5 +321,5 @@ class NodeLifecycle:
             self.halt(reason)
 
     def is_halted(self) -> bool:
-        """Return whether the node has halted: it applies nothing any more."""
+        """Return whether the node has halted and no longer applies commands."""
         return bool(self._state.halt_reason)

@@ -102,16 +102,19 @@ class BaseNode(NodeLifecycle):
 
     @property
     def logged_halt_reason(self) -> str:
-        """Why the node halted, without arguments or messages of the machine's exceptions."""
+        """Why the node halted, in a form that is safe to log.
+
+        It omits arguments and the messages of the state machine's exceptions.
+        """
         return self._state.logged_halt_reason
 
     @property
     def has_proposals(self) -> bool:
-        """Whether callers on this member wait for the results of commands."""
+        """Whether any caller on this member is waiting for the result of a command."""
         return bool(self._proposals.pending)
 
     def prepare_command(self, command: bytes) -> bytes:
-        """Check a command and return it as ``propose_batch`` takes it.
+        """Validate a command, and return it in the form that ``propose_batch`` expects.
 
         Raises:
             InvalidCommand: the machine does not accept the command.
@@ -128,16 +131,18 @@ class BaseNode(NodeLifecycle):
     ) -> Applied:
         """Replicate a command and return the result of applying it on this member.
 
-        If the group has no leader or changes it, the command waits for the next leader. It is
-        proposed again only if it was certainly not applied.
+        If the group has no leader or the leader changes, the command waits for the next leader. It
+        is retried only if it was definitely not applied.
 
         Args:
-            command: what the machine's ``apply`` receives, as from ``MethodMachine.encode``.
+            command: the bytes that the state machine's ``apply`` receives, for example from
+                ``MethodMachine.encode``.
             timeout_s: how long to wait for the result, in seconds.
-            feature_level: lowest feature level that every member must have declared to its engine.
-                For commands that older releases of a program do not know.
-            leader_timeout_s: how many seconds of ``timeout_s`` may pass without a leader; None for
-                all of them.
+            feature_level: propose the command only if every member has declared at least this
+                feature level to its engine. Use it for commands that older releases of your
+                application do not understand.
+            leader_timeout_s: how much of ``timeout_s`` may be spent waiting for a leader, in
+                seconds. None allows all of it.
 
         Raises:
             NotLeader: there was no leader in time; the command was not applied.
@@ -145,9 +150,9 @@ class BaseNode(NodeLifecycle):
                 ``QueueFull``, ``FeatureUnavailable`` (a member is or may be below
                 ``feature_level``).
             OutcomeUnknown: the command may have been applied, or may be applied later.
-            Halted, Stopped: this node accepts no proposals any more.
-            InvalidCommand: the machine does not accept the command, here or in the release of
-                another member; it was not logged.
+            Halted, Stopped: this node no longer accepts proposals.
+            InvalidCommand: the state machine rejects the command, either on this member or in the
+                release that another member runs. The command was not logged.
             CommandTooLarge: it exceeds ``Engine.command_bytes_max``; it was not logged.
             TypeError: the command is not bytes.
         """
@@ -198,10 +203,11 @@ class BaseNode(NodeLifecycle):
     async def propose_batch(
         self, commands: Sequence[bytes], timeout_s: float = PROPOSE_TIMEOUT_S
     ) -> list[Applied | ConsensusError]:
-        """Propose each command once; return its result, or the error that ``propose`` raises.
+        """Propose several commands without retries, and return a result or an error for each.
 
-        It is faster than a task for each command. It does not wait for a leader, and the commands
-        must be results of ``prepare_command``.
+        The errors are those that ``propose`` would raise. This method is faster than running a task
+        for each command, but it does not wait for a leader, and you must first pass each command
+        through ``prepare_command``.
         """
         if not self._state.is_running:
             return [self._state.error() for _ in commands]
@@ -236,18 +242,21 @@ class BaseNode(NodeLifecycle):
         *,
         group_timeout_s: float | None = None,
     ) -> Any:
-        """Return the answer of this member's machine to a read-only request.
+        """Run a read-only request on this member's state machine, and return the answer.
 
         Args:
-            request: what the machine's ``query`` receives, as from ``MethodMachine.encode``.
-            consistency: whether the answer must include every write acknowledged before.
+            request: the value that the state machine's ``query`` receives, for example from
+                ``MethodMachine.encode``.
+            consistency: whether the answer must reflect every write that was acknowledged before
+                the query.
             timeout_s: how long the query may take, in seconds.
-            group_timeout_s: how many seconds of ``timeout_s`` a linearizable query may wait for
-                the group and for earlier commands; None for all of them.
+            group_timeout_s: how much of ``timeout_s`` a linearizable query may spend waiting for
+                the group and for earlier commands, in seconds. None allows all of it.
 
         Raises:
-            ReadFailed: the query was not confirmed, or has not ended, in time.
-            Halted, Stopped: this node answers no queries any more.
+            ReadFailed: the group did not confirm the read in time, or the query did not finish in
+                time.
+            Halted, Stopped: this node no longer answers queries.
         """
         if type(consistency) is not Consistency:
             consistency = Consistency(consistency)
@@ -266,7 +275,7 @@ class BaseNode(NodeLifecycle):
         return answer
 
     def check_serializable(self) -> None:
-        """Raise the error of a serializable query if this member answers none now."""
+        """If this member cannot answer serializable queries now, raise the error they would get."""
         if not self._state.is_running:
             raise self._state.error()
         self.check_state()
@@ -289,14 +298,15 @@ class BaseNode(NodeLifecycle):
             deadline.cancel()
 
     async def read_index(self, timeout_s: float = READ_TIMEOUT_S) -> int:
-        """Wait until this machine has applied every write acknowledged before the call.
+        """Wait until this member has applied every write acknowledged before the call.
 
         Returns:
             the index that the machine has applied.
 
         Raises:
-            ReadFailed: not confirmed, or not applied, within ``timeout_s`` seconds.
-            Halted, Stopped: this node answers no queries any more.
+            ReadFailed: the read was not confirmed, or the writes were not applied, within
+                ``timeout_s`` seconds.
+            Halted, Stopped: this node no longer answers queries.
         """
         if not self._state.is_running:
             raise self._state.error()
@@ -311,15 +321,15 @@ class BaseNode(NodeLifecycle):
         return self._applier.applied.index
 
     async def wait_applied(self, index: int) -> None:
-        """Wait until this machine has applied ``index``.
+        """Wait until this member has applied ``index``.
 
         Raises:
-            Halted, Stopped: this node applies nothing any more.
+            Halted, Stopped: this node no longer applies commands.
         """
         await self._applier.wait_applied(index)
 
     async def wait_delivered(self) -> None:
-        """Wait until this machine has applied all commands that are known to be committed."""
+        """Wait until this member has applied all commands that are known to be committed."""
         await self._applier.wait_delivered()
 
     def unapplied(self) -> Sequence[Committed]:
@@ -327,7 +337,7 @@ class BaseNode(NodeLifecycle):
         return self._applier.unapplied()
 
     async def take_snapshot(self) -> tuple[Position, StateSnapshot]:
-        """Return a frozen snapshot and its position. The caller releases it.
+        """Return a frozen snapshot and its position. You must release the snapshot afterwards.
 
         Raises:
             SnapshotFailed: the state cannot be stored, or is being replaced.
@@ -337,21 +347,25 @@ class BaseNode(NodeLifecycle):
         return await self._applier.run_between_batches(self._snapshots.frozen_steps())
 
     def check_state(self) -> None:
-        """Raise ``ReadFailed`` if this member has no state of its group, or is paused in one."""
+        """Raise ``ReadFailed`` if this member's state must not be read.
+
+        For example, the member may not have received the group's state yet, or may be paused at a
+        command that failed partway.
+        """
         if not self.engine.has_state:
             raise ReadFailed("this member has not received the state of its group yet")
         self._layer.check_state()
 
     async def ask_leader(self, request: bytes, timeout_s: float = READ_TIMEOUT_S) -> bytes:
-        """Return the answer of the leader's ``answer`` handler to ``request``.
+        """Send ``request`` to the leader's ``answer`` handler, and return its response.
 
-        After a change of leader the next one is asked. A request may therefore be answered more
-        than once, and only the last answer is returned.
+        If the leader changes, the request is sent again to the new leader. It may therefore be
+        handled more than once, and you get only the last response.
 
         Raises:
             NotLeader: there was no leader in time.
             ReadFailed: no answer within ``timeout_s`` seconds.
-            Halted, Stopped: this node takes no part in its group any more.
+            Halted, Stopped: this node is no longer running.
         """
         if not self._state.is_running:
             raise self._state.error()
@@ -366,16 +380,17 @@ class BaseNode(NodeLifecycle):
     async def change_membership(
         self, changes: Sequence[MemberChange], timeout_s: float = CHANGE_TIMEOUT_S
     ) -> None:
-        """Change the members of the group, all changes or none.
+        """Apply one or more membership changes atomically.
 
-        Any member may call this. It returns once the change is committed and applied here.
+        You can call this method on any member. It returns once the change is committed and this
+        member has applied it.
 
         Example::
 
             await node.change_membership([AddMember("d", "10.0.0.4:2380", learner=True)])
 
         Args:
-            changes: applied in order.
+            changes: the changes, which are applied in order.
             timeout_s: how long the change may take, in seconds.
 
         Raises:
@@ -383,8 +398,8 @@ class BaseNode(NodeLifecycle):
             ChangeUnderWay, NotLeader: nothing was changed; retry.
             OutcomeUnknown: the change may have been made, or may be made later.
             Unsupported: the engine cannot change its members.
-            Halted, Stopped: this node takes no part in its group any more. ``Removed`` if the
-                change removed this member.
+            Halted, Stopped: this node is no longer running. ``Removed`` if the change removed this
+                member.
         """
         if not self._state.is_running:
             raise self._state.error()
@@ -393,14 +408,14 @@ class BaseNode(NodeLifecycle):
     async def transfer_leadership(
         self, target: NodeId, timeout_s: float = CHANGE_TIMEOUT_S
     ) -> None:
-        """Transfer the leadership from this member to ``target``; return when it leads.
+        """Transfer leadership to ``target``, and return once it is the leader.
 
         Raises:
-            NotLeader: this member does not lead.
+            NotLeader: this member is not the leader.
             BadTransferTarget: ``target`` is not another voting member.
             ProposalDropped: ``target`` did not become leader within ``timeout_s`` seconds.
             Unsupported: the engine cannot transfer leadership.
-            Halted, Stopped: this node takes no part in its group any more.
+            Halted, Stopped: this node is no longer running.
         """
         if not self._state.is_running:
             raise self._state.error()

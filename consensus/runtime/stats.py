@@ -34,7 +34,7 @@ class Durations:
         self.sum_s = 0.0
 
     def observe(self, seconds: float, count: int = 1) -> None:
-        """Add ``count`` events, of which each took so long."""
+        """Record ``count`` events that each took ``seconds``."""
         self.counts[bisect.bisect_left(self.bounds_s, seconds)] += count
         self.sum_s += seconds * count
 
@@ -49,7 +49,7 @@ class CallStats:
 
 @attrs.define(slots=True)
 class PeerTraffic:
-    """The connection to a peer and its traffic since the start of this process."""
+    """Connection and traffic statistics for one peer since this process started."""
 
     sent_bytes: int = 0
     """Bytes of messages that were handed to the connection. They may not have arrived."""
@@ -60,20 +60,20 @@ class PeerTraffic:
     connected: bool = False
     """Whether this member's connection to the peer is open now."""
     disconnects: int = 0
-    """How often that connection has ended."""
+    """How many times the connection to the peer has been closed or lost."""
     round_trips: Durations = attrs.field(factory=lambda: Durations(ROUND_TRIP_BOUNDS_S), eq=False)
-    """The times from a ping to the peer's answer."""
+    """The round-trip times of pings to the peer."""
     received_s: float | None = attrs.field(default=None, eq=False)
-    """The ``time.monotonic()`` at which bytes have arrived last; None if none have."""
+    """The ``time.monotonic()`` value when data last arrived, or None if none has arrived."""
 
 
 @attrs.frozen(slots=True)
 class EngineStats:
-    """Durations of log syncs, and traffic by peer, as far as the engine counts them."""
+    """Log sync durations and per-peer traffic, if the engine measures them."""
 
     log_syncs: Durations | None = None
     """How long each sync of the log to disk took; None if the engine does not measure it."""
     peers: Mapping[NodeId, PeerTraffic] = attrs.field(factory=dict)
     """The traffic with each other member, by its id; empty if the engine does not count it."""
     late_heartbeats: int = 0
-    """Heartbeats that this member, as the leader, has sent a whole interval late or more."""
+    """The number of heartbeats that this member, as leader, sent at least one interval late."""

@@ -30,7 +30,11 @@ T = TypeVar("T")
 
 
 class ReplCounter(SyncObjConsumer):
-    """A number. A change returns None at once, or with ``sync=True`` the new value."""
+    """A replicated counter.
+
+    Methods that change it return None immediately. With ``sync=True``, they wait and return the new
+    value.
+    """
 
     def __init__(self) -> None:
         super().__init__()
@@ -83,10 +87,10 @@ class _Collection(SyncObjConsumer):
 
 
 class ReplList(_Collection):
-    """A ``list``. Assignment to an item needs code version 1; ``set`` does not.
+    """A replicated ``list``. Item assignment requires code version 1, but ``set`` does not.
 
-    A method that changes data returns None at once. With ``sync=True`` it waits, and returns its
-    result or raises its exception.
+    Methods that change the data return None immediately. With ``sync=True``, they wait until the
+    change is applied, and then return its result or raise its exception.
     """
 
     def __init__(self) -> None:
@@ -131,7 +135,10 @@ class ReplList(_Collection):
 
     @replicated
     def extend(self, other: Iterable[Any]) -> None:
-        """Add items at the end. The items of a set get the same order on all nodes."""
+        """Append several items.
+
+        If you pass a set, its items are added in the same order on every node.
+        """
         is_set = isinstance(other, set | frozenset)
         self.__data += sorted(other, key=_sort_key) if is_set else other
 
@@ -147,7 +154,10 @@ class ReplList(_Collection):
 
     @replicated
     def pop(self, position: int | None = None) -> Any:
-        """Remove and return the item at ``position``, or the last. Raises ``IndexError``."""
+        """Remove and return the item at ``position``, by default the last item.
+
+        Raises ``IndexError`` if there is no such item.
+        """
         return self.__data.pop(-1 if position is None else position)
 
     @replicated
@@ -157,10 +167,10 @@ class ReplList(_Collection):
 
 
 class ReplDict(_Collection):
-    """A ``dict``.
+    """A replicated ``dict``.
 
-    A method that changes data returns None at once. With ``sync=True`` it waits, and returns its
-    result or raises its exception.
+    Methods that change the data return None immediately. With ``sync=True``, they wait until the
+    change is applied, and then return its result or raise its exception.
     """
 
     def __init__(self) -> None:
@@ -178,15 +188,15 @@ class ReplDict(_Collection):
         return self.__data.get(key, default)
 
     def keys(self) -> KeysView[Any]:
-        """Return a view of this node's keys. It follows later calls until ``reset``."""
+        """Return a view of this node's keys. It reflects later changes until ``reset``."""
         return self.__data.keys()
 
     def values(self) -> ValuesView[Any]:
-        """Return a view of this node's values. It follows later calls until ``reset``."""
+        """Return a view of this node's values. It reflects later changes until ``reset``."""
         return self.__data.values()
 
     def items(self) -> ItemsView[Any, Any]:
-        """Return a view of this node's items. It follows later calls until ``reset``."""
+        """Return a view of this node's items. It reflects later changes until ``reset``."""
         return self.__data.items()
 
     @replicated
@@ -225,10 +235,10 @@ class ReplDict(_Collection):
 
 
 class ReplSet(_Collection):
-    """A ``set``.
+    """A replicated ``set``.
 
-    A method that changes data returns None at once. With ``sync=True`` it waits, and returns its
-    result or raises its exception.
+    Methods that change the data return None immediately. With ``sync=True``, they wait until the
+    change is applied, and then return its result or raise its exception.
     """
 
     def __init__(self) -> None:
@@ -294,10 +304,10 @@ class _Queue(SyncObjConsumer):
 
 
 class ReplQueue(_Queue):
-    """A first-in, first-out queue of at most ``maxsize`` items; 0 for no limit.
+    """A replicated FIFO queue that holds up to ``maxsize`` items (0 means no limit).
 
-    A method that changes data returns None at once. With ``sync=True`` it waits, and returns its
-    result or raises its exception.
+    Methods that change the data return None immediately. With ``sync=True``, they wait until the
+    change is applied, and then return its result or raise its exception.
     """
 
     def __init__(self, maxsize: int = 0) -> None:
@@ -327,10 +337,10 @@ class ReplQueue(_Queue):
 
 
 class ReplPriorityQueue(_Queue):
-    """A queue of at most ``maxsize`` comparable items; 0 for no limit.
+    """A replicated priority queue for up to ``maxsize`` comparable items (0 means no limit).
 
-    A method that changes data returns None at once. With ``sync=True`` it waits, and returns its
-    result or raises its exception.
+    Methods that change the data return None immediately. With ``sync=True``, they wait until the
+    change is applied, and then return its result or raise its exception.
     """
 
     def __init__(self, maxsize: int = 0) -> None:

@@ -30,18 +30,21 @@ class FAIL_REASON:
     NOT_LEADER: Final = 4
     """Only the leader accepts this request."""
     LEADER_CHANGED: Final = 5
-    """The leader was lost after the call was sent. It may be applied."""
+    """The leader was lost after the call was sent. The call may or may not be applied."""
     REQUEST_DENIED: Final = 6
-    """The request was refused, or the method raised an exception, which is then the result."""
+    """The request was rejected, or the method raised an exception, which becomes the result."""
     UNKNOWN_OUTCOME: Final = 7
-    """The call may be applied; its result is not available."""
+    """The call may or may not be applied, and its result is not available."""
 
 
 class SERIALIZER_STATE:
     """Results of ``SyncObjConf.serializeChecker``."""
 
     NOT_SERIALIZING: Final = 0
-    """No snapshot is being written. After a call of ``serializer`` it counts as ``FAILED``."""
+    """No snapshot is being written.
+
+    If ``serializer`` has been called, this is treated as ``FAILED``.
+    """
     SERIALIZING: Final = 1
     """The file is not complete yet. The node asks again."""
     SUCCESS: Final = 2
@@ -54,9 +57,9 @@ class _RAFT_STATE:
     """Roles, as ``getStatus`` and ``onStateChanged`` report them."""
 
     FOLLOWER: Final = 0
-    """The node neither leads nor asks for votes. A read-only node always has this role."""
+    """The node is neither the leader nor a candidate. A read-only node always has this role."""
     CANDIDATE: Final = 1
-    """The member asks for votes, or asks whether it would get them."""
+    """The member is requesting votes, or is checking in a pre-vote whether it would get them."""
     LEADER: Final = 2
     """The member has won an election, and decides the order of calls."""
 
@@ -95,19 +98,23 @@ class SyncObjConf:
     autoTick: bool = True
     """Whether the node runs in its own thread. If False, call ``SyncObj.doTick`` regularly."""
     autoTickPeriod: float = 0.05
-    """The longest wait of the node's thread in one ``doTick``. A call ends the wait."""
+    """The longest time that the node's thread waits in one ``doTick``.
+
+    A replicated call wakes it early.
+    """
     commandsQueueSize: int = 100_000
     """How many calls may wait to be sent; 0 for no limit. More calls fail with ``QUEUE_FULL``."""
     commandsWaitLeader: bool = True
     """Whether calls wait while no leader is known.
 
-    If False, they fail with ``MISSING_LEADER``, or with ``LEADER_CHANGED`` if they were sent.
+    If False, calls fail with ``MISSING_LEADER``, or with ``LEADER_CHANGED`` if they have already
+    been sent.
     """
     dynamicMembershipChange: bool = False
     """Whether members can be added and removed while the cluster runs.
 
-    If True, a restarted member takes the members from its log. If False, it takes them from the
-    arguments of ``SyncObj``.
+    If True, a restarted member reads the membership from its log. If False, it uses the arguments
+    of ``SyncObj``.
     """
 
     raftMinTimeout: float = 0.4
@@ -120,24 +127,24 @@ class SyncObjConf:
     raftMaxTimeout: float = 1.4
     """Sets the election timeout together with ``raftMinTimeout``, and must be above it.
 
-    It is also the least time after which an unanswered call is sent again to the same leader.
+    It is also the minimum time before an unanswered call is resent to the same leader.
     """
     appendEntriesPeriod: float = 0.1
     """The time between the leader's heartbeats. Calls do not wait for a heartbeat.
 
-    A fifth of the election timeout is used if that is shorter.
+    The interval is capped at a fifth of the election timeout.
     """
     leaderFallbackTimeout: float = 30.0
-    """How long a leader keeps its role without answers from a majority.
+    """How long a leader waits for responses from a quorum before it steps down.
 
-    Two election timeouts are used if that is longer.
+    The leader always waits for at least two election timeouts.
     """
 
     bindAddress: str | None = None
     """The "host:port" to listen on.
 
     With None, a member listens on its own address if that is a loopback address, and otherwise on
-    its port of all IPv4 interfaces.
+    its own port on all IPv4 interfaces.
     """
     bindRetryTime: float = 1.0
     """The time between attempts to open the port."""
@@ -146,7 +153,8 @@ class SyncObjConf:
     connectionTimeout: float = 3.5
     """How long sent data may stay unacknowledged before the connection is closed.
 
-    It also limits connecting, if it is below 2 s. It must be at least ``raftMaxTimeout``.
+    A value below 2 s also serves as the timeout for connecting. The value must be at least
+    ``raftMaxTimeout``.
     """
     tcp_keepalive: tuple[int, int, int] | None = (16, 3, 5)
     """TCP keepalive: idle seconds, seconds between probes, number of probes. None turns it off."""
@@ -159,33 +167,36 @@ class SyncObjConf:
     dnsCacheTime: float = 600.0
     """How long a host name is cached. It is looked up sooner if connecting to the host fails."""
     dnsFailCacheTime: float = 30.0
-    """How long a host name that could not be resolved is not looked up again."""
+    """How long a failed DNS lookup is cached."""
 
     journalFile: str | os.PathLike[str] | None = None
-    """The member keeps its log and snapshots in the directory with this path plus ".raft".
+    """Where the member keeps its log and snapshots: in a directory named this path plus ".raft".
 
-    Without this setting and ``fullDumpFile``, the member starts empty each time.
+    If neither this setting nor ``fullDumpFile`` is set, the member starts with no data every time.
     """
     fullDumpFile: str | os.PathLike[str] | None = None
-    """The file for ``serializer`` and ``deserializer``. Without them it is not written.
+    """The file that ``serializer`` and ``deserializer`` use. It is not written unless they are set.
 
     If ``journalFile`` is None, this path plus ".raft" is the member's directory.
     """
     logCompactionMinEntries: int = 5000
     """The number of calls after which a member writes a snapshot and compacts its log.
 
-    The next snapshot waits at least ten times as long as the last one took.
+    Between snapshots, the member waits at least ten times as long as the last snapshot took.
     """
     logCompactionMinTime: float = 300
-    """The time after which a member writes a snapshot, if it has applied a call since the last."""
+    """The time after which a member writes a new snapshot, if it has applied any calls since."""
     logCompactionSplit: bool = False
     """Whether members take turns to write snapshots.
 
-    Each member then begins a snapshot only in its own part of every ``logCompactionMinTime``, by
-    the wall clock.
+    If True, each ``logCompactionMinTime`` period is divided into wall-clock time slots, and a
+    member starts a snapshot only during its own slot.
     """
     useFork: bool = True
-    """Whether a child process pickles a state of about 2 MiB or more, while the node continues."""
+    """Whether to pickle a state of about 2 MiB or more in a child process.
+
+    The node keeps running in the meantime.
+    """
     serializer: Callable[[str, Any], object] | None = None
     """``serializer(path, data)`` writes the state to a file, instead of the node pickling it.
 
@@ -198,7 +209,7 @@ class SyncObjConf:
     With None, the file must be complete when ``serializer`` returns.
     """
     deserializer: Callable[[str], Any] | None = None
-    """``deserializer(path)`` loads the state from a file of ``serializer``.
+    """``deserializer(path)`` loads the state from a file that ``serializer`` wrote.
 
     It returns the ``data`` that was stored with the state.
     """
@@ -208,11 +219,11 @@ class SyncObjConf:
     onStateChanged: Callable[[int, int], object] | None = None
     """Called with the old and the new role of this node, as values of ``_RAFT_STATE``."""
     onCodeVersionChanged: Callable[[int, int], object] | None = None
-    """Called with the old and the new code version, also when a restart restores the version."""
+    """Called with the old and new code versions, including when a restart restores the version."""
 
     # Accepted, and not needed by the native engine.
     appendEntriesUseBatch: bool = True
-    """No effect. A call is sent at once, and calls made meanwhile form the next batch."""
+    """No effect. A call is sent immediately, and calls made meanwhile form the next batch."""
     appendEntriesBatchSizeBytes: int = 2**16
     """No effect. The node chooses the size of batches."""
     logCompactionBatchSize: int = 2**16

@@ -43,13 +43,13 @@ def replicated(func: Method, /) -> Method: ...
 @overload
 def replicated(*, ver: int = 0, **ignored: Any) -> Callable[[Method], Method]: ...
 def replicated(func: Method | None = None, /, *, ver: int = 0, **ignored: Any) -> Any:
-    """Run a method on all nodes, in the same order. A call returns None at once.
+    """Make a method run on all nodes, in the same order. Calling it returns None immediately.
 
     Calls accept three more keyword arguments: ``callback(result, fail_reason)``; ``sync=True`` to
     wait for the result; and ``timeout``, the seconds to wait.
 
     Args:
-        ver: the code version from which on this definition is used (``SyncObj.setCodeVersion``).
+        ver: the first code version that uses this definition; see ``SyncObj.setCodeVersion``.
     """
     decorate = functools.partial(_decorate, version=int(ver), sync=False, timeout=None)
     return decorate if func is None else decorate(func)

@@ -68,8 +68,8 @@ class ReplLockManager:
     """Named locks, for the ``consumers`` of a ``SyncObj``. The nodes' clocks must agree.
 
     Args:
-        autoUnlockTime: seconds after which the lock of a silent holder is free.
-        selfID: names this holder; unique by default.
+        autoUnlockTime: a lock is released if its holder has not renewed it for this many seconds.
+        selfID: identifies this holder. By default, a unique ID is generated.
     """
 
     def __init__(self, autoUnlockTime: float, selfID: str | None = None) -> None:

@@ -70,7 +70,7 @@ class SyncObj:
         selfNode: this node's "host:port"; None for a read-only node, which does not vote.
         otherNodes: the other members.
         consumers: further replicated objects, in the same order on all nodes.
-        nodeClass: makes nodes of addresses.
+        nodeClass: the class used to create node objects from addresses.
         transport, transportClass: a ``TCPTransport``, or the class to make one.
 
     Raises:
@@ -198,7 +198,10 @@ class SyncObj:
             replica.stop(wait=True)
 
     def doTick(self, timeToWait: float = 0.0) -> None:
-        """Handle events, with ``autoTick=False``; wait up to ``timeToWait`` seconds for one."""
+        """Process pending events, waiting up to ``timeToWait`` seconds for one to arrive.
+
+        Call this method regularly if you set ``autoTick=False``.
+        """
         if self.__conf.autoTick:
             raise SyncObjException("doTick needs SyncObjConf(autoTick=False)")
         self._onTick(timeToWait)
@@ -212,7 +215,7 @@ class SyncObj:
             notify(callback)
 
     def addOnTickCallback(self, callback: Callable[[], object]) -> None:
-        """Call a function in every tick."""
+        """Register a function to be called on every tick."""
         self.__tickCallbacks.append(callback)
 
     def removeOnTickCallback(self, callback: Callable[[], object]) -> None:
@@ -247,7 +250,9 @@ class SyncObj:
             notify(self.__conf.onReady)
 
     def waitReady(self) -> None:
-        """Wait until the port is open; see ``isReady`` for the data.
+        """Wait until the node's port is open.
+
+        To check whether its data is up to date, use ``isReady``.
 
         Raises:
             TransportNotReadyError: ``maxBindRetries`` attempts have failed.
@@ -293,7 +298,10 @@ class SyncObj:
         return self.__replica.machine.code_version
 
     def setCodeVersion(self, newVersion: int, callback: Callback | None = None) -> None:
-        """Switch all nodes to a code version. It is denied while a member is known to lack it."""
+        """Switch all nodes to a new code version.
+
+        The request is denied if a member is known not to have that version.
+        """
         current, newest = self.getCodeVersion(), self.__replica.machine.methods.newest_version
         if not isinstance(newVersion, int) or not current <= newVersion <= newest:
             raise SyncObjException(
@@ -326,7 +334,10 @@ class SyncObj:
     def transferLeadership(
         self, node: TCPNode | str | None = None, callback: Callback | None = None
     ) -> None:
-        """On the leader: let ``node`` lead, by default the member with the longest log."""
+        """Transfer leadership to ``node``, by default to the member with the longest log.
+
+        Call this method on the leader.
+        """
         if self._isLeader():
             self.__replica.request("transfer", self.__node(node).id if node else "", callback)
         else:
@@ -378,7 +389,10 @@ class SyncObj:
 
     @property
     def raftLastApplied(self) -> int:
-        """The index of the last applied call. Within a call it is equal on all nodes."""
+        """The index of the last applied call.
+
+        Inside a replicated method, it is the same on every node.
+        """
         return self.__replica.machine.calls_applied
 
     @property
@@ -403,7 +417,7 @@ class SyncObj:
         return str(node) in view.connected or str(node) in view.readers
 
     def isReady(self) -> bool:
-        """Whether this node has applied all calls that were acknowledged before its start."""
+        """Whether this node has applied all calls that were acknowledged before it started."""
         self.__replica.may_start.set()
         return self.__replica.view.ready
 

@@ -40,7 +40,7 @@ class Transport:
         self._onUtilityMessageCallbacks: dict[str, UtilityHandler] = {}
 
     def setOnUtilityMessageCallback(self, message: str, callback: UtilityHandler | None) -> None:
-        """Define a command for ``TcpUtility``; None removes it."""
+        """Register the callback for a ``TcpUtility`` command, or pass None to remove it."""
         if callback is None:
             self._onUtilityMessageCallbacks.pop(message, None)
         else:

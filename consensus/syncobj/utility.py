@@ -34,7 +34,7 @@ class Utility(abc.ABC):
 
 
 class TcpUtility(Utility):
-    """Sends each command on a new connection."""
+    """An administration client that opens a new TCP connection for each command."""
 
     def __init__(
         self,

@@ -13,17 +13,19 @@ from kvstore.client.recipes import RecipeCalls
 
 
 class AsyncClient(RecipeCalls, MaintenanceCalls, AuthCalls):
-    """A client for an etcd v3 cluster. Use it in one event loop at a time.
+    """An asyncio client for an etcd v3 cluster. Use it in only one event loop at a time.
 
     Args:
-        endpoints: addresses of members, ``host:port`` or ``http(s)://host:port``; the first that
-            answers is used until it fails.
-        timeout_s: default deadline of a call, failover included.
-        dial_timeout_s: limit of opening a connection; one attempt may use a quarter of it.
-        tls: certificates; also makes addresses without a scheme secure.
-        user, password: for a cluster with authentication; ignored by others.
+        endpoints: the members' addresses, as ``host:port`` or ``http(s)://host:port``. The client
+            uses the first member that responds, until that member fails.
+        timeout_s: the default timeout for a call, including any failover.
+        dial_timeout_s: the timeout for establishing a connection. Each attempt may take up to a
+            quarter of it.
+        tls: the TLS options. If you pass them, addresses without a scheme use TLS too.
+        user, password: the credentials. They are ignored if the cluster has authentication
+            disabled.
 
-    Raises ``ValueError`` if an endpoint cannot be read.
+    Raises ``ValueError`` if an endpoint cannot be parsed.
 
     >>> async with AsyncClient(["10.0.1.10:2379", "10.0.1.11:2379"]) as client:
     ...     await client.put("/config/title", "Welcome")
@@ -48,7 +50,7 @@ class AsyncClient(RecipeCalls, MaintenanceCalls, AuthCalls):
             user=user,
             password=password,
         )
-        """The ``Connection`` that all calls use. It can send requests that have no method here."""
+        """The underlying ``Connection``. Use it for requests that this client has no method for."""
 
     async def __aenter__(self) -> Self:
         return self

@@ -12,7 +12,8 @@ from kvstore.pb import etcdserverpb_pb2 as pb
 class AuthCalls:
     """The calls of the Auth service. All raise the errors of ``Connection.call``.
 
-    With authentication enabled, they need the role ``root``; users may read their own roles.
+    When authentication is enabled, these calls require the ``root`` role, except that users can
+    read their own roles.
 
     >>> await client.role_add("reader")
     >>> await client.role_grant_permission("reader", PermissionType.READ, "/config/", prefix=True)
@@ -41,7 +42,7 @@ class AuthCalls:
     async def user_add(
         self, name: str, password: str | None, *, timeout_s: float | None = None
     ) -> None:
-        """Add a user. Without a password, it authenticates with a certificate."""
+        """Add a user. A user without a password authenticates with a client certificate."""
         request = pb.AuthUserAddRequest(
             name=name,
             password=password or "",
@@ -57,7 +58,7 @@ class AuthCalls:
     async def user_change_password(
         self, name: str, password: str, *, timeout_s: float | None = None
     ) -> None:
-        """Change a user's password. Tokens for the old one become invalid."""
+        """Change a user's password, which invalidates tokens issued for the old password."""
         request = pb.AuthUserChangePasswordRequest(name=name, password=password)
         await self.connection.call(rpcs.USER_CHANGE_PASSWORD, request, timeout_s=timeout_s)
 

@@ -91,16 +91,17 @@ NO_TOKEN: Final = ""
 
 
 class Connection:
-    """Makes calls to a cluster.
+    """Sends gRPC calls to a cluster, and fails over between its endpoints.
 
     Args:
         endpoints: one or more addresses (see ``Endpoint.parse``); a comma-separated ``str`` works.
-        timeout_s: the default deadline of a call, failover included.
-        dial_timeout_s: limit of opening a connection; one attempt may use a quarter of it.
-        tls: certificates; also makes endpoints without a scheme secure.
+        timeout_s: the default timeout for a call, including any failover.
+        dial_timeout_s: the timeout for establishing a connection. Each attempt may take up to a
+            quarter of it.
+        tls: the TLS options. If you pass them, addresses without a scheme use TLS too.
         user, password: for a cluster with authentication.
 
-    Raises ``ValueError`` if an endpoint cannot be read.
+    Raises ``ValueError`` if an endpoint cannot be parsed.
     """
 
     def __init__(
@@ -177,11 +178,12 @@ class Connection:
         """Make a unary call.
 
         Args:
-            timeout_s: deadline of the whole call; the client's default if None.
-            repeatable: whether the call may be sent twice; overrides ``rpc.repeatable``.
+            timeout_s: the timeout for the whole call, or None for the client's default.
+            repeatable: whether the call is safe to send twice. Overrides ``rpc.repeatable``.
             endpoint: use only this address.
 
-        Raises ``EndpointsUnavailable``, ``OutcomeUnknown`` or ``EtcdError`` (module docstring).
+        Raises ``EndpointsUnavailable`` if no endpoint responds, ``OutcomeUnknown`` if a write was
+        sent but not answered, and ``EtcdError`` if the server returns an error.
         """
         self._current_dialer()
         again = rpc.repeatable if repeatable is None else repeatable
@@ -326,9 +328,9 @@ class Connection:
     ) -> AsyncIterator[Any]:
         """Open a bidirectional stream to the first endpoint that can be reached.
 
-        Yields gRPC's call object (``write``, ``read``). The stream ends with the block, or when the
-        member stops answering.
-        Raises ``EndpointsUnavailable``.
+        This context manager yields gRPC's call object, which has ``write`` and ``read`` methods.
+        The stream is closed when the block ends or the member stops responding. Raises
+        ``EndpointsUnavailable`` if no endpoint can be reached.
         """
         deadline = _now() + (self.timeout_s if timeout_s is None else timeout_s)
         link = await self._first_reachable(endpoint, deadline)
@@ -360,8 +362,9 @@ class Connection:
     ) -> AsyncGenerator[Response, None]:
         """Make a call with a streamed response, without a deadline.
 
-        Until the first part has arrived, the call may go to another endpoint. Later it fails when
-        the member stops answering, which gRPC's pings detect within 10 seconds.
+        The call can fail over to another endpoint until the first part of the response arrives.
+        After that, it fails if the member stops responding, which gRPC's pings detect within 10
+        seconds.
         """
         others = 0 if endpoint else len(self.endpoints) - 1
         needs_leader = isinstance(request, pb.RangeRequest) and not request.serializable
@@ -449,7 +452,7 @@ class Connection:
             self._current = (self._current + 1) % len(self.endpoints)
 
     def check_reason(self, reason: str) -> None:
-        """Raise ``EtcdError`` if a watch ended because its token was refused."""
+        """Raise ``EtcdError`` if a watch ended because its authentication token was rejected."""
         for status in STALE_TOKEN:
             if self._user is not None and reason.endswith(status.message):
                 raise EtcdError(status)

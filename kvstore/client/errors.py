@@ -42,7 +42,7 @@ class EndpointsUnavailable(EtcdError):
 
 
 class OutcomeUnknown(EtcdError):
-    """A write was sent and not answered: it may have been applied, or may still be."""
+    """A write was sent but not answered. It may have been applied, or may be applied later."""
 
     def __init__(self, status: Status) -> None:
         super().__init__(
@@ -67,7 +67,7 @@ class Compacted(EtcdError):
 
 
 class WatchCanceled(EtcdError):
-    """The server ended a watch for another reason than compaction."""
+    """The server canceled a watch for a reason other than compaction."""
 
     def __init__(self, reason: str) -> None:
         super().__init__(Status(Code.CANCELED, f"watch canceled by the server: {reason}"))

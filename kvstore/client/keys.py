@@ -17,10 +17,10 @@ def to_bytes(text: Text) -> bytes:
 
 
 def prefix_end(prefix: Text) -> bytes:
-    """Return the ``range_end`` of the range of all keys that start with ``prefix``.
+    """Return the ``range_end`` that selects all keys that start with ``prefix``.
 
-    It is the prefix with its last byte below 0xff incremented. Without such a byte, the range
-    extends to the last key.
+    The result is formed by incrementing the last byte of the prefix that is below 0xff. If there is
+    no such byte, the range extends to the last key.
     """
     stripped = to_bytes(prefix).rstrip(b"\xff")
     if not stripped:

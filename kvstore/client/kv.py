@@ -22,7 +22,7 @@ from kvstore.pb import etcdserverpb_pb2 as pb
 
 
 class SortTarget(enum.Enum):
-    """The sort key of a range."""
+    """The field by which the results of a range request are sorted."""
 
     KEY = pb.RangeRequest.KEY
     """The bytes of the key."""
@@ -37,17 +37,20 @@ class SortTarget(enum.Enum):
 
 
 class SortOrder(enum.Enum):
-    """The sort order of a range. NONE means by key, or ascending if a target is given."""
+    """The direction in which the results of a range request are sorted.
+
+    With NONE, results are sorted by key, or in ascending order of the sort target if you give one.
+    """
 
     NONE = pb.RangeRequest.NONE
-    """Ascending. With a ``limit`` the server may sort only the first keys of the range.
+    """Ascending order, but with a ``limit`` the server may sort only the first keys in the range.
 
-    Use ``ASCEND`` to get the lowest of the whole range by another target than the key.
+    To get the lowest results in the whole range by a field other than the key, use ``ASCEND``.
     """
     ASCEND = pb.RangeRequest.ASCEND
-    """The lowest first. The range is sorted before ``limit`` applies."""
+    """Ascending order. The whole range is sorted before ``limit`` is applied."""
     DESCEND = pb.RangeRequest.DESCEND
-    """The highest first. The range is sorted before ``limit`` applies."""
+    """Descending order. The whole range is sorted before ``limit`` is applied."""
 
 
 class KVCalls:
@@ -70,7 +73,7 @@ class KVCalls:
 
         Args:
             lease: ID of the lease to attach the key to; 0 detaches it.
-            prev_kv: return the key as it was before.
+            prev_kv: include the previous key-value pair in the result.
             ignore_value: keep the value, change the lease only (the key must exist).
             ignore_lease: keep the lease, change the value only (the key must exist).
 
@@ -94,11 +97,12 @@ class KVCalls:
         serializable: bool = False,
         timeout_s: float | None = None,
     ) -> KeyValue | None:
-        """Return ``key``, or None if it does not exist.
+        """Return the ``KeyValue`` for ``key``, or None if the key does not exist.
 
         Args:
-            revision: read the store as it was then; 0 is now.
-            serializable: answer from the asked member's own state, faster and perhaps stale.
+            revision: read the key as it was at this revision. 0 means the current revision.
+            serializable: read from the contacted member's local state, which is faster but may be
+                stale.
 
         >>> kv = await client.get("/config/title")
         >>> kv.value
@@ -155,9 +159,13 @@ class KVCalls:
         max_create_revision: int = 0,
         timeout_s: float | None = None,
     ) -> RangeResult:
-        """Read the keys of ``[key, range_end)``, or with ``prefix``, or ``from_key`` on.
+        """Read a range of keys.
 
-        Filters and order apply before ``limit`` (0 is no limit); ``count`` ignores both.
+        The range is ``[key, range_end)``. Pass ``prefix`` instead to read all keys that start with
+        ``key``, or ``from_key`` to read all keys from ``key`` onwards.
+
+        Filtering and sorting happen before ``limit`` is applied, and a limit of 0 means no limit.
+        The ``count`` in the result ignores both the filters and the limit.
         """
         start, end = key_range(key, range_end, prefix=prefix, from_key=from_key)
         request = pb.RangeRequest(
@@ -187,7 +195,7 @@ class KVCalls:
         prev_kv: bool = False,
         timeout_s: float | None = None,
     ) -> DeleteResult:
-        """Delete ``key``, or a range. ``deleted`` tells how many keys there were.
+        """Delete ``key`` or a range of keys. The result's ``deleted`` field counts them.
 
         >>> (await client.delete("/config/title")).deleted
         1
@@ -216,9 +224,9 @@ class KVCalls:
         """Run a transaction (see ``kvstore.client.txn``).
 
         Args:
-            repeatable: True if doing it twice is the same as once (as "create if absent" with a
-                value of your own is); then it may be sent again where its outcome is unknown. By
-                default only a transaction that reads is.
+            repeatable: pass True if the transaction is idempotent, such as "create if absent" with
+                a value that only you write. The client may then retry it when the outcome is
+                unknown. By default, only read-only transactions are retried in that case.
 
         >>> result = await client.txn(
         ...     when=[version("/lock") == 0], then=[Put("/lock", "me")], otherwise=[Get("/lock")]
@@ -240,7 +248,7 @@ class KVCalls:
     ) -> Header:
         """Delete the history before ``revision``.
 
-        ``physical`` also waits until the space is free.
+        With ``physical``, the call also waits until the space has been freed.
         """
         request = pb.CompactionRequest(revision=revision, physical=physical)
         message = await self.connection.call(rpcs.COMPACT, request, timeout_s=timeout_s)

@@ -45,23 +45,32 @@ class LeaseCalls:
     """The calls of the Lease service. All raise the errors of ``Connection.call``."""
 
     connection: Connection
-    """Sends the calls. The client class sets it."""
+    """The connection over which the calls are sent. The client sets this attribute."""
 
     async def lease_grant(
         self, ttl_s: int, lease_id: int = 0, *, timeout_s: float | None = None
     ) -> LeaseInfo:
-        """Grant a lease of ``ttl_s`` seconds (a server may raise it). ID 0 lets it choose."""
+        """Grant a lease with a TTL of ``ttl_s`` seconds.
+
+        The server may grant a longer TTL. If ``lease_id`` is 0, the server chooses the ID.
+        """
         request = pb.LeaseGrantRequest(TTL=ttl_s, ID=lease_id)
         answer = await self.connection.call(rpcs.LEASE_GRANT, request, timeout_s=timeout_s)
         return LeaseInfo(answer.ID, answer.TTL, answer.TTL)
 
     async def lease_revoke(self, lease_id: int, *, timeout_s: float | None = None) -> None:
-        """Revoke a lease and delete its keys. ``EtcdError`` with NOT_FOUND if there is none."""
+        """Revoke a lease, and delete the keys that are attached to it.
+
+        Raises ``EtcdError`` with the code NOT_FOUND if the lease does not exist.
+        """
         request = pb.LeaseRevokeRequest(ID=lease_id)
         await self.connection.call(rpcs.LEASE_REVOKE, request, timeout_s=timeout_s)
 
     async def lease_keepalive(self, lease_id: int, *, timeout_s: float | None = None) -> int:
-        """Renew a lease once; return its time to live in seconds. Raises ``LeaseLost``."""
+        """Renew a lease once, and return its TTL in seconds.
+
+        Raises ``LeaseLost`` if the lease has expired or was revoked.
+        """
         request = pb.LeaseKeepAliveRequest(ID=lease_id)
         answer = await self.connection.call(rpcs.LEASE_KEEP_ALIVE, request, timeout_s=timeout_s)
         if answer.TTL <= 0:
@@ -71,7 +80,10 @@ class LeaseCalls:
     async def lease_time_to_live(
         self, lease_id: int, *, keys: bool = False, timeout_s: float | None = None
     ) -> LeaseInfo:
-        """Return what remains of a lease, with its keys if asked; ``ttl_s`` -1: no such lease."""
+        """Return a lease's remaining TTL and, if ``keys`` is true, its attached keys.
+
+        The result's ``ttl_s`` is -1 if the lease does not exist.
+        """
         request = pb.LeaseTimeToLiveRequest(ID=lease_id, keys=keys)
         answer = await self.connection.call(rpcs.LEASE_TIME_TO_LIVE, request, timeout_s=timeout_s)
         return LeaseInfo(answer.ID, answer.TTL, answer.grantedTTL, tuple(answer.keys))
@@ -83,7 +95,7 @@ class LeaseCalls:
         return tuple(each.ID for each in answer.leases)
 
     def lease(self, ttl_s: int) -> Lease:
-        """Hold a lease for as long as a block runs.
+        """Return a context manager that grants a lease and keeps it alive during the block.
 
         >>> async with client.lease(10) as lease:
         ...     await client.put("/services/web/1", "10.0.1.10:80", lease=lease.id)
@@ -93,12 +105,15 @@ class LeaseCalls:
 
 
 class Lease:
-    """A lease that is kept alive in the background. Made by ``AsyncClient.lease``."""
+    """A lease that is kept alive in the background. Returned by ``AsyncClient.lease``."""
 
     def __init__(self, calls: LeaseCalls, ttl_s: int) -> None:
         self._calls = calls
         self.ttl_s = ttl_s
-        """The time to live in seconds: as requested, and as granted once the block is entered."""
+        """The TTL in seconds.
+
+        This is the requested TTL until you enter the block, and the granted TTL afterwards.
+        """
         self._id = 0
         self._expires_at = 0.0
         self._process_id = 0
@@ -109,14 +124,14 @@ class Lease:
 
     @property
     def id(self) -> int:
-        """The lease's ID, once the block is entered."""
+        """The lease's ID. It is available once you have entered the block."""
         return self._id
 
     @property
     def is_lost(self) -> bool:
         """Whether the lease was revoked, has expired, or may have expired.
 
-        A process that was forked inside the block does not hold the lease: the first one does.
+        If you fork inside the block, only the parent process holds the lease.
         """
         if self._process_id and self._process_id != os.getpid():
             return True
@@ -130,7 +145,7 @@ class Lease:
             raise LeaseLost(self._id, self._loss or "it belongs to the process that was forked")
 
     async def wait_lost(self) -> None:
-        """Return when the lease is lost."""
+        """Wait until the lease is lost."""
         await self._lost.wait()
 
     async def __aenter__(self) -> Self:

@@ -39,7 +39,7 @@ class MaintenanceCalls:
     async def status(
         self, endpoint: str | None = None, *, timeout_s: float | None = None
     ) -> MemberStatus:
-        """Return the state of one member."""
+        """Return the status of one member."""
         answer = await self.connection.call(
             rpcs.STATUS, pb.StatusRequest(), timeout_s=timeout_s, endpoint=endpoint
         )
@@ -58,7 +58,7 @@ class MaintenanceCalls:
         *,
         timeout_s: float | None = None,
     ) -> tuple[Alarm, ...]:
-        """Disarm an alarm of a member, or all alarms. Returns the disarmed ones."""
+        """Disarm one member's alarm, or all alarms, and return the alarms that were disarmed."""
         wanted = [Alarm(member_id, alarm)]
         if member_id == 0 and alarm is AlarmType.NONE:
             wanted = list(await self.alarms(timeout_s=timeout_s))
@@ -74,7 +74,7 @@ class MaintenanceCalls:
     async def hash_kv(
         self, endpoint: str | None = None, *, revision: int = 0, timeout_s: float | None = None
     ) -> HashKV:
-        """Return the hash of a member's history up to ``revision`` (0: all)."""
+        """Return the hash of a member's key history up to ``revision``, or of all of it for 0."""
         answer = await self.connection.call(
             rpcs.HASH_KV,
             pb.HashKVRequest(revision=revision),
@@ -86,7 +86,7 @@ class MaintenanceCalls:
     async def defragment(
         self, endpoint: str | None = None, *, timeout_s: float | None = None
     ) -> None:
-        """Return a member's free space to its file system."""
+        """Defragment a member's database, releasing its free space to the file system."""
         await self.connection.call(
             rpcs.DEFRAGMENT, pb.DefragmentRequest(), timeout_s=timeout_s, endpoint=endpoint
         )
@@ -96,8 +96,9 @@ class MaintenanceCalls:
     ) -> SavedSnapshot:
         """Save a member's state to ``path``.
 
-        The file gets its name when it is complete, verified and synced. Raises ``SnapshotDamaged``
-        if the stream ends early or its hash is wrong, ``OSError`` if the file cannot be written.
+        The file does not appear at ``path`` until it is complete, verified and synced. Raises
+        ``SnapshotDamaged`` if the stream ends early or its hash is wrong, and ``OSError`` if the
+        file cannot be written.
         """
         with SnapshotFile(Path(path)) as file:
             parts = self.connection.download(rpcs.SNAPSHOT, pb.SnapshotRequest(), endpoint=endpoint)

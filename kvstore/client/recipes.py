@@ -82,7 +82,10 @@ class Candidacy:
         self.key = b""
         """This contender's key, ``<name>/<lease ID in hex>``; empty before the block is entered."""
         self.fencing_token = 0
-        """The create revision of ``key``, higher for each new holder; 0 until it is acquired."""
+        """The create revision of ``key``, which is higher for each new holder.
+
+        It is 0 until the lock or leadership has been acquired.
+        """
 
     @property
     def lease(self) -> Lease:
@@ -91,11 +94,11 @@ class Candidacy:
 
     @property
     def is_held(self) -> bool:
-        """Whether it is held, by the client's clock."""
+        """Whether the lock or leadership is still held, according to the client's clock."""
         return self.fencing_token > 0 and not self._released and not self._lease.is_lost
 
     def check(self) -> None:
-        """Raise ``LeaseLost`` if it is no longer held."""
+        """Raise ``LeaseLost`` if the lock or leadership is no longer held."""
         if self._released:
             raise LeaseLost(self._lease.id, "it was released")
         self._lease.check()
@@ -103,7 +106,7 @@ class Candidacy:
     def held(self) -> Comparison:
         """Return a condition for transactions that is true while this contender is the holder.
 
-        Raises ``RuntimeError`` before it is acquired.
+        Raises ``RuntimeError`` if the lock or leadership has not been acquired yet.
         """
         if self.fencing_token == 0:
             raise RuntimeError("not acquired yet: use it inside its `async with` block")
@@ -189,10 +192,10 @@ class Lock(Candidacy):
 
 
 class Leadership(Candidacy):
-    """Leadership, created by ``AsyncClient.campaign``."""
+    """The leadership of an election, as returned by ``AsyncClient.campaign``."""
 
     async def proclaim(self, value: Text) -> PutResult:
-        """Change the leader's value. Raises ``LeaseLost`` if it is no longer the leader."""
+        """Publish a new value as the leader. Raises ``LeaseLost`` if the leadership was lost."""
         self.check()
         changed = await self._calls.txn(
             when=[self.held()], then=[Put(self.key, value, lease=self._lease.id)]
@@ -216,7 +219,9 @@ class RecipeCalls(Calls):
         ttl_s: int = 10,
         timeout_s: float | None = None,
     ) -> Lock:
-        """Hold the lock ``name`` for a block. Raises ``TimeoutError`` after ``timeout_s``.
+        """Return a context manager that holds the lock ``name`` during the block.
+
+        Raises ``TimeoutError`` if the lock is not acquired within ``timeout_s``.
 
         >>> async with client.lock("/locks/report") as lock:
         ...     await storage.write(report, fencing_token=lock.fencing_token)
@@ -226,7 +231,10 @@ class RecipeCalls(Calls):
     def campaign(
         self, name: Text, value: Text, *, ttl_s: int = 10, timeout_s: float | None = None
     ) -> Leadership:
-        """Lead the election ``name`` for a block. Raises ``TimeoutError`` after ``timeout_s``.
+        """Return a context manager that waits to win the election ``name``.
+
+        You are the leader during the block. Raises ``TimeoutError`` if you are not elected within
+        ``timeout_s``.
 
         >>> async with client.campaign("/election/scheduler", "node1") as leadership:
         ...     while leadership.is_held:
@@ -240,9 +248,9 @@ class RecipeCalls(Calls):
         return found.kvs[0] if found.kvs else None
 
     async def observe(self, name: Text) -> AsyncGenerator[KeyValue, None]:
-        """Iterate the leaders of ``name`` and their values, beginning with the current one.
+        """Iterate over the leaders of ``name`` and their values, starting with the current one.
 
-        Of several changes in quick succession, only the last may be delivered.
+        If several changes happen in quick succession, you may receive only the last one.
 
         >>> async for leader in client.observe("/election/scheduler"):
         ...     print(leader.value)

@@ -21,7 +21,7 @@ from kvstore.pb import mvccpb_pb2 as mvccpb
 
 @attrs.frozen(slots=True)
 class Header:
-    """The member that answered, and the store's revision at that time.
+    """The response header, which identifies the responding member and the store's revision.
 
     Args:
         cluster_id: the same for all members of a cluster.
@@ -37,20 +37,21 @@ class Header:
 
     @classmethod
     def of(cls, message: pb.ResponseHeader) -> Header:
-        """Read a header from its message."""
+        """Create an instance from the corresponding protobuf message."""
         return cls(message.cluster_id, message.member_id, message.revision, message.raft_term)
 
 
 @attrs.frozen(slots=True)
 class KeyValue:
-    """One key with its value and history.
+    """A key with its value and metadata.
 
-    ``create_revision`` and ``mod_revision`` are the store's revisions of its creation and last
-    change, ``version`` counts its changes since creation, ``lease`` is 0 without a lease.
+    ``create_revision`` and ``mod_revision`` are the revisions at which the key was created and last
+    modified. ``version`` counts the changes since it was created. ``lease`` is the ID of its lease,
+    or 0 if it has none.
 
     Args:
-        key: the whole key, also if it was read by a prefix.
-        value: empty if it was read with ``keys_only``, and in the event of a deletion.
+        key: the full key, even if you read it by prefix.
+        value: the value. It is empty if you read with ``keys_only``, and in a DELETE event.
     """
 
     key: bytes
@@ -62,7 +63,7 @@ class KeyValue:
 
     @classmethod
     def of(cls, message: mvccpb.KeyValue) -> KeyValue:
-        """Read a key from its message."""
+        """Create an instance from the corresponding protobuf message."""
         return cls(
             message.key,
             message.value,
@@ -75,10 +76,10 @@ class KeyValue:
 
 @attrs.frozen(slots=True)
 class PutResult:
-    """``prev_kv`` is set if it was requested and the key existed.
+    """The result of a put. ``prev_kv`` is set if you requested it and the key existed.
 
     Args:
-        header: its ``revision`` is that of this write.
+        header: the response header. Its ``revision`` is the revision of this write.
     """
 
     header: Header
@@ -86,17 +87,18 @@ class PutResult:
 
     @classmethod
     def of(cls, message: pb.PutResponse) -> PutResult:
-        """Read the result from its message."""
+        """Create an instance from the corresponding protobuf message."""
         previous = KeyValue.of(message.prev_kv) if message.HasField("prev_kv") else None
         return cls(Header.of(message.header), previous)
 
 
 @attrs.frozen(slots=True)
 class RangeResult:
-    """Keys of a range. ``count`` includes keys beyond the limit.
+    """The result of a range request. ``count`` includes any keys beyond the limit.
 
     Args:
-        header: its ``revision`` is the store's current one, also if an older revision was read.
+        header: the response header. Its ``revision`` is the store's current revision, even if you
+            read an older one.
         kvs: the keys that were found, in the requested order; empty with ``count_only``.
         more: whether the limit left out keys; always False with ``count_only``.
     """
@@ -108,17 +110,18 @@ class RangeResult:
 
     @classmethod
     def of(cls, message: pb.RangeResponse) -> RangeResult:
-        """Read the result from its message."""
+        """Create an instance from the corresponding protobuf message."""
         kvs = tuple(KeyValue.of(kv) for kv in message.kvs)
         return cls(Header.of(message.header), kvs, message.count, message.more)
 
 
 @attrs.frozen(slots=True)
 class DeleteResult:
-    """``prev_kvs`` are the deleted keys, if requested.
+    """The result of a delete. ``prev_kvs`` holds the deleted keys if you requested them.
 
     Args:
-        header: its ``revision`` is that of the deletion, if a key was deleted.
+        header: the response header. If any key was deleted, its ``revision`` is the revision of the
+            deletion.
         deleted: the number of deleted keys; 0 if none existed.
     """
 
@@ -128,7 +131,7 @@ class DeleteResult:
 
     @classmethod
     def of(cls, message: pb.DeleteRangeResponse) -> DeleteResult:
-        """Read the result from its message."""
+        """Create an instance from the corresponding protobuf message."""
         previous = tuple(KeyValue.of(kv) for kv in message.prev_kvs)
         return cls(Header.of(message.header), message.deleted, previous)
 
@@ -144,10 +147,11 @@ class EventType(enum.Enum):
 
 @attrs.frozen(slots=True)
 class Event:
-    """A change of a key.
+    """A change to a key, as reported by a watch.
 
-    For a DELETE, ``kv`` has the key and the revision of the deletion. ``prev_kv`` is the key before
-    the change, if it was requested, existed and is not compacted.
+    For a DELETE, ``kv`` has the key and the revision of the deletion. ``prev_kv`` is the previous
+    key-value pair. It is set if you requested it, the key existed, and that revision has not been
+    compacted.
 
     Args:
         type: whether the key was written or deleted.
@@ -159,18 +163,19 @@ class Event:
 
     @classmethod
     def of(cls, message: mvccpb.Event) -> Event:
-        """Read an event from its message."""
+        """Create an instance from the corresponding protobuf message."""
         previous = KeyValue.of(message.prev_kv) if message.HasField("prev_kv") else None
         return cls(EventType(message.type), KeyValue.of(message.kv), previous)
 
 
 @attrs.frozen(slots=True)
 class LeaseInfo:
-    """A lease. ``ttl_s`` is the remaining time, -1 if the lease does not exist.
+    """Information about a lease. ``ttl_s`` is the remaining TTL, or -1 if the lease does not exist.
 
     Args:
         id: the number to pass as ``lease`` to attach a key.
-        granted_ttl_s: the time to live that each renewal restores; 0 if the lease does not exist.
+        granted_ttl_s: the TTL to which each renewal resets the lease, or 0 if the lease does not
+            exist.
         keys: the attached keys, if ``lease_time_to_live`` was called with ``keys=True``.
     """
 
@@ -182,7 +187,7 @@ class LeaseInfo:
 
 @attrs.frozen(slots=True)
 class Member:
-    """A member. Before its first start it has no name and no client URLs.
+    """A cluster member. It has no name and no client URLs until it first starts.
 
     Args:
         id: identifies the member in headers, alarms and ``MemberStatus.leader``.
@@ -200,7 +205,7 @@ class Member:
 
     @classmethod
     def of(cls, message: pb.Member) -> Member:
-        """Read a member from its message."""
+        """Create an instance from the corresponding protobuf message."""
         return cls(
             message.ID,
             message.name,
@@ -212,7 +217,7 @@ class Member:
 
 @attrs.frozen(slots=True)
 class MemberStatus:
-    """The state of a member. Sizes are in bytes.
+    """The status of a member. Sizes are in bytes.
 
     Args:
         header: its ``member_id`` is the member that this status describes.
@@ -224,7 +229,7 @@ class MemberStatus:
         raft_term: its Raft term. Each election starts a higher term.
         raft_applied_index: the index of the last log entry that it has applied.
         is_learner: whether it receives the log without voting.
-        errors: a text for each alarm, and one if it has no leader; otherwise empty.
+        errors: a message for each active alarm, plus a message if the member has no leader.
     """
 
     header: Header
@@ -240,7 +245,7 @@ class MemberStatus:
 
     @classmethod
     def of(cls, message: pb.StatusResponse) -> MemberStatus:
-        """Read the status from its message."""
+        """Create an instance from the corresponding protobuf message."""
         return cls(
             Header.of(message.header),
             message.version,
@@ -268,11 +273,11 @@ class AlarmType(enum.Enum):
 
 @attrs.frozen(slots=True)
 class Alarm:
-    """An alarm of a member.
+    """An alarm that a member has raised.
 
     Args:
         member_id: the member that has the problem. The alarm restricts the whole cluster.
-        type: the problem, which decides what requests are refused.
+        type: the kind of problem, which determines which requests are rejected.
     """
 
     member_id: int
@@ -296,13 +301,13 @@ class HashKV:
 
     @classmethod
     def of(cls, message: pb.HashKVResponse) -> HashKV:
-        """Read the hash from its message."""
+        """Create an instance from the corresponding protobuf message."""
         return cls(Header.of(message.header), message.hash, message.compact_revision)
 
 
 @attrs.frozen(slots=True)
 class SavedSnapshot:
-    """A saved snapshot: its size without the hash, and its SHA-256.
+    """Describes a snapshot file that the client has saved.
 
     Args:
         path: the file that was written.
@@ -346,7 +351,7 @@ class Permission:
 
     @classmethod
     def of(cls, message: authpb.Permission) -> Permission:
-        """Read a permission from its message."""
+        """Create an instance from the corresponding protobuf message."""
         return cls(PermissionType(message.permType), message.key, message.range_end)
 
 

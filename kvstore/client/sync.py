@@ -94,12 +94,12 @@ def _blocking(
 
 
 class SyncWatch:
-    """A watch as an iterator of events. Made by ``Client.watch``.
+    """A watch as an iterator of events. Returned by ``Client.watch``.
 
     ``close`` may be called from another thread; the iteration then ends.
 
     Args:
-        loop: ignored; each call uses the loop of the process that it is made in.
+        loop: ignored. Each call uses the event loop of the calling process.
     """
 
     def __init__(self, loop: object, watch: Watch) -> None:
@@ -196,7 +196,8 @@ class Client:
     def close(self) -> None:
         """Close the connections. Closing twice is allowed.
 
-        In other threads, waiting watches end, and other calls raise ``OutcomeUnknown``.
+        Watches that are waiting in other threads end, and any other calls in progress raise
+        ``OutcomeUnknown``.
         """
         if not self._closed:
             self._closed = True
@@ -247,7 +248,7 @@ class Client:
     role_revoke_permission = _blocking(AsyncClient.role_revoke_permission)
 
     def watch(self, *args: Any, **options: Any) -> SyncWatch:
-        """Watch keys; arguments as ``AsyncClient.watch``.
+        """Watch keys. The arguments are the same as for ``AsyncClient.watch``.
 
         >>> with client.watch("/config/", prefix=True) as watch:
         ...     for event in watch:
@@ -258,7 +259,7 @@ class Client:
         return watch
 
     def lease(self, ttl_s: int) -> SyncHeld[Lease]:
-        """Hold a lease for a block, as ``AsyncClient.lease``."""
+        """Keep a lease alive during a ``with`` block; see ``AsyncClient.lease``."""
         return self._held(lambda: self._client.lease(ttl_s))
 
     def lock(
@@ -269,7 +270,7 @@ class Client:
         ttl_s: int = 10,
         timeout_s: float | None = None,
     ) -> SyncHeld[Lock]:
-        """Hold a lock for a block, as ``AsyncClient.lock``."""
+        """Hold a lock during a ``with`` block; see ``AsyncClient.lock``."""
         return self._held(
             lambda: self._client.lock(name, value=value, ttl_s=ttl_s, timeout_s=timeout_s)
         )
@@ -277,17 +278,17 @@ class Client:
     def campaign(
         self, name: Text, value: Text, *, ttl_s: int = 10, timeout_s: float | None = None
     ) -> SyncHeld[Leadership]:
-        """Lead an election for a block, as ``AsyncClient.campaign``."""
+        """Be the leader of an election during a ``with`` block; see ``AsyncClient.campaign``."""
         return self._held(
             lambda: self._client.campaign(name, value, ttl_s=ttl_s, timeout_s=timeout_s)
         )
 
     def proclaim(self, leadership: Leadership, value: Text) -> PutResult:
-        """Change the leader's value, as ``Leadership.proclaim``."""
+        """Publish a new value as the leader; see ``Leadership.proclaim``."""
         return _run(leadership.proclaim(value))
 
     def observe(self, name: Text) -> Iterator[KeyValue]:
-        """Iterate the leaders of an election, as ``AsyncClient.observe``."""
+        """Iterate over the leaders of an election; see ``AsyncClient.observe``."""
         leaders = self._client.observe(name)
         try:
             while (leader := self._calls.next(leaders)) is not None:

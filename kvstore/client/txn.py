@@ -83,37 +83,52 @@ class Subject:
 
 
 def version(key: Text, range_end: Text | None = None, *, prefix: bool = False) -> Subject:
-    """The number of changes of ``key`` since its creation; 0 if it does not exist."""
+    """Refer to the version of ``key`` in a transaction condition.
+
+    The version counts the changes since the key was created, and is 0 if the key does not exist.
+    """
     return Subject(pb.Compare.VERSION, "version", *key_range(key, range_end, prefix=prefix))
 
 
 def create_revision(key: Text, range_end: Text | None = None, *, prefix: bool = False) -> Subject:
-    """The revision at which ``key`` was created; 0 if it does not exist."""
+    """Refer to the revision at which ``key`` was created, in a transaction condition.
+
+    The revision is 0 if the key does not exist.
+    """
     return Subject(pb.Compare.CREATE, "create_revision", *key_range(key, range_end, prefix=prefix))
 
 
 def mod_revision(key: Text, range_end: Text | None = None, *, prefix: bool = False) -> Subject:
-    """The revision of the last change of ``key``; 0 if it does not exist."""
+    """Refer to the revision at which ``key`` was last modified, in a transaction condition.
+
+    The revision is 0 if the key does not exist.
+    """
     return Subject(pb.Compare.MOD, "mod_revision", *key_range(key, range_end, prefix=prefix))
 
 
 def value(key: Text, range_end: Text | None = None, *, prefix: bool = False) -> Subject:
-    """The value of ``key``; no comparison holds if it does not exist."""
+    """Refer to the value of ``key`` in a transaction condition.
+
+    If the key does not exist, every comparison is false.
+    """
     return Subject(pb.Compare.VALUE, "value", *key_range(key, range_end, prefix=prefix))
 
 
 def lease(key: Text, range_end: Text | None = None, *, prefix: bool = False) -> Subject:
-    """The lease that ``key`` is attached to; 0 without one."""
+    """Refer to the lease ID of ``key`` in a transaction condition.
+
+    The ID is 0 if the key has no lease.
+    """
     return Subject(pb.Compare.LEASE, "lease", *key_range(key, range_end, prefix=prefix))
 
 
 @attrs.frozen(slots=True)
 class Put:
-    """Put ``value`` at ``key``.
+    """A transaction operation that stores ``value`` at ``key``.
 
     Args:
         lease: ID of the lease to attach the key to; 0 detaches it.
-        prev_kv: return the key as it was before, in ``PutResult.prev_kv``.
+        prev_kv: return the previous key-value pair in ``PutResult.prev_kv``.
     """
 
     key: Text
@@ -135,12 +150,12 @@ class Put:
 
 @attrs.frozen(slots=True)
 class Get:
-    """Read ``key``, or a range.
+    """A transaction operation that reads ``key`` or a range of keys.
 
     Args:
         range_end: read all keys from ``key`` up to this key, which is excluded.
         prefix: read all keys that start with ``key``. It cannot be combined with ``range_end``.
-        limit: the most keys to return; 0 for all.
+        limit: the maximum number of keys to return, or 0 for no limit.
     """
 
     key: Text
@@ -156,7 +171,7 @@ class Get:
 
 @attrs.frozen(slots=True)
 class Delete:
-    """Delete ``key``, or a range.
+    """A transaction operation that deletes ``key`` or a range of keys.
 
     Args:
         range_end: delete all keys from ``key`` up to this key, which is excluded.
@@ -179,7 +194,11 @@ class Delete:
 
 @attrs.frozen(slots=True)
 class Txn:
-    """Runs ``then`` if all conditions of ``when`` are true, else ``otherwise``, atomically."""
+    """An atomic transaction.
+
+    It runs the operations in ``then`` if all conditions in ``when`` are true, and the operations in
+    ``otherwise`` if not.
+    """
 
     when: Sequence[Comparison] = ()
     then: Sequence[Op] = ()
@@ -194,7 +213,7 @@ class Txn:
         )
 
     def message(self) -> pb.RequestOp:
-        """Return the transaction as an operation of another one."""
+        """Return the transaction as an operation that can be nested in another transaction."""
         return pb.RequestOp(request_txn=self.request())
 
     def writes(self) -> bool:
@@ -211,10 +230,11 @@ Op = Put | Get | Delete | Txn
 
 @attrs.frozen(slots=True)
 class TxnResult:
-    """The result: whether the conditions were true, and the results of the operations.
+    """The result of a transaction.
 
     Args:
-        header: its ``revision`` is that of the transaction's writes, if it changed a key.
+        header: the response header. If the transaction changed any key, its ``revision`` is the
+            revision of those writes.
         succeeded: True if ``then`` ran, False if ``otherwise`` ran.
         responses: one result for each operation of the branch that ran, in the same order.
     """
@@ -225,7 +245,7 @@ class TxnResult:
 
     @classmethod
     def of(cls, message: pb.TxnResponse) -> TxnResult:
-        """Read the result from its message."""
+        """Create an instance from the corresponding protobuf message."""
         responses = tuple(_response(each) for each in message.responses)
         return cls(Header.of(message.header), message.succeeded, responses)
 

@@ -37,7 +37,9 @@ _BROKEN: Final = frozenset({Code.INTERNAL, Code.CANCELED, Code.UNKNOWN})
 
 @attrs.frozen(slots=True)
 class WatchBatch:
-    """A response of a watch. Without events it is a progress notification: all changes up to
+    """One response from a watch.
+
+    A response without events is a progress notification, which means that all changes up to
     ``header.revision`` have been delivered.
 
     Args:
@@ -144,10 +146,11 @@ class _Feed:
 
 
 class Watch:
-    """A watch as an async iterator of events. Made by ``AsyncClient.watch``.
+    """A watch as an async iterator of events. Returned by ``AsyncClient.watch``.
 
-    As a context manager it waits until the server has created the watch, so that every later change
-    is delivered, and ends it after the block. Without one, the first iteration creates it.
+    When you use the watch as a context manager, entering it waits until the server has created the
+    watch, so you receive every later change. Leaving the block closes the watch. Otherwise, the
+    watch is created when you start iterating.
 
     No event is lost if an iteration is cancelled, for example by a timeout.
     """
@@ -187,9 +190,9 @@ class Watch:
         return self._pending.pop()
 
     async def batches(self) -> AsyncIterator[WatchBatch]:
-        """Iterate responses, including progress notifications.
+        """Iterate over whole responses, including progress notifications.
 
-        Events of a revision stay together.
+        All events from one revision arrive in the same response.
         """
         async for message in self.messages():
             if not message.created:
@@ -198,7 +201,7 @@ class Watch:
                 )
 
     async def messages(self) -> AsyncIterator[pb.WatchResponse]:
-        """Iterate the server's messages. The first one reports that the watch was created."""
+        """Iterate over the server's raw messages. The first confirms that the watch was created."""
         while True:
             try:
                 message = await self._next_message()
@@ -266,10 +269,12 @@ class WatchCalls:
             prev_kv: include the previous value in events.
             progress_notify: send periodic progress notifications (see ``Watch.batches``).
             skip: event types to leave out.
-            reconnect_timeout_s: fail if no endpoint answers for this time; None: never.
+            reconnect_timeout_s: fail if no endpoint responds for this many seconds. With None, the
+                watch keeps trying to reconnect.
 
-        Iterating raises ``Compacted`` with ``compact_revision``, ``WatchCanceled``, or
-        ``EndpointsUnavailable`` if it cannot be created.
+        Iterating raises ``Compacted`` if the next revision is no longer available (see its
+        ``compact_revision``), ``WatchCanceled`` if the server cancels the watch, and
+        ``EndpointsUnavailable`` if the watch cannot be created.
 
         >>> async with client.watch("/config/", prefix=True) as watch:
         ...     async for event in watch:

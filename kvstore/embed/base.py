@@ -51,7 +51,8 @@ class Embedded(abc.ABC):
     def async_client(self) -> clients.AsyncClient:
         """An asyncio client for ``endpoints``.
 
-        It is closed at the end of ``async with``. Without that statement, the caller closes it.
+        If you used ``async with`` to start the member or cluster, the client is closed when the
+        block ends. Otherwise, close it yourself.
         """
         with self._lock:
             self._require_started()
@@ -60,15 +61,15 @@ class Embedded(abc.ABC):
             return self._async_client
 
     def start(self, *, wait: bool = True) -> None:
-        """Start to run, until ``stop`` or the end of the program.
+        """Start running. The members run until you call ``stop`` or the process exits.
 
         Args:
             wait: whether to call ``wait_ready``. If that fails, nothing is left running.
 
         Raises:
-            ConfigError: a setting is wrong, or a port is in use.
+            ConfigError: a setting is invalid, or a port is in use.
             StorageError: the data directory cannot be used.
-            TimeoutError: no majority of the members has started in time.
+            TimeoutError: a quorum of members did not start in time.
         """
         with self._lock, ExitStack() as cleanup:
             if self._cleanup is not None:
@@ -91,7 +92,8 @@ class Embedded(abc.ABC):
     def stop(self) -> None:
         """Stop running, and remove temporary data.
 
-        Any thread may call it, also twice. In a forked child it has no effect.
+        You can call this method from any thread, and more than once. In a forked child process, it
+        does nothing.
         """
         if self._process != os.getpid():
             return

@@ -16,15 +16,17 @@ POLL_S: Final = 0.01
 
 
 class EmbeddedCluster(Embedded):
-    """A cluster on free loopback ports with temporary data, for ``with`` or ``async with``.
+    """A kvstore cluster inside your process, on free loopback ports and with temporary data.
+
+    Use it in a ``with`` or ``async with`` block.
 
     Args:
         size: the number of members.
         client_options: the arguments of all clients, such as ``tls``.
-        **settings: the further arguments of each ``EmbeddedMember``.
+        **settings: additional arguments for each ``EmbeddedMember``.
 
     Attributes:
-        members: the members. A member that is stopped and started keeps its ports and its data.
+        members: the members. A member that you stop and restart keeps its ports and its data.
     """
 
     def __init__(
@@ -50,7 +52,10 @@ class EmbeddedCluster(Embedded):
             member.wait_ready()
 
     def leader(self, timeout_s: float = START_TIMEOUT_S) -> EmbeddedMember:
-        """Wait until exactly one member leads, and return it, or raise ``TimeoutError``."""
+        """Wait until exactly one member is the leader, and return it.
+
+        Raises ``TimeoutError`` if that does not happen within ``timeout_s``.
+        """
         deadline_s = time.monotonic() + timeout_s
         while True:
             leaders = [member for member in self.members if member.is_leader]

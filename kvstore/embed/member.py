@@ -15,18 +15,22 @@ from kvstore.flags.urls import parse_url
 
 
 class EmbeddedMember(Embedded):
-    """A member of kvstore inside this program, for ``with`` or ``async with``.
+    """A kvstore member that runs inside your process. Use it with ``with`` or ``async with``.
 
-    Without arguments it is a single member on free loopback ports, with temporary data. If an error
-    halts the member, ``wait_stopped`` raises that error, or else the end of the block does.
-    A member that is stopped and started keeps its endpoint, unless another program has taken it.
+    Without arguments, you get a single-member cluster on free loopback ports, with temporary data.
+    If you stop and restart the member, it keeps its endpoint unless another program has taken the
+    port.
+
+    If an error halts the member, ``wait_stopped`` raises that error. If you do not call that
+    method, the error is raised when the block ends.
 
     Args:
-        *flags: the words of a ``kvstore`` command line, such as ``"--name=a"``.
+        *flags: command-line arguments for ``kvstore``, such as ``"--name=a"``.
         environment: the ``ETCD_*`` variables to read, such as ``os.environ``.
         client_options: the arguments of ``client`` and ``async_client``, such as ``tls``.
-        start_timeout_s: how long a start waits for a majority. None waits without a limit.
-        **settings: the command's flags with underscores, such as ``data_dir="a.etcd"``.
+        start_timeout_s: how long startup waits for a quorum. None waits indefinitely.
+        **settings: command-line flags as keyword arguments, with underscores for hyphens, such as
+            ``data_dir="a.etcd"``.
 
     >>> with EmbeddedMember() as member:
     ...     member.client.put("/config/title", "hello")
@@ -80,7 +84,10 @@ class EmbeddedMember(Embedded):
 
     @property
     def is_leader(self) -> bool:
-        """Whether the member regards itself as Raft's leader. It may have been replaced."""
+        """Whether the member considers itself the Raft leader.
+
+        It may have been replaced without knowing it yet.
+        """
         return self.is_running and self._last_run().is_leader()
 
     def wait_ready(self) -> None:
@@ -89,7 +96,7 @@ class EmbeddedMember(Embedded):
             self._last_run().wait_ready(self._start_timeout_s)
 
     def wait_stopped(self, timeout_s: float | None = None) -> bool:
-        """Block until the member has ended, and return False if the timeout comes first.
+        """Block until the member has stopped. Return False if the timeout expires first.
 
         Raises:
             Removed: the member was removed from its cluster.

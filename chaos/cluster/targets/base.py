@@ -23,7 +23,7 @@ from consensus.transport.peerdial import PEER_DIAL_VARIABLE
 
 
 class Api(enum.Enum):
-    """The API of a target; a workload runs on targets with its API."""
+    """The kind of API that a target offers. A workload runs only on targets with its API."""
 
     KV = "kv"
     """etcd's v3 API: kvstore and etcd."""
@@ -57,7 +57,8 @@ class MemberAddresses:
     Args:
         peer: where it serves the other members.
         client: where it serves clients and its ``Control``.
-        on_host: whether the member has its own host, whose name is in ``peer``.
+        on_host: whether the member runs on its own host, in which case ``peer`` contains the host
+            name.
         api: where it serves its own API, if the target has ``has_api_port``.
     """
 
@@ -83,8 +84,8 @@ class Layout:
         snapshot_count: the suggested number of commands between snapshots.
         group: the group's members when this member first starts.
         members: addresses by name, including members that may join later.
-        dial: (source, target) to the "host:port" on which source must connect to target.
-            Partitions affect only these connections.
+        dial: maps each (source, target) pair of members to the "host:port" through which the source
+            must connect to the target. Partitions affect only these connections.
         joins: whether the member joins an existing group.
     """
 
@@ -98,7 +99,7 @@ class Layout:
     joins: bool = False
 
     def proxies_of(self, member: str) -> dict[str, str]:
-        """Return where a member must connect to, by the address of each peer."""
+        """Map each peer's address to the proxy through which ``member`` must connect to it."""
         return {
             self.members[target].peer: address
             for (source, target), address in self.dial.items()
@@ -128,30 +129,32 @@ class Launch:
 
 
 class TargetUnavailable(Exception):
-    """This target cannot run here; the text says what is missing and how to get it."""
+    """The target cannot run on this host. The message says what is missing and how to get it."""
 
 
 class Target(abc.ABC):
     """A replicated system that can be tested. A subclass defines ``launch`` and ``control``."""
 
     name: str = "system"
-    """Its name in histories and reports."""
+    """The target's name in histories and reports."""
 
     engine: str = ""
-    """The replication engine: "native", "pysyncobj", "etcd" or "module:Name". With an engine, the
-    probe must be a linearizable read. Other systems leave it empty."""
+    """The replication engine: "native", "pysyncobj", "etcd" or "module:Name".
+
+    Leave it empty for any other system. If it is set, the probe must be a linearizable read.
+    """
 
     api: Api = Api.OWN
     """The API at the members' client addresses. It decides which workloads can run."""
 
     has_peer_port: bool = True
-    """False if members connect to each other's client address, as those of Valkey do."""
+    """False if members connect to each other through their client addresses, as Valkey does."""
 
     has_api_port: bool = False
-    """True if members serve the API of a ``ProgramWorkload`` on a further port."""
+    """True if members serve the API of a ``ProgramWorkload`` on an additional port."""
 
     machine: str = ""
-    """State machine that it serves, "module:Machine", for ``Api.MACHINE``."""
+    """For ``Api.MACHINE``, the state machine that the target serves, as "module:Machine"."""
 
     @property
     def run_options(self) -> str:
@@ -201,11 +204,11 @@ class Target(abc.ABC):
             raise TargetUnavailable(f"--engine: {error}") from error
 
     def link_address(self, source: str, target: str, number: int, peer: str) -> str:
-        """Return the "host:port" on which the proxy of a link listens (port 0: any free port).
+        """Return the "host:port" for the proxy between two members. Port 0 means any free port.
 
         Args:
-            number: position of the source in the cluster, from 1.
-            peer: peer address of the target.
+            number: the position of the source member in the cluster, starting at 1.
+            peer: the peer address of the target member.
         """
         return "127.0.0.1:0"
 

@@ -23,7 +23,7 @@ MODULE = "kvstore.cli.server"
 
 
 class KvstoreTarget(Target):
-    """Members are ``python -m kvstore.cli.server --engine ENGINE``.
+    """A target whose members run ``python -m kvstore.cli.server --engine ENGINE``.
 
     Args:
         engine: the replication engine, "native", "pysyncobj" or "module:Name".

@@ -141,10 +141,12 @@ async def machine_problems(
 
 
 class MachineTarget(Target):
-    """Members are ``python -m consensus.cli serve MODULE:MACHINE --engine ENGINE``.
+    """A target that serves your state machine.
+
+    Each member runs ``python -m consensus.cli serve MODULE:MACHINE --engine ENGINE``.
 
     Args:
-        machine: "module:Machine", as ``raftyard serve`` takes it.
+        machine: the state machine as "module:Machine", in the same form as for ``raftyard serve``.
         engine: the replication engine, "native", "pysyncobj" or "module:Name".
         next_release: a directory with the next release of the machine's module. Each cell deploys
             it with a rolling restart. It needs a new label and ``auto_switch=True``. New in 0.9.
@@ -208,7 +210,7 @@ class MachineTarget(Target):
 
 
 class ReplicaTarget(MachineTarget):
-    """Members are programs with a ``Replica`` of the machine and a client port.
+    """A target whose members each run the state machine in a ``Replica`` with a client port.
 
     Args:
         machine: "module:Machine".

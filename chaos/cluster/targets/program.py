@@ -19,16 +19,17 @@ PLACEHOLDERS: Final = ("name", "address", "members", "named_members", "directory
 
 
 class ProgramTarget(Target):
-    """Members are copies of your program, each with a ``Replica``.
+    """A target whose members are copies of your own program, each containing a ``Replica``.
 
     ::
 
         ProgramTarget("ADDRESS={address} MEMBERS={members} uvicorn shop:app --port {port}")
 
     Args:
-        command: the command line of a member, which may begin with environment variables. No
-            shell runs it. Its placeholders are ``{name}``, ``{address}``, ``{members}``,
-            ``{named_members}``, ``{directory}``, and ``{port}`` for the program's own API.
+        command: the command line of a member, which may begin with environment variables. It is not
+            run through a shell. You can use the placeholders ``{name}``, ``{address}``,
+            ``{members}``, ``{named_members}``, ``{directory}``, and ``{port}`` for the program's
+            own API.
         engine: the engine that the program uses, which decides the available faults.
         checking: turns on the checking mode of the ``Replica``.
     """

@@ -34,14 +34,15 @@ from consensus.types import Committed, EngineStatus, MemberChange, NodeId, Propo
 
 
 class NativeEngine(Engine):
-    """One member of a replicated group.
+    """Raftyard's own Raft engine, with a write-ahead log and a TCP transport.
 
     Args:
         node_id: this member's id, one of ``members``.
-        members: id to "host:port" of the founding members, the same on all of them and at every
-            start. With ``join``: of any known members. Later changes of members are in the log.
-        directory: holds the log and the snapshots.
-        policy: rules that differ from the usual ones; see ``MemberPolicy``.
+        members: maps the ID of each initial member to its "host:port". Pass the same value on all
+            initial members and at every startup, because later membership changes are read from the
+            log. With ``join``, list any members that you know.
+        directory: the data directory, which holds the log and the snapshots.
+        policy: overrides for the engine's default behaviour; see ``MemberPolicy``.
         options: see ``EngineOptions``.
 
     Raises:
@@ -85,7 +86,7 @@ class NativeEngine(Engine):
 
     @property
     def member(self) -> RunningMember:
-        """The parts of the started member, for the owner of its ``MemberPolicy``."""
+        """The running member's components, for the code that supplied its ``MemberPolicy``."""
         if self._member is None:
             raise Stopped("the engine was not started")
         return self._member
@@ -119,13 +120,16 @@ class NativeEngine(Engine):
             self._data = None
 
     def propose(self, proposals: Sequence[Proposal]) -> None:
-        """Pass proposals to the driver; all of this turn of the loop share a write."""
+        """Pass proposals to the Raft driver.
+
+        Proposals from the same event loop iteration share one disk write.
+        """
         member = self._member
         if member is not None and not member.driver.closed:
             member.propose(proposals)
 
     async def read_index(self, timeout_s: float) -> int:
-        """Confirm a read with a round of heartbeats; repeat it while the leader changes."""
+        """Confirm a read with a round of heartbeats, retrying if the leader changes."""
         return await self._running().reads.read_index(timeout_s)
 
     async def ask_leader(self, request: bytes, timeout_s: float) -> bytes:
@@ -133,7 +137,7 @@ class NativeEngine(Engine):
         return await self._running().leader_requests.ask(request, timeout_s)
 
     def status(self) -> EngineStatus:
-        """Return the current status, or the last one of a member that has halted."""
+        """Return the current status or, if the member has halted, its last status."""
         return self.member.status()
 
     async def watch_status(self) -> AsyncIterator[EngineStatus]:
@@ -144,7 +148,7 @@ class NativeEngine(Engine):
             await changed.wait()
 
     def distrust(self, reason: str) -> None:
-        """Let the next start rebuild the state machine from the other members."""
+        """Mark the state to be rebuilt from the other members at the next startup."""
         is_alone = {*self._running().driver.core.configuration.all_voters} == {self.node_id}
         if is_alone and reason != REBUILD_REQUESTED:  # the next start cancels such a request
             raise Unsupported(repair_instructions(self._config.member_directory, alone=True))
@@ -157,16 +161,16 @@ class NativeEngine(Engine):
 
     @property
     def awaited_repair(self) -> str:
-        """Why the member has discarded its state, until it has another one; otherwise ""."""
+        """Why the member discarded its state, if it is waiting for a new one; otherwise ""."""
         return "" if self._member is None or self.has_state else self._member.driver.damage
 
     def crash(self) -> None:
-        """Stop taking part without storing the commit index, like a process that is killed."""
+        """Simulate a killed process by stopping without saving the commit index."""
         if self._member is not None and not self._member.driver.closed:
             self._member.leave()
 
     async def request_state(self, index: int) -> None:
-        """Ask the leader for a snapshot until one is restored."""
+        """Request a snapshot from the leader, retrying until one has been restored."""
         await self._request_state(index, compacts=False)
 
     async def _request_state(self, index: int, *, compacts: bool) -> None:
@@ -191,7 +195,11 @@ class NativeEngine(Engine):
             self._member.transport.oldest_release = release
 
     def all_members_run(self, release: str) -> bool:
-        """Compare the releases at the latest connections, which the data directory remembers."""
+        """Return whether every member is known to run this Raftyard release or a later one.
+
+        This uses the release that each member had when it last connected, which is stored in the
+        data directory.
+        """
         if self._member is None:
             return False
         known = self._member.releases | self._member.transport.releases
@@ -218,7 +226,7 @@ class NativeEngine(Engine):
             self._member.background.compact()
 
     async def save_snapshot(self) -> None:
-        """Write a snapshot, unless the machine has its state on disk itself."""
+        """Write a snapshot, unless the state machine keeps its own state on disk."""
         if self._member is None:
             raise SnapshotFailed("the engine was not started")
         await self._member.background.save_snapshot()
@@ -245,15 +253,15 @@ class NativeEngine(Engine):
             self._member.wake()
 
     def redirect(self, addresses: Mapping[NodeId, str]) -> None:
-        """Connect to these members at other addresses than the stored ones."""
+        """Connect to these members at the given addresses instead of their stored addresses."""
         self._running().peers.redirect(addresses)
 
     def set_contacts(self, addresses: Mapping[NodeId, str]) -> None:
-        """Let ``request_change`` also reach these members, which the log may not have yet."""
+        """Give ``request_change`` more members to contact, which may not be in the log yet."""
         self._running().peers.set_contacts(addresses)
 
     async def request_change(self, changes: Sequence[MemberChange], timeout_s: float) -> None:
-        """Ask for a change of members without knowing the leader."""
+        """Request a membership change without knowing which member is the leader."""
         await self._running().changes.request_from_all(changes, timeout_s)
 
     def match_indexes(self) -> dict[NodeId, int]:
@@ -278,7 +286,7 @@ class NativeEngine(Engine):
         await self._running().changes.change(changes, timeout_s)
 
     async def transfer_leadership(self, target: NodeId, timeout_s: float) -> None:
-        """Transfer leadership, and wait until ``target`` leads or has certainly failed to."""
+        """Transfer leadership, and wait until the transfer to ``target`` succeeds or fails."""
         await self._transfer(target, timeout_s, automatic=False)
 
     async def transfer_automatically(self, target: NodeId, timeout_s: float) -> None:

@@ -120,7 +120,7 @@ class EngineOptions(MemberOptions, total=False):
     """The optional arguments of ``NativeEngine``: those of ``MemberOptions``, and one more.
 
     Args:
-        join: start without members, and learn them from the leader of an existing group.
+        join: start with no membership, and receive it from the leader of an existing group.
     """
 
     join: bool

@@ -65,28 +65,28 @@ CAPABILITIES: Final = Capabilities(
 
 
 class PySyncObjEngine(Engine):
-    """One member of a group replicated by PySyncObj.
+    """An engine that uses PySyncObj for replication.
 
     Args:
         node_id: name of this member, one of ``members``.
         members: names and peer addresses ("host:port") of all members; equal on every member.
         directory: data directory of this member; created if missing.
-        election_timeout_ms: a follower starts an election after one to two of these, in
-            milliseconds, without a message from a leader.
+        election_timeout_ms: a follower starts an election if it hears nothing from a leader for
+            between one and two times this many milliseconds.
         heartbeat_interval_ms: milliseconds between a leader's heartbeats.
         password: encrypts and authenticates the connections between members; needs `cryptography`.
-        snapshot_entries: number of commands between two snapshots; a machine whose state is larger
-            than the log since the last one waits longer. Unless the number is above the default,
-            costly commands cause an earlier snapshot.
-        dial: where to connect to a peer, by its address, if that is elsewhere (a proxy). Of two
-            members the one with the greater address, as text, connects to the other.
+        snapshot_entries: the number of commands between snapshots. Snapshots are less frequent if
+            the state is larger than the log written since the last snapshot. Expensive commands
+            trigger an earlier snapshot, unless you set this option above its default.
+        dial: maps a peer's address to the address to connect to instead, such as a network proxy.
+            In each pair of members, the one whose address sorts higher as a string opens the
+            connection.
         listen: address to listen on, "host:port", if that is not this member's own address.
-        feature_level: feature level of this member's program (see ``Node.propose``). Members do not
-            exchange it on this engine: all are assumed to have the same.
+        feature_level: the feature level of this member's program (see ``Node.propose``). This
+            engine does not exchange feature levels, and assumes that all members have the same one.
 
     Raises:
-        ConfigError: the settings contradict each other, or an address is not on this machine's
-            loopback and there is no password.
+        ConfigError: the settings conflict, or you used a non-loopback address without a password.
     """
 
     def __init__(
@@ -161,7 +161,7 @@ class PySyncObjEngine(Engine):
     # -- starting and stopping ----------------------------------------------------------------
 
     async def start(self, host: EngineHost) -> None:
-        """Open the data directory, bring the machine to a position in the log, join the group."""
+        """Open the data directory, align the state machine with the log, and join the group."""
         self._host = host
         forksafety.detach_children(asyncio.get_running_loop())
         forksafety.notify_in_children(self)
@@ -186,7 +186,7 @@ class PySyncObjEngine(Engine):
             raise
 
     def forked(self) -> None:
-        """Stop in a forked child, without an effect on the parent's member."""
+        """Stop the engine in a forked child process, without affecting the parent's member."""
         if self._driver is not None:
             self._driver.forked()
         self._host = self._driver = self._journal = None
@@ -213,7 +213,7 @@ class PySyncObjEngine(Engine):
                 self._host.dropped(proposal.id, ProposalDropped("the engine is not running"))
 
     async def read_index(self, timeout_s: float) -> int:
-        """Commit a barrier and wait until it is delivered here; repeated during elections."""
+        """Commit a barrier entry and wait until it is delivered here, retrying during elections."""
         driver = self._running_driver()
         try:
             async with asyncio.timeout(timeout_s):
@@ -245,10 +245,10 @@ class PySyncObjEngine(Engine):
         await self._driver.save_snapshot()
 
     async def transfer_leadership(self, target: NodeId, timeout_s: float) -> None:
-        """Transfer leadership to ``target``, and return when it leads.
+        """Transfer leadership to ``target``, and return once it is the leader.
 
         Raises:
-            NotLeader: this member does not lead, or ``target`` did not take over in time.
+            NotLeader: this member is not the leader, or ``target`` did not take over in time.
             BadTransferTarget: ``target`` is not another member.
         """
         driver = self._running_driver()

@@ -54,12 +54,13 @@ class Origin(enum.IntEnum):
 
 
 class RolledBack(Exception):
-    """The last command of a batch has caused the rollback of the whole transaction.
+    """The last command in a batch caused the store to roll back the whole transaction.
 
-    That command fails, and those before it run again.
+    That command fails, and the earlier commands in the batch are run again.
 
     Args:
-        reason: the error for its caller; None if the command has raised it already.
+        reason: the error to report to the command's caller, or None if the command has already
+            raised it.
     """
 
     def __init__(self, reason: Exception | None = None) -> None:
@@ -96,16 +97,16 @@ def is_zone_error(error: BaseException) -> bool:
 
 
 def hidden_failure(error: BaseException, machine: Any, place: str) -> Exception | None:
-    """Return what must end the running command, if a library is about to hide ``error``.
+    """Decide how to fail the running command when a library would swallow a callback's error.
 
     Args:
-        error: raised by a callback of the program.
+        error: the exception that the application's callback raised.
         machine: the class of a ``DurableMethodMachine``.
-        place: names the callback.
+        place: a description of the callback.
 
     Returns:
-        None if every member gets the error. Otherwise the error that halts the member or begins a
-        vote, as if the command itself had raised ``error``.
+        None if the error occurs on every member. Otherwise, the exception to raise. It halts the
+        member or starts a failure vote, just as if the command itself had raised ``error``.
     """
     origin = origin_of(error, machine, machine.ordinary_errors)
     if origin is Origin.COMMAND or not HIDDEN_HOST_ERRORS.applies_in(active_release()):

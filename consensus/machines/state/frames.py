@@ -37,7 +37,7 @@ class Section(NamedTuple):
 
 
 class FileSnapshot(StateSnapshot):
-    """A snapshot whose chunks are read without encoding them, so its frames can be larger."""
+    """A snapshot whose chunks do not need to be encoded, which allows larger frames."""
 
 
 class FramedSnapshot(StateSnapshot):

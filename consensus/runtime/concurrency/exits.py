@@ -11,7 +11,7 @@ _functions: Final[list[Callable[[], object]]] = []
 
 
 def call_after_exit_handlers(function: Callable[[], object]) -> None:
-    """Call a function after all handlers of ``atexit``. It can still use clients."""
+    """Register a function to run after all ``atexit`` handlers, while clients still work."""
     _functions.insert(0, function)
 
 

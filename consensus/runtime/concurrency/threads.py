@@ -38,7 +38,7 @@ def under_gevent() -> bool:
 
 
 def unpatched(module: str, name: str) -> Any:
-    """Return a function of the standard library as it was before gevent's patches."""
+    """Return the original of a standard library function that gevent may have monkey-patched."""
     if under_gevent():
         return sys.modules["gevent.monkey"].get_original(module, name)
     return getattr(importlib.import_module(module), name)
@@ -48,7 +48,7 @@ thread_id: Final[Callable[[], int]] = unpatched("_thread", "get_ident")
 
 
 def start_thread(function: Callable[[], object], name: str) -> Callable[[], None]:
-    """Run a function in a daemon thread of the operating system.
+    """Run a function in a native daemon thread.
 
     Returns:
         a function that joins the thread once ``function`` has returned.
@@ -202,18 +202,18 @@ class Flag:
         return self._is_set
 
     def is_set(self) -> bool:
-        """Return whether it is set."""
+        """Return whether the flag is set."""
         return self._is_set
 
     def set(self) -> None:
-        """Set it and wake all who wait."""
+        """Set the flag, and wake all waiters."""
         self._is_set = True
         for callback in self._callbacks.copy():
             with contextlib.suppress(RuntimeError):  # the waiting loop is closed
                 callback()
 
     def wait(self, timeout_s: float | None = None) -> bool:
-        """Block until it is set or ``timeout_s`` seconds have passed; return whether it is set."""
+        """Wait up to ``timeout_s`` seconds for the flag, and return whether it is set."""
         waiter = new_waiter()
         with self._calling(lambda: waiter.put(None)), contextlib.suppress(Empty):
             if not self._is_set:

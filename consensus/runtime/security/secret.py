@@ -28,7 +28,7 @@ from consensus.runtime.security.verification import VerifyingContext
 from consensus.runtime.system.files import memory_file
 
 HAS_CRYPTO: Final = importlib.util.find_spec("cryptography") is not None
-"""Whether the package that secrets need is installed."""
+"""Whether the ``cryptography`` package, which is required for secrets, is installed."""
 
 SECRET_LENGTH_MIN: Final = 16
 

@@ -62,7 +62,10 @@ def sync_data(descriptor: int) -> None:
 
 
 def sync_file(descriptor: int) -> None:
-    """Make a file durable with its metadata. On macOS, ``fsync`` leaves it in the drive's cache."""
+    """Make a file and its metadata durable.
+
+    Use this instead of ``fsync``, which on macOS leaves the data in the drive's cache.
+    """
     if not IS_WINDOWS and hasattr(fcntl, "F_FULLFSYNC"):
         try:
             fcntl.fcntl(descriptor, fcntl.F_FULLFSYNC)
@@ -86,7 +89,7 @@ def preallocate(descriptor: int, size: int) -> None:
 
 
 def sync_directory(path: Path) -> None:
-    """Make new, renamed and removed names in a directory durable."""
+    """Make the creation, renaming and removal of files in a directory durable."""
     if IS_WINDOWS:
         with contextlib.suppress(OSError):  # not all of its file systems can
             sync_path(path)

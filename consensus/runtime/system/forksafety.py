@@ -97,7 +97,7 @@ def notify_in_children(member: Forkable) -> None:
 
 
 def call_in_children(function: Callable[[], object]) -> None:
-    """Call a function in each forked child."""
+    """Register a function to be called in every forked child process."""
     notice_fork()
     _functions.append(function)
 
