@@ -1,4 +1,6 @@
-"""An auction. Start three, each with its own address first; type "LOT BIDDER AMOUNT" into any:
+"""A replicated auction.
+
+Start three copies, each with its own address first. Then type "LOT BIDDER AMOUNT" into any of them:
 
 python -m examples.auction 127.0.0.1:7001 127.0.0.1:7002 127.0.0.1:7003
 """
@@ -28,7 +30,7 @@ class Auction(MethodMachine):
 
 
 def charge(lot: str, amount: int, bidder: str, *, idempotency_key: str) -> None:
-    """Stand in for a payment service: a repeated key changes nothing."""
+    """Simulate a payment service that ignores a charge whose key it has already seen."""
     Path(f"{idempotency_key}.charge").write_text(f"{bidder} pays {amount} for {lot}\n")
     print(f"charged {bidder} for {lot}", flush=True)
 

@@ -92,7 +92,7 @@ class Market(MethodMachine, label=source_label(__name__)):
 
     @command
     def expire(self, number: int) -> None:
-        """Return the items of an unpaid order."""
+        """Put the items of an unpaid order back in stock."""
         order = self.order(number)
         if order.status is Status.RESERVED:
             order.status = Status.EXPIRED
@@ -114,7 +114,7 @@ class Market(MethodMachine, label=source_label(__name__)):
 def shop(market) -> None:
     """Look at the shelves, and order at a rate that rises and falls."""
     while True:
-        with contextlib.suppress(Refused, ConsensusError):  # the group may lack its majority
+        with contextlib.suppress(Refused, ConsensusError):  # the group may have lost its quorum
             for item in random.choices([*PRICES], k=random.randint(1, 5)):
                 market.available(item)
             number = market.reserve(random.choice(CUSTOMERS), item, random.randint(1, 3))

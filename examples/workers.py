@@ -1,4 +1,6 @@
-"""Job workers. Start three, each with its own address first; type "CUSTOMER AMOUNT" into any:
+"""Workers that share a job queue.
+
+Start three copies, each with its own address first. Then type "CUSTOMER AMOUNT" into any of them:
 
 python -m examples.workers 127.0.0.1:7001 127.0.0.1:7002 127.0.0.1:7003
 """
@@ -29,6 +31,6 @@ def report(lease: Lease) -> None:
 
 with replica, singleton(locks, "report", report, interval_s=5):  # on one process at a time
     threading.Thread(target=submit, daemon=True).start()
-    for job in consumer:  # the job of a dead worker goes to another
+    for job in consumer:  # if a worker dies, another worker gets its job
         with hold(locks, f"customer/{job.item.split()[0]}") as lock:
             print(f"billed {job.item} with token {lock.token}\n", end="", flush=True)

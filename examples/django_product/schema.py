@@ -1,4 +1,4 @@
-"""Runs the migrations once, and keeps older releases away from the migrated data."""
+"""Runs the migrations once, and prevents older releases from using the migrated data."""
 
 import re
 import time

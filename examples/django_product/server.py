@@ -1,4 +1,4 @@
-"""Runs this host's member, migrates the database, and then runs gunicorn with the arguments."""
+"""Starts this host's member, migrates the database, and runs gunicorn with the given arguments."""
 
 import os
 import signal

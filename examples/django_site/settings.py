@@ -46,7 +46,7 @@ TEMPLATES = [
         },
     }
 ]
-# Without DEBUG, Django would not print the errors of requests.
+# Print errors in requests, which Django otherwise does only with DEBUG.
 LOGGING = {
     "version": 1,
     "disable_existing_loggers": False,

@@ -1,4 +1,4 @@
-"""The application for gunicorn. It also serves the static files, so it needs no web server."""
+"""The WSGI application. It also serves static files, so gunicorn is the only server needed."""
 
 from django.contrib.staticfiles.handlers import StaticFilesHandler
 from django.core.wsgi import get_wsgi_application

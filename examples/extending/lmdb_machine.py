@@ -1,4 +1,4 @@
-"""Machines whose state is in LMDB.
+"""State machines that keep their state in LMDB.
 
     raftyard serve examples.extending.lmdb_machine:Directory
 
@@ -22,7 +22,10 @@ INDEX = struct.Struct(">Q")
 
 
 class LmdbSnapshot(StateSnapshot):
-    """A read transaction is a frozen copy. Each record is two lengths, the key and the value."""
+    """A snapshot backed by a read transaction, which sees the data as of one point in time.
+
+    Each record consists of the key's length, the value's length, the key and the value.
+    """
 
     def __init__(self, transaction: lmdb.Transaction) -> None:
         self._transaction = transaction
@@ -41,7 +44,7 @@ class LmdbMachine(DurableMethodMachine, uncertain_errors=(lmdb.Error,)):
     """Commands and queries use ``self.store``, an ``lmdb.Transaction``."""
 
     map_bytes = 1 << 30
-    ordinary_errors = (lmdb.BadValsizeError,)  # a key is too long, on every member
+    ordinary_errors = (lmdb.BadValsizeError,)  # an oversized key fails on every member
 
     def open_storage(self, directory: Path) -> None:
         self._env = lmdb.open(str(directory), self.map_bytes, max_dbs=3, metasync=False, mode=0o700)
@@ -51,7 +54,7 @@ class LmdbMachine(DurableMethodMachine, uncertain_errors=(lmdb.Error,)):
         self._current = threading.local()
 
     def close(self) -> None:
-        if hasattr(self, "_env"):  # the start may have failed before open_storage
+        if hasattr(self, "_env"):  # startup may have failed before open_storage
             self._env.close()
 
     @property
@@ -108,7 +111,7 @@ class LmdbMachine(DurableMethodMachine, uncertain_errors=(lmdb.Error,)):
 
     def restore_steps(self, chunks: Iterable[bytes], position: Position) -> Iterator[Step]:
         buffer = bytearray()
-        with self._env.begin(self._data, write=True) as transaction:  # all of it, or nothing
+        with self._env.begin(self._data, write=True) as transaction:  # restores atomically
             transaction.drop(self._data, delete=False)
             transaction.drop(self._outcomes, delete=False)
             for chunk in chunks:
@@ -142,11 +145,14 @@ def _take_records(buffer: bytearray) -> Iterator[tuple[bytes, bytes]]:
 
 
 class Directory(LmdbMachine):
-    """Addresses by name."""
+    """A directory that maps names to addresses."""
 
     @command
     def register(self, names: list[str], address: str) -> int:
-        """Give all names the address, or none if one is taken; return how many names exist."""
+        """Register the address under all of the names, and return the total number of names.
+
+        If any of the names is taken, none is registered.
+        """
         for name in names:
             if not self.store.put(name.encode(), address.encode(), overwrite=False):
                 raise Refused(f"{name} is taken")

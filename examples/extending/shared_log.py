@@ -3,7 +3,7 @@
     raftyard serve statemachines:Counter --engine examples.extending.shared_log:SharedLogEngine
 
 The database orders the commands, so the engine needs no elections and no network. The log is the
-file ``shared-log.db`` next to the data directories, and it is never shortened.
+file ``shared-log.db`` next to the data directories, and it is never compacted.
 """
 
 import asyncio
@@ -40,7 +40,7 @@ CREATE TABLE IF NOT EXISTS questions (i INTEGER PRIMARY KEY AUTOINCREMENT, reque
 
 
 class SharedLogEngine(Engine):
-    """The member that has run longest leads. Its number in ``running`` is the term."""
+    """The longest-running member is the leader, and its number in ``running`` is the term."""
 
     capabilities = Capabilities(
         survives=Fault.PROCESS_CRASH_MINORITY | Fault.PROCESS_CRASH_ALL | Fault.POWER_LOSS,
@@ -51,7 +51,7 @@ class SharedLogEngine(Engine):
 
     def __init__(self, settings: MemberSettings) -> None:
         self._settings = settings
-        self.data_directory = settings.directory  # machines on disk keep their files there
+        self.data_directory = settings.directory  # on-disk state machines keep their files there
         self._task: asyncio.Task[None] | None = None
         self._answering: dict[int, asyncio.Task[None]] = {}
         self._term, self._leader, self._delivered = 0, None, 0
@@ -94,7 +94,7 @@ class SharedLogEngine(Engine):
     def propose(self, proposals: Sequence[Proposal]) -> None:
         rows = [(self._term, " ".join(map(str, id)), ms, command) for id, ms, command in proposals]
         try:
-            with self._db:  # one transaction, and so one sync, for all
+            with self._db:  # all proposals share one transaction, and therefore one sync
                 self._db.executemany("INSERT INTO log VALUES (NULL, max(?, 1), ?, ?, ?)", rows)
         except sqlite3.Error as error:
             self._host.halt(f"the log cannot be written: {error}")
@@ -172,7 +172,7 @@ class SharedLogEngine(Engine):
             self._host.committed(batch)
 
     def _answer_questions(self) -> None:
-        """Start a task for each new question: an answer may wait for the delivery of commands."""
+        """Handle each new request in a task, because it may wait for commands to be delivered."""
         rows = self._db.execute("SELECT i, request FROM questions WHERE answer IS NULL").fetchall()
         for number, request in rows:
             if number not in self._answering:

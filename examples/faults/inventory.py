@@ -35,7 +35,7 @@ class Inventory(MethodMachine):
 
     @command
     def sell(self, item: str, count: int) -> int:
-        """Take from the stock; returns what is left. Refused if there is not enough."""
+        """Reduce the stock, and return what is left. Raises ``Refused`` if there is not enough."""
         left = self.stock_of.get(item, 0) - count
         if left < 0:
             raise Refused("sold out")
@@ -49,11 +49,11 @@ class Inventory(MethodMachine):
 
 
 class LossyInventory(Inventory):
-    """Bug: a delivery adds only one piece."""
+    """Bug: a delivery adds only one unit."""
 
     @command
     def deliver(self, item: str, count: int) -> int:
-        """Add one piece, but return the result for all of them."""
+        """Add one unit, but return the result as if the whole delivery had been added."""
         before = self.stock_of.get(item, 0)
         super().deliver(item, 1)
         return before + count

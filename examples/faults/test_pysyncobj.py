@@ -27,9 +27,10 @@ class PySyncObj(Target):
     name = "pysyncobj"
 
     def launch(self, member, layout):
-        # Of two members, the one whose address is higher as a text connects, and sends that address
-        # as its name. So a member lists links for its lower peers, and the names of the others.
-        # "localhost:..." is higher than the address of every link.
+        # In each pair of members, the one whose address sorts higher opens the connection, and
+        # identifies itself by that address. So each member is given proxy addresses for the peers
+        # that sort lower, and the real names of the others.
+        # The names use "localhost:...", which sorts higher than every proxy address.
         names = {
             other: addresses.peer.replace("127.0.0.1", "localhost")
             for other, addresses in layout.members.items()

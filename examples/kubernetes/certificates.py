@@ -7,7 +7,7 @@ from pathlib import Path
 
 
 def create_certificates(directory: Path) -> None:
-    """Create one authority for the store and one for Kubernetes, as kubeadm does."""
+    """Create one CA for the store and one for Kubernetes, as kubeadm does."""
     _create(directory, "store-ca")
     _create(directory, "store", "store-ca")
     _create(directory, "store-client", "store-ca")

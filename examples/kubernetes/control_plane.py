@@ -28,11 +28,11 @@ PORTS = 2 * len(MEMBERS) + 1
 
 
 class ControlPlaneError(Exception):
-    """A program is missing, has ended, or did not become ready."""
+    """A program is missing, has exited, or did not become ready."""
 
 
 class ControlPlane:
-    """A context manager that stops all processes at its end; their files are in ``directory``."""
+    """Runs the processes with their files in ``directory``, and stops them when the block ends."""
 
     def __init__(self, directory: Path, bin_dir: Path | None, ports: Sequence[int] = ()) -> None:
         names = ("kube-apiserver", *CONTROLLERS, "kubectl")
@@ -142,14 +142,14 @@ class ControlPlane:
         self._wait_for_url(self.api, "/api/v1/namespaces/default/serviceaccounts/default")
 
     def kill(self, *names: str) -> None:
-        """End processes with SIGKILL."""
+        """Kill processes with SIGKILL."""
         for name in names:
             process = self._processes.pop(name)
             process.kill()
             process.wait()
 
     def wait_for(self, condition: Callable[[], object], what: str, timeout_s: float = 180) -> None:
-        """Wait until a condition is true; fail at once if a process ends."""
+        """Wait until a condition is true. Fail immediately if a process exits."""
         deadline = time.monotonic() + timeout_s
         while time.monotonic() < deadline:
             for name, process in self._processes.items():

@@ -1,1 +1,1 @@
-"""The same uses on kvstore (or any etcd v3 server) through its Python client."""
+"""Common coordination tasks on kvstore, or any etcd v3 server, using the Python client."""

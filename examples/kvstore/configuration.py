@@ -1,9 +1,9 @@
-"""Configuration management: every program sees a change of the configuration at once.
+"""Configuration management: every program sees configuration changes immediately.
 
-A program reads all keys under a prefix, then watches the prefix from the next revision on: nothing
-is missed between the two, and after a lost connection the client resumes where it was. Whoever
-changes the configuration compares the revision that they read, so that no edit overwrites one it
-never saw.
+A program reads all keys under a prefix, and then watches the prefix starting at the next revision,
+so it misses no change in between. If the connection is lost, the watch resumes where it left off.
+Each edit is conditional on the revision that the editor read, so nobody overwrites a change that
+they have not seen.
 
     python -m examples.kvstore.configuration [HOST:PORT,...]
 """
@@ -40,7 +40,7 @@ async def program(client: AsyncClient, ready: asyncio.Event) -> None:
 
 
 async def edit(client: AsyncClient, who: str, revision: int, value: str) -> None:
-    """Change the title, if it is still the one that was read at ``revision``."""
+    """Change the title, unless it has been modified since ``revision``."""
     title = PREFIX + "title"
     result = await client.txn(when=[mod_revision(title) == revision], then=[Put(title, value)])
     print(f"{who}: {'done' if result.succeeded else 'refused, someone else changed it'}")

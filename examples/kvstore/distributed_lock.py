@@ -1,7 +1,7 @@
 """A distributed lock with a fencing token.
 
 Three workers increment a number by reading and writing it, which loses updates without a lock. Each
-write is conditional on still holding the lock, so the server refuses the write of a worker that was
+write is conditional on still holding the lock, so the server rejects the write of a worker that was
 paused until its lease expired.
 
     python -m examples.kvstore.distributed_lock [HOST:PORT,...]
@@ -20,7 +20,7 @@ ROUNDS = 3
 
 
 async def increment(client: AsyncClient, lock: Lock) -> bool:
-    """Read, add one, write; true if the lock was still held when the write arrived."""
+    """Increment the number. Return whether the lock was still held when the write arrived."""
     before = await client.get(NUMBER)
     number = int(before.value) if before else 0
     result = await client.txn(when=[lock.held()], then=[Put(NUMBER, str(number + 1))])

@@ -33,7 +33,7 @@ PAUSE_S = 0.2
 
 
 async def register(client: AsyncClient, name: str, endpoint: str) -> None:
-    """Keep a key that expires when this copy dies."""
+    """Register this copy under a key that expires if the process dies."""
     async with client.lease(TTL_S) as lease:
         await client.put(f"/app/copies/{name}", endpoint, lease=lease.id)
         while True:
@@ -42,7 +42,7 @@ async def register(client: AsyncClient, name: str, endpoint: str) -> None:
 
 
 async def lead(client: AsyncClient, name: str) -> None:
-    """Wait for the leadership, and keep it until its lease is lost."""
+    """Wait to be elected, and stay the leader until the lease is lost."""
     async with client.campaign("/app/leader", name, ttl_s=TTL_S) as leadership:
         while True:
             leadership.check()
@@ -77,7 +77,7 @@ async def repeat(work: Callable[[], Awaitable[None]]) -> None:
 
 
 async def run(name: str, peers: dict[str, str]) -> None:
-    """Run one copy. Its data are in the directory NAME.etcd."""
+    """Run one copy, with its data in the directory NAME.etcd."""
     loop, task = asyncio.get_running_loop(), asyncio.current_task()
     assert task is not None
     signal.signal(signal.SIGTERM, lambda *_: loop.call_soon_threadsafe(task.cancel))

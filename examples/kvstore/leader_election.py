@@ -1,4 +1,4 @@
-"""Leader election: of several programs one leads, and another takes over when it stops.
+"""Leader election: one of several programs is the leader, and another takes over when it stops.
 
 Candidates wait in a queue; the first one leads until it resigns or its lease expires. A leader that
 was paused may not know that it was replaced. Its writes are therefore transactions that succeed
@@ -20,7 +20,7 @@ NAMES = ("host-1", "host-2", "host-3")
 
 
 async def write(client: AsyncClient, name: str, leadership: Leadership) -> None:
-    """Write as the leader, if it still is one."""
+    """Write a value, but only if this candidate is still the leader."""
     answer = await client.txn(when=[leadership.held()], then=[Put(RESULT, f"by {name}")])
     print(f"{name}: {'writes' if answer.succeeded else 'may not write: it leads no longer'}")
 

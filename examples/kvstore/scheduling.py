@@ -20,7 +20,7 @@ TASKS = ("fetch", "resize", "upload")
 
 
 async def take(client: AsyncClient, worker: str, task: str, lease: int) -> bool:
-    """Take ``task`` if it is still to do and nobody has it."""
+    """Claim ``task`` if it is still pending and no other worker has claimed it."""
     result = await client.txn(
         when=[create_revision(TODO + task) > 0, create_revision(TAKEN + task) == 0],
         then=[Put(TAKEN + task, worker, lease=lease)],
@@ -31,7 +31,7 @@ async def take(client: AsyncClient, worker: str, task: str, lease: int) -> bool:
 
 
 async def finish(client: AsyncClient, worker: str, task: str) -> None:
-    """Record ``task`` as done, if it is still this worker's."""
+    """Record ``task`` as done, if this worker still holds the claim."""
     result = await client.txn(
         when=[value(TAKEN + task) == worker],
         then=[Put(DONE + task, worker), Delete(TODO + task), Delete(TAKEN + task)],
@@ -40,7 +40,7 @@ async def finish(client: AsyncClient, worker: str, task: str) -> None:
 
 
 async def work(client: AsyncClient, worker: str) -> None:
-    """Take and do tasks until none is left to do."""
+    """Claim and run tasks until none are left."""
     async with client.lease(ttl_s=5) as lease:
         while left := await client.range(TODO, prefix=True):
             if not left.kvs:
@@ -50,7 +50,7 @@ async def work(client: AsyncClient, worker: str) -> None:
                 if await take(client, worker, task, lease.id):
                     await finish(client, worker, task)
                     break
-            else:  # all are taken: wait until one is given back or done
+            else:  # every task is claimed, so wait until one is released or finished
                 after = left.header.revision + 1
                 async with client.watch(
                     TAKEN, prefix=True, start_revision=after, skip=[EventType.PUT]
@@ -63,7 +63,7 @@ async def main(client: AsyncClient) -> None:
     await client.delete_prefix(ROOT)
     for task in TASKS:
         await client.put(TODO + task)
-    lease = await client.lease_grant(2)  # a worker that takes a task and is lost
+    lease = await client.lease_grant(2)  # simulates a worker that claims a task and then crashes
     await take(client, "lost worker", "fetch", lease.id)
 
     await asyncio.gather(work(client, "worker 1"), work(client, "worker 2"))

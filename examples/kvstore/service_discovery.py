@@ -1,8 +1,8 @@
 """Service registration and discovery with leases and a watch.
 
 An instance puts its address under the service's prefix, attached to a lease that it keeps alive.
-When the instance stops, or crashes and its lease runs out, the key is deleted by the server, and
-everyone who watches the prefix knows.
+When the instance stops, or crashes and its lease expires, the server deletes the key and notifies
+everyone who watches the prefix.
 
     python -m examples.kvstore.service_discovery [HOST:PORT,...]
 """

@@ -1,1 +1,1 @@
-"""The tutorial's five uses, each on a ready-made replicated state machine."""
+"""The tutorial's five use cases, each implemented with a built-in state machine."""

@@ -1,8 +1,8 @@
-"""Configuration management: a replicated map, and programs that follow it.
+"""Configuration management: a replicated map, and programs that watch it for changes.
 
-Every member has the whole configuration in memory. A program watches it on its own member,
-and learns of a change as soon as its member has applied one. Whoever changes
-the configuration says which version they saw, so that no edit overwrites one it never saw.
+Every member has the whole configuration in memory. A program watches its own member, and sees a
+change as soon as that member has applied it. Each edit is conditional on the version that the
+editor read, so nobody overwrites a change that they have not seen.
 
     python -m examples.machines.configuration [--engine native|pysyncobj|local]
 """
@@ -16,7 +16,7 @@ from statemachines import Map
 
 
 async def program(config: Map, name: str) -> None:
-    """Follow the configuration until it says stop."""
+    """Watch the configuration until it tells the program to stop."""
     async for found in config.items.watch():
         now = {item["key"]: item["value"] for item in found["items"]}
         print(f"program on {name}: version {found['version']}: {now}")
@@ -25,7 +25,7 @@ async def program(config: Map, name: str) -> None:
 
 
 async def edit(config: Map, who: str, version: int, value: str) -> None:
-    """Change the title, if it is still the version that was read."""
+    """Change the title, unless it has been modified since ``version`` was read."""
     answer = await config.compare_and_set.aio("title", version=version, value=value)
     print(f"{who}: {'done' if answer['succeeded'] else 'refused, someone else changed it'}")
 

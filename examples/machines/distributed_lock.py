@@ -1,8 +1,9 @@
 """A distributed lock with fencing tokens.
 
-Workers take turns at a store that loses updates when two use it at once. One of them is paused
-while it holds the lock, for longer than its time to live; the next gets the lock with a larger
-token, and the store, which has seen that token, refuses the paused one when it wakes up.
+Workers take turns using a store that would lose updates if two of them used it at the same time.
+One worker is paused while it holds the lock, for longer than the lock's TTL. The next worker gets
+the lock with a larger token. Because the store has seen that token, it rejects the paused worker's
+write when that worker resumes.
 
     python -m examples.machines.distributed_lock [--engine native|pysyncobj|local]
 """

@@ -1,7 +1,7 @@
 """Leader election: one of several programs leads, and the next takes over when it fails.
 
 The leader sends heartbeats to keep its leadership. Each of its writes includes its term, and the
-store refuses terms below the largest that it has seen. A paused leader that was replaced therefore
+store rejects terms below the largest that it has seen. A paused leader that was replaced therefore
 cannot write. For a function that runs on the leader, see ``singleton`` in ``examples/workers.py``.
 
     python -m examples.machines.leader_election [--engine native|pysyncobj|local]
@@ -20,7 +20,7 @@ class Store:
     largest_term = 0
 
     def write(self, who: str, term: int) -> None:
-        """Take a write of the newest leader, refuse those of older ones."""
+        """Accept a write from the newest leader, and reject writes from earlier leaders."""
         taken = term >= self.largest_term
         self.largest_term = max(term, self.largest_term)
         print(f"store: {who}, term {term}: {'written' if taken else 'refused, an older term'}")

@@ -1,7 +1,7 @@
 """Service registration and discovery: instances that send heartbeats, and a client that finds them.
 
-An instance that crashes sends no more heartbeats. When its time to live has passed on the leader's
-clock, all members remove it.
+An instance that crashes sends no more heartbeats. When its TTL has expired on the leader's clock,
+all members remove it.
 
     python -m examples.machines.service_discovery [--engine native|pysyncobj|local]
 """
@@ -17,7 +17,7 @@ TTL_MS = 2000
 
 
 async def instance(registry: ServiceRegistry, name: str, address: str) -> None:
-    """A running instance: registers, then sends heartbeats until it is cancelled (it crashes)."""
+    """Register an instance, and send heartbeats until cancellation simulates a crash."""
     await registry.register.aio("web", name, address, ttl_ms=TTL_MS)
     while True:
         await asyncio.sleep(TTL_MS / 4000)
@@ -25,7 +25,7 @@ async def instance(registry: ServiceRegistry, name: str, address: str) -> None:
 
 
 async def discover(registry: ServiceRegistry, expected: int) -> None:
-    """Follow the service until it has ``expected`` instances."""
+    """Watch the service until it has ``expected`` instances."""
     version = None
     async for found in registry.discover.watch("web"):
         if found["version"] != version:

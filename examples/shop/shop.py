@@ -1,4 +1,4 @@
-"""The shop of the guides. Members run it with ``raftyard serve shop:Shop``."""
+"""The shop that the guides use as their example. Run it with ``raftyard serve shop:Shop``."""
 
 from collections.abc import Iterable
 from datetime import datetime

@@ -1,4 +1,4 @@
-"""Sends each paid ticket to its guest. A file in the directory "outbox" stands in for the mail."""
+"""Sends each paid ticket to its guest. Email is simulated by files in the directory "outbox"."""
 
 import os
 from pathlib import Path

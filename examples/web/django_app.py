@@ -28,7 +28,7 @@ def page_visits(request: HttpRequest, page: str) -> JsonResponse:
     except Refused as error:
         return JsonResponse({"error": str(error)}, status=409)
     except ConsensusError as error:
-        # After InvalidValue the call has run, and 503 would invite a retry.
+        # InvalidValue means that the call has run, so avoid 503, which clients would retry.
         status = 500 if isinstance(error, InvalidValue) else 503
         return JsonResponse({"error": str(error)}, status=status)
 

@@ -1,4 +1,4 @@
-"""The web service that the guide to chaos tests. Each server process is a member of the group.
+"""The web service that is tested in the chaos guide. Each server process is a group member.
 
 Start it once for each address::
 
@@ -48,6 +48,6 @@ async def refused(_: Request, error: Refused) -> JSONResponse:
 
 @app.exception_handler(ConsensusError)
 async def unavailable(_: Request, error: ConsensusError) -> JSONResponse:
-    # After InvalidValue the call has run, and 503 would invite a retry.
+    # InvalidValue means that the call has run, so avoid 503, which clients would retry.
     status = 500 if isinstance(error, InvalidValue) else 503
     return JSONResponse({"error": str(error)}, status_code=status)

@@ -38,6 +38,6 @@ def refused(error: Refused) -> tuple[dict[str, str], int]:
 
 @app.errorhandler(ConsensusError)
 def unavailable(error: ConsensusError) -> tuple[dict[str, str], int]:
-    # After InvalidValue the call has run, and 503 would invite a retry.
+    # InvalidValue means that the call has run, so avoid 503, which clients would retry.
     status = 500 if isinstance(error, InvalidValue) else 503
     return {"error": str(error)}, status

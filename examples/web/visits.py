@@ -1,4 +1,4 @@
-"""The machine of the web examples."""
+"""The state machine that the web examples use."""
 
 from datetime import date
 

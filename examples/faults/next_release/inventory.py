@@ -32,7 +32,7 @@ class Inventory(MethodMachine, label=source_label(__name__), auto_switch=True, v
 
     @command
     def sell(self, item: str, count: int) -> int:
-        """Take from the stock, and return what is left. Refused if there is not enough."""
+        """Reduce the stock, and return what is left. Raises ``Refused`` if there is not enough."""
         left = self.stock_of.get(item, 0) - count
         if left < 0:
             raise Refused("sold out")
