@@ -174,7 +174,7 @@ def test_pages_fit_and_searches_find_them(url, width, tmp_path):
             assert page.evaluate("document.documentElement.scrollWidth") <= width
         assert "class Counter" in page.evaluate("document.querySelector('pre').innerText")
         loaded = page.evaluate("[...document.images].map((i) => i.naturalWidth > 0)")
-        assert loaded == [True] * 4  # the logo in the header and in the menu, and two pictures
+        assert loaded == [True] * 5  # the logo in the header and in the menu, and three pictures
         page.click(".md-search__input" if width > 1000 else ".md-header__button[for=__search]")
         page.wait_for("document.querySelector('.md-search-result__meta').innerText.match(/Type/)")
         for words, path in SEARCHES.items():

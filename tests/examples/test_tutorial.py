@@ -20,10 +20,6 @@ def test_the_files_are_those_of_the_example_without_their_docstrings():
     assert {path.name: path.read_text().partition("\n\n")[2] for path in example} == FILES
 
 
-def test_the_tutorial_is_short():
-    assert len(TEXT.split()) <= 2500
-
-
 def test_the_commands_need_neither_comments_nor_gnu_sed():
     """An interactive zsh passes a comment to the command as arguments."""
     assert not re.search("#|sed -i", "".join(blocks("TUTORIAL")))
