@@ -68,7 +68,7 @@ def join(run: Run, through: int = 0) -> Work:
 
 @operation(0.8, through=Choices.member)
 def add_absent(run: Run, through: int = 0) -> Work:
-    """Add a learner to a group that has been used, and do not start it."""
+    """Add a learner to a group that is already in use, without starting the learner."""
     known = run.member(through)
     if run.absent or len(run.members) >= MEMBERS_MAX or known.is_leaving:
         raise Skip
@@ -82,7 +82,7 @@ def add_absent(run: Run, through: int = 0) -> Work:
 
 @operation(1)
 def start_absent(run: Run) -> None:
-    """Start that learner with ``join=``."""
+    """Start the learner from ``add_absent`` with ``join=``."""
     if not run.absent:
         raise Skip
     run.start_absent()
@@ -136,7 +136,7 @@ def backup(run: Run, member: int = 0, via: str = "replica") -> Work:
 
 @operation(0.8, size=[3, 3, 3, 1])
 def restore(run: Run, size: int = 3) -> None:
-    """Check the group, and replace it with one that begins with its last backup."""
+    """Check the group, and replace it with a new group restored from its last backup."""
     if not run.records.backups:
         raise Skip
     check_invariants(run)
@@ -185,7 +185,7 @@ def upgrade_member(run: Run, member: int = 0) -> None:
 
 @operation(1.5, member=Choices.member)
 def roll_back(run: Run, member: int = 0) -> None:
-    """Restart one member with the earlier release, unless the log may need the latest."""
+    """Restart one member with the earlier release, unless the log may need the newer release."""
     if run.member(member).earlier or not (run.may_roll_back and _has_releases(run, rolling=True)):
         raise Skip
     others = [each for each in run.members.values() if not each.is_leaving]

@@ -229,7 +229,7 @@ def _keyed(run: Run, place: int) -> RecordedCall:
 
 @operation(4, call=range(3), via=_TYPED, member=Choices.member)
 def repeat_key(run: Run, call: int = 0, via: str = "replica", member: int = 0) -> Work:
-    """Repeat a call with its idempotency key."""
+    """Retry a call with its idempotency key."""
     first = _keyed(run, call)
     target = target_of(run, first.machine, run.member(member), key=first.key)
     caller, _ = prepare(run, target, first.method, first.arguments, via)
@@ -238,7 +238,7 @@ def repeat_key(run: Run, call: int = 0, via: str = "replica", member: int = 0) -
 
 @operation(2, call=range(3), example=range(30), member=Choices.member)
 def misuse_key(run: Run, call: int = 0, example: int = 0, member: int = 0) -> Work:
-    """Use the key of an acknowledged call with other arguments. That must be refused."""
+    """Reuse an acknowledged call's idempotency key with other arguments; expect a rejection."""
     first = _keyed(run, call)
     examples = run.subjects[first.machine].examples[first.method].drawn()
     arguments = examples[example % len(examples)]
@@ -263,7 +263,7 @@ def misuse_key(run: Run, call: int = 0, example: int = 0, member: int = 0) -> Wo
 def watch(
     run: Run, machine: str, method: str, arguments: Arguments, via: str = "replica", member: int = 0
 ) -> None:
-    """Watch a query until the group ends."""
+    """Watch a query for as long as the group exists."""
     target = target_of(run, machine, run.member(member))
     _check_possible(run, target, method, arguments, via)
     _subscribe(run, target, via, method, arguments)
@@ -276,7 +276,7 @@ def watch(
     member=Choices.member,
 )
 def subscribe(run: Run, machine: str, via: str = "replica", member: int = 0) -> None:
-    """Receive all events of a machine until the group ends."""
+    """Receive all events of a state machine for as long as the group exists."""
     _subscribe(run, target_of(run, machine, run.member(member)), via, "", {})
 
 

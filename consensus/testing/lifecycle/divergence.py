@@ -19,7 +19,7 @@ from consensus.testing.lifecycle.run import Run, Skip
 
 @operation(0, member=Choices.member)
 def diverge(run: Run, member: int = 0) -> None:
-    """Check the group. Then let one member apply commands again, and expect a report."""
+    """Check the group, make one member apply commands twice, and expect a divergence report."""
     check_invariants(run)
     run.close_streams()
     chosen = run.member(member)

@@ -34,7 +34,7 @@ def _restart(run: Run, members: list[MemberState], fault: str, stay_down: bool) 
 
 @operation(2, member=_members, stay_down=_DOWN)
 def stop(run: Run, member: int | str = 0, stay_down: bool = False) -> None:
-    """Stop a member or "all" cleanly, and start them again."""
+    """Shut down one member, or "all" members, cleanly, and restart them."""
     members = _chosen(run, member)
     run.group.stop(*(each.name for each in members))
     _restart(run, members, "stop", stay_down)
@@ -42,7 +42,7 @@ def stop(run: Run, member: int | str = 0, stay_down: bool = False) -> None:
 
 @operation(2, member=_members, stay_down=_DOWN)
 def crash(run: Run, member: int | str = 0, stay_down: bool = False) -> None:
-    """The same without a snapshot."""
+    """Like ``stop``, but without writing a snapshot at shutdown."""
     members = _chosen(run, member)
     run.group.stop(*(each.name for each in members), crash=True)
     _restart(run, members, "crash", stay_down)
@@ -50,7 +50,7 @@ def crash(run: Run, member: int | str = 0, stay_down: bool = False) -> None:
 
 @operation(2, member=_members, stay_down=_DOWN)
 def lose_power(run: Run, member: int | str = 0, stay_down: bool = False) -> None:
-    """The same without the data that were not synced."""
+    """Like ``crash``, but also discard the data that was not synced to disk."""
     if not disks.IS_SUPPORTED:
         raise Skip
     members = _chosen(run, member)
@@ -87,7 +87,7 @@ def partition(run: Run, member: int | str = 0, size: int = 1) -> None:
 def silence(
     run: Run, member: int | str = 0, direction: str = "to", peer: int | None = None
 ) -> None:
-    """Let no data arrive that go "to" a member or come "from" it. Its connections stay open.
+    """Block all traffic "to" or "from" a member, while its connections stay open.
 
     With ``peer``, that affects only its link to one of the other members.
     """
@@ -102,13 +102,13 @@ def silence(
 
 @operation(1, member=Choices.member_or_leader, share=[0.02, 0.04, 0.1, 0.6])
 def slow_link(run: Run, member: int | str = 0, share: float = 0.04) -> None:
-    """Delay the data from and to a member by a share of the election timeout."""
+    """Delay the traffic to and from a member by a fraction of the election timeout."""
     run.delay(run.member(member).name, share)
 
 
 @operation(12)
 def heal(run: Run) -> None:
-    """End the partition and the silence, or else the delays with which a member cannot work."""
+    """End ``partition`` and ``silence``, or else any delays that keep a member from working."""
     if "" in run.faults:
         run.heal()
         return
@@ -140,7 +140,7 @@ def lose_disk(run: Run, member: int = 0) -> None:
 
 @operation(1, member=Choices.member)
 def damage_state(run: Run, member: int = 0) -> None:
-    """Stop a member, change a byte of its snapshots and its checkpoint, and start it again.
+    """Stop a member, corrupt a byte in its snapshots and its checkpoint, and start it again.
 
     Two other members must have their state. So changes of the members end first.
     """
@@ -161,13 +161,13 @@ def damage_state(run: Run, member: int = 0) -> None:
 
 @operation(1.5, seconds=[1, 2, 5])
 def advance_clock(run: Run, seconds: float = 1) -> None:
-    """Advance the time of commands. Expiries become due, and the members compare their states."""
+    """Advance the group's clock, so that leases expire and the members compare their states."""
     run.timeline.advance(seconds)
 
 
 @operation(20, speed=[1, 1, 5])
 def let_time_flow(run: Run, speed: float = 1) -> None:
-    """Advance the time of commands during the other steps, by ``speed`` seconds in each second."""
+    """Keep the group's clock running during the other steps, at ``speed`` times real time."""
     if run.timeline.is_flowing:
         raise Skip
     run.timeline.flow(speed)
@@ -175,7 +175,7 @@ def let_time_flow(run: Run, speed: float = 1) -> None:
 
 @operation(2, member=Choices.member)
 def reach_timer(run: Run, member: int = 0) -> None:
-    """Advance the time of commands to the next timer that a member knows."""
+    """Advance the group's clock to a member's next pending timer."""
     due_ms = run.replica(run.member(member))._run(next_timer_ms)
     if due_ms is None or not run.timeline.can_reach(due_ms):
         raise Skip

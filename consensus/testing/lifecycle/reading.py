@@ -25,7 +25,7 @@ TIMEOUT_S: Final = 0.01
 
 @operation(20)
 def keep_reading(run: Run) -> None:
-    """Read the members in turn until the group ends, and at once a member that has started."""
+    """Keep querying the members in turn, and query each member as soon as it has started."""
     if run.records.unread is not None:
         raise Skip
     run.records.unread = unread = queue.SimpleQueue[tuple[str, str]]()

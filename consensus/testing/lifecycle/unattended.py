@@ -79,7 +79,7 @@ def set_priority(run: Run, member: int = 0, priority: int = 1) -> None:
 
 @operation(1, member=Choices.member)
 def schedule_backups(run: Run, member: int = 0) -> Work:
-    """Restart a member with a schedule. ``restore`` can use its next backup."""
+    """Restart a member with scheduled backups. ``restore`` can use its next backup."""
     arguments, records, began = _arguments(run), run.records, run.moment()
     schedule = {"backup_interval_s": INTERVAL_S, "backup_keep": KEEP}
     if "backup_directory" in arguments.by_member[run.member(member).name]:
