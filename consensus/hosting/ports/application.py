@@ -175,9 +175,9 @@ class ClientApplication(MonitoringApplication):
         Response: ``name``, ``role``, ``term``, ``leader``, ``has_quorum``, ``commit_index``,
         ``log_term`` and ``log_index`` (of the end of its log),
         ``applied_index``, ``pending_proposals``, ``halted``, ``versions``, ``paused_index``,
-        ``problems`` (texts), ``problem_details`` (with codes), ``members``, ``engine``, ``notes``,
-        ``election_timeout_s``, ``time_ms``, ``clock_deviation_s``, ``group_id``; with a leader also
-        ``directory_ids``
+        ``problems`` (strings), ``problem_details`` (with codes), ``members``, ``engine``,
+        ``notes``, ``election_timeout_s``, ``time_ms``, ``clock_deviation_s``, ``group_id``; with
+        a leader also ``directory_ids``
         """
         node = self._runner.node
         return {
@@ -229,7 +229,7 @@ class ClientApplication(MonitoringApplication):
         return {"applied_index": position.index, "snapshot": base64.b64encode(data).decode()}
 
     async def _change_members(self, request: Request) -> dict[str, Any]:
-        """Change the members.
+        """Change the group's membership.
 
         Body: ``changes``
         """
@@ -240,7 +240,7 @@ class ClientApplication(MonitoringApplication):
         return {"outcome": CHANGED}
 
     async def _backup(self, request: Request) -> Response:
-        """Send a backup file. A member sends at most two at a time.
+        """Download a backup file. A member sends at most two at a time.
 
         Body: ``consistency``
         """
@@ -261,7 +261,7 @@ class ClientApplication(MonitoringApplication):
             self._backups -= 1
 
     async def _read_log(self, request: Request) -> Response:
-        """List the log. A member answers one such request at a time.
+        """List log entries. A member handles one such request at a time.
 
         Body: the fields of ``LogFilter``, all optional
 
@@ -286,7 +286,7 @@ class ClientApplication(MonitoringApplication):
         yield b"]}"
 
     async def _snapshot(self, request: Request) -> dict[str, Any]:
-        """Let this member write a snapshot.
+        """Write a snapshot on this member.
 
         Response: ``index``
         """
@@ -294,9 +294,9 @@ class ClientApplication(MonitoringApplication):
         return {"outcome": CHANGED, "index": index}
 
     async def _transfer_leadership(self, request: Request) -> dict[str, Any]:
-        """Transfer the leadership.
+        """Transfer leadership to another member.
 
-        Body: ``target``; without it, any other voter leads
+        Body: ``target``; if you omit it, another voter is chosen
 
         Response: ``leader``
         """
@@ -314,7 +314,7 @@ class ClientApplication(MonitoringApplication):
         return {"outcome": CHANGED, "step_s": step_s}
 
     async def _rebuild(self, request: Request) -> dict[str, Any]:
-        """Rebuild this member, and answer when that is done."""
+        """Rebuild this member, and respond when the rebuild has finished."""
         await self._operations.rebuild(_timeout_s(request))
         return {"outcome": CHANGED}
 
@@ -327,7 +327,7 @@ class ClientApplication(MonitoringApplication):
         return {"outcome": CHANGED, "versions": versions}
 
     async def _begin_switch(self, request: Request) -> dict[str, Any]:
-        """Begin a switch. After the answer, the members can be restarted.
+        """Begin a manual switch. Once you get the response, you can restart the members.
 
         Body: ``label``
 

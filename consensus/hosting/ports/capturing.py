@@ -16,9 +16,9 @@ AHEAD_MS_MAX: Final = 60_000
 
 
 async def capture_state(link: NodeLink, request: Request) -> Response:
-    """Send the state without the commands from a given time on, for ``raftyard diff``.
+    """Download the state as it is just before a given time, for ``raftyard diff``.
 
-    Body: ``time_ms``, a time of the group that is at most a minute ahead
+    Body: ``time_ms``, in the group's time, and at most a minute in the future
 
     Response: one line with the index of that state, followed by its snapshot
     """
