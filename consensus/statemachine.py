@@ -304,10 +304,10 @@ class StateMachine(abc.ABC):
 
     @abc.abstractmethod
     def restore(self, data: bytes) -> None:
-        """Replace the state with that of a snapshot."""
+        """Restore the state from a snapshot."""
 
     def restore_steps(self, chunks: Iterable[bytes], position: Position) -> Iterator[Step]:
-        """Replace the state with that of a snapshot, in steps; the node runs other work in between.
+        """Restore the state from a snapshot in steps, between which the node runs other work.
 
         A durable state machine must store the new state and ``position`` atomically, so that a
         crash leaves either the old state or the new one.

@@ -67,7 +67,7 @@ class RowsMachine(MethodMachine, halt_on_error=True, adapter=_new_adapter):
         return cast("RowsAdapter", adapter_of(self)).state.rows_snapshot()
 
     def restore(self, data: bytes) -> None:
-        """Replace the state with that of a snapshot."""
+        """Restore the state from a snapshot."""
         run_steps(self.restore_steps([data], Position()))
 
     def restore_steps(self, chunks: Iterable[bytes], position: Position) -> Iterator[Step]:

@@ -183,7 +183,7 @@ class SessionMachine(StateMachine):
         return JoinedSnapshot(sessions, adapter_of(self.inner).snapshot())
 
     def restore(self, data: bytes) -> None:
-        """Replace the state with that of a snapshot."""
+        """Restore the state from a snapshot."""
         run_steps(self.restore_steps([data], Position()))
 
     def restore_steps(self, chunks: Iterable[bytes], position: Position) -> Iterator[Step]:

@@ -79,7 +79,7 @@ class Outcome(enum.Enum):
     OK = "ok"
     """The system answered. The answer can be negative, such as a refused compare-and-set."""
     FAIL = "fail"
-    """The operation certainly had no effect. A read without an answer also has this outcome."""
+    """The operation definitely had no effect. A read without an answer also has this outcome."""
     UNKNOWN = "info"
     """The client did not learn what happened.
 

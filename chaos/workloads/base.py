@@ -299,7 +299,7 @@ class Workload(abc.ABC, Generic[C]):
     def outcome_of(self, error: Exception) -> Outcome | None:
         """Return the outcome of a write that raised ``error``, or None if the error is a bug.
 
-        ``Outcome.FAIL`` is allowed only if the write certainly had no effect.
+        ``Outcome.FAIL`` is allowed only if the write definitely had no effect.
         """
 
     def is_refusal(self, error: Exception) -> bool:

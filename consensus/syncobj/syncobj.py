@@ -69,7 +69,7 @@ class SyncObj:
     Args:
         selfNode: this node's "host:port"; None for a read-only node, which does not vote.
         otherNodes: the other members.
-        consumers: further replicated objects, in the same order on all nodes.
+        consumers: additional replicated objects, in the same order on all nodes.
         nodeClass: the class used to create node objects from addresses.
         transport, transportClass: a ``TCPTransport``, or the class to make one.
 

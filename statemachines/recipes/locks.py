@@ -62,6 +62,8 @@ def hold(
         with hold(locks, "report") as lock:
             storage.write(report, fence=lock.token)
 
+    Everything said here about a lock also applies to semaphore permits.
+
     When the block ends, it waits up to three seconds for the lock to be released. If that takes
     longer, the release continues in the background.
 

@@ -117,7 +117,7 @@ class MemberOptions(TypedDict, total=False):
 
 
 class EngineOptions(MemberOptions, total=False):
-    """The optional arguments of ``NativeEngine``: those of ``MemberOptions``, and one more.
+    """The optional arguments of ``NativeEngine``: everything in ``MemberOptions``, plus ``join``.
 
     Args:
         join: start with no membership, and receive it from the leader of an existing group.

@@ -87,7 +87,7 @@ def check_lifecycle(
         without: the names of operations to omit.
         shrink_s: how long to search for a shorter history after a failure, in seconds.
         replay: run only this history. Copy it from the output of a failed test.
-        options: ``patience_s`` (see ``Lifecycle``), and further arguments of each ``Replica``.
+        options: ``patience_s`` (see ``Lifecycle``), and additional arguments of each ``Replica``.
 
     Raises:
         AssertionError: a guarantee was violated. The message lists the steps.

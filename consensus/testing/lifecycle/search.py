@@ -93,7 +93,7 @@ class Lifecycle:
     Args:
         without: operations that histories must not contain.
         patience_s: how long a group without faults may take to recover.
-        options: further arguments of each ``Replica``.
+        options: additional arguments of each ``Replica``.
 
     Attributes:
         subjects: the machines to test, by ``Subject.name``.
