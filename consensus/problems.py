@@ -16,9 +16,9 @@ __all__ = ["Code", "Problem", "Severity"]
 
 _WARNING_PREFIX: Final = "warning: "
 
-HOW_TO_DEPLOY: Final = "Deploy the correction."
+HOW_TO_DEPLOY: Final = "Deploy the fix."
 """Part of each remedy that changes the code. ``labels.how_to_deploy_fix`` has the exception."""
-_HOW_TO_SWITCH: Final = "Deploy corrected code with `raftyard switch --machine`."
+_HOW_TO_SWITCH: Final = "Deploy the fix with `raftyard switch --machine`."
 """No switch begins by itself while the states differ."""
 
 
@@ -49,94 +49,110 @@ class Code(enum.StrEnum):
     NO_LEADER = (
         "no-leader",
         _ERROR,
-        "Start a majority of the voters, and check their network. If their data are lost, see "
-        '"Recover from a lost majority" in the manual.',
+        "Start a majority of the voters, and check the network between them. If their data is "
+        'lost, see "Recover from a lost majority" in the manual.',
     )
-    """The member that was asked reaches no majority, so the group answers no calls there. The
-    members' logs name each peer that cannot be reached, and the reason. If the member finds that a
-    port is closed or an address has changed, it reports that with another remedy.
+    """The member that you asked cannot reach a quorum (a majority of the voting members), so calls
+    to it fail. Each member's log names the peers that it cannot reach, and why. If the member
+    detects a closed port or a changed address, it reports a more specific remedy.
 
-    See [Recover from a lost majority](MEMBERS.md#recover-from-a-lost-majority).
+    For a permanent quorum loss, see
+    [Recover from a lost majority](MEMBERS.md#recover-from-a-lost-majority).
     """
-    NOT_READY = "not-ready", _ERROR, "Wait, or resolve the other problems of the member."
-    """The member knows a leader, but has not confirmed a read in time: it catches up, is paused or
-    is overloaded.
+    NOT_READY = "not-ready", _ERROR, "Wait, or resolve the member's other problems."
+    """The member knows who the leader is, but could not complete a linearizable read in time. It is
+    catching up with the log, paused, or overloaded.
     """
     MEMBER_UNREACHABLE = "member-unreachable", _WARNING, "Start the member, or replace it."
-    """The named member is stopped, has halted, or is cut off. Its own endpoint or its log tells
-    which.
+    """The named member is stopped, has halted after an error, or is cut off from the network. To
+    find out which, read its log or ask its own endpoint for its status.
 
-    See [A member without its data](MEMBERS.md#a-member-without-its-data).
+    If its data directory is lost, see
+    [A member without its data](MEMBERS.md#a-member-without-its-data).
     """
     MEMBER_REFUSED = (
         "member-refused",
         _WARNING,
-        "Correct the cause that the text names, and restart the member.",
+        "Fix the cause named in the message. Members reconnect automatically, so restart one "
+        "only if it has halted or you change its settings or software.",
     )
-    """A process answers at the member's address, but it and its peers refuse each other, for
-    example because of another secret, an earlier release or another data directory. A follower also
-    reports this problem if it cannot connect to a member that the leader reaches.
+    """A process is listening at the member's address, but connections between it and the other
+    members are rejected. For example, it has a different secret, an older Raftyard release or a
+    different data directory.
+
+    A follower also reports this problem if it cannot connect to a member that the leader can reach,
+    for example because of a firewall.
     """
     MEMBER_REPLACED = (
         "member-replaced",
         _WARNING,
-        "Check that the member's volume is mounted. The warning ends after a day.",
+        "Check that the member's volume is mounted. The warning clears after a day.",
     )
-    """A member has started with an empty directory, and has
-    [replaced](MEMBERS.md#automatic-replacement) the member that had its address. No data are lost.
+    """A member started with an empty data directory and
+    [automatically replaced](MEMBERS.md#automatic-replacement) the member that used to have its
+    address. No data was lost.
 
-    Stop a rollout that has a wrong mount. While the warning lasts, a further replacement needs
-    `raftyard member remove`.
+    If a deployment is restarting the members with a wrong mount, stop the deployment. While the
+    warning lasts, the group does not replace another member automatically: you have to remove the
+    old member with `raftyard member remove`.
     """
     OTHER_GROUP = (
         "other-group",
         _ERROR,
-        "Correct a wrong address. Otherwise stop the members of one group, empty their "
-        "directories, which loses their writes, and let them join the other.",
+        "If an address is wrong, correct it. Otherwise stop one group's members, empty their "
+        "data directories (this loses their writes), and have them join the other group.",
     )
-    """Another group answers at the address of a member, or the endpoints of a client belong to
-    different groups. It is a warning on a member to which another group only tries to connect.
+    """A member of a different group answers at the address of one of this group's members, or a
+    client's endpoints belong to different groups. If the other group is merely trying to connect to
+    this member, the problem is only a warning.
 
     See [Two groups](MEMBERS.md#two-groups).
     """
-    MEMBER_HALTED = "member-halted", _ERROR, "Remove the cause, and start the member again."
-    """The member applies no commands any more, and the text says why. See
+    MEMBER_HALTED = "member-halted", _ERROR, "Fix the cause, and restart the member."
+    """The member has stopped applying commands, and the message says why. See
     [Commands that stop members](FAILURES.md).
 
-    If a command halts all members, its [fix](PRODUCTION.md#fix-a-release-that-has-started) needs
-    the group's label, which the text names.
+    If a bug in a command halts all members, you must
+    [deploy the fix](PRODUCTION.md#fix-a-release-that-has-started) under the group's current label
+    (build ID), because only code with that label may replay the log. The message includes the
+    label.
     """
     REDUNDANCY_LOST = (
         "redundancy-lost",
         _WARNING,
-        "Stop no further voter until these voters have caught up. Their other problems say what "
-        "each needs.",
+        "Do not stop another voter until these voters have caught up. The other problems in the "
+        "status say what each of them needs.",
     )
-    """The named voters are unreachable, paused, without a state, or have another program. So the
-    group tolerates fewer failures than its size allows.
+    """The group currently tolerates fewer failures than a group of its size should. The named
+    voters are unreachable, are paused, have no state, or run different state machine code than the
+    group. For example, a group of three with one voter down loses its quorum if another voter
+    fails.
     """
     NOT_JOINED = "not-joined", _ERROR, "Start or remove the members that are down, and wait."
-    """The group cannot add or promote this member, and the text says why.
+    """This member is trying to join, but the group cannot add it or promote it to a voter. The
+    message says why.
 
-    - If an address cannot be reached, [correct the join](MEMBERS.md#correct-a-failed-join).
-    - If a peer refuses the member, see [the errors at the start](#a-member-does-not-start).
-    - If all members that it knew were removed, restart it with the address of a current member in
-      `join`. It can join another group instead until it has received data.
-    - If it `waits for the state of the leader`, a large state may be under way. If the problem
-      stays, read the leader's status and log.
-    - If the leader is [paused](#paused-members), apply the remedy in the leader's status.
+    - If an address is unreachable, [correct the join](MEMBERS.md#correct-a-failed-join).
+    - If a peer rejects the member, see the [startup errors](#a-member-does-not-start).
+    - If all the members that the new member knew have been removed, restart it with the address of
+      a current member in `join`. As long as it has received no data, you can also point it at a
+      different group.
+    - If the message says `waits for the state of the leader`, the leader may still be sending a
+      large snapshot. If the problem persists, read the leader's status and log.
+    - If the leader is [paused](#paused-members), follow the remedy in the leader's status.
     """
     ADDRESSES_NOT_STORED = "addresses-not-stored", _ERROR, "Start a majority of the voters."
-    """A change of addresses needs a majority. Members that have moved too need
-    [the new addresses](MEMBERS.md#change-addresses).
+    """You started this member with new addresses, but the group cannot store them without a quorum.
+    If other members have moved too, start them with
+    [the new addresses](MEMBERS.md#change-addresses) as well.
     """
     ADDRESS_UNUSED = (
         "address-unused",
         _ERROR,
         "Start that member at its new address, or correct the arguments.",
     )
-    """This member's arguments have a new address for another member, but no member has started
-    there.
+    """You started this member with a new address for one of its peers, but no member has started at
+    that address.
     """
     STATE_DISCARDED = (
         "state-discarded",
@@ -144,51 +160,66 @@ class Code(enum.StrEnum):
         "Start the other members, and wait. If all report this, stop them, copy their directories, "
         "and start one with --force-new-cluster or restore a backup.",
     )
-    """The member is being [rebuilt](MEMBERS.md#rebuild-a-member), and waits for the state of an
-    intact member. The text names the cause and the directories with the member's earlier files.
+    """The member has discarded its state in order to be [rebuilt](MEMBERS.md#rebuild-a-member), and
+    is waiting for a copy from a healthy member. The message gives the cause, and lists the
+    directories where the member's old files are kept.
 
-    A member that [continues alone](MEMBERS.md#recover-from-a-lost-majority) rebuilds the state from
-    its own snapshot and log. If they are incomplete, only a backup helps.
+    If you make the member [continue alone](MEMBERS.md#recover-from-a-lost-majority) with
+    `--force-new-cluster`, it rebuilds the state from its own snapshot and log. If those are
+    incomplete, you have to restore a backup.
     """
     TASK_FAILING = "task-failing", _ERROR, "Read the task's error in the member's log."
-    """The named background task, such as the renewal of certificates, has raised an exception. The
-    member restarts the task, and the problem ends when the task has recovered.
+    """The named background task, such as certificate renewal, raised an exception. The member
+    restarts the task automatically, and the problem clears once the task has recovered.
     """
-    DISK_LOW = "disk-low", _WARNING, "Free space or inodes on that disk, or enlarge it."
-    """The disk of the data directory is nearly full, and a full disk halts the member. The member
-    needs 128 MiB for its log, and room for a second copy of its largest file, such as a snapshot.
-    It also warns if the free space is below both 5% of the disk and 1 GiB, or the free inodes
-    (`df -i`) are below 100, or below both 5% and 10,000.
+    DISK_LOW = "disk-low", _WARNING, "Free up space or inodes on that disk, or enlarge it."
+    """The disk that holds the data directory is nearly full. If it fills up, the member halts.
 
-    Do not delete files of the log. The warning ends within 10 seconds, without a restart.
+    The member warns in any of these cases:
+
+    - There is not enough room for 128 MiB of Raft log plus a second copy of the member's largest
+      file, such as a snapshot.
+    - Free space is below both 5% of the disk and 1 GiB.
+    - The number of free inodes (`df -i`) is below 100, or below both 5% and 10,000.
+
+    Do not delete Raft log files to make room. Once there is enough space, the warning clears within
+    10 seconds, without a restart.
     """
 
     # -- Secrets and certificates
     SECRET_CHANGING = (
         "secret-changing",
         _WARNING,
-        "Give each member the new secret as its own, and accept the former. Once all clients use "
-        "the new secret too, restart each member with only that one.",
+        "Make the new secret each member's primary secret, and keep accepting the old one. Once "
+        "all clients use the new secret too, restart each member with only the new secret.",
     )
-    """The member accepts a second secret, so the former secret is not revoked yet. The text says
-    how many connections use that secret or its credentials, or when the last connection ended.
+    """A secret rotation is unfinished: the member accepts a second secret, so the old secret has
+    not been revoked yet. The message says how many connections use the second secret or credentials
+    derived from it, or when the last such connection closed.
 
     See [Change the secret](SECRETS.md#change-the-secret).
     """
     CERTIFICATE_EXPIRING = (
         "certificate-expiring",
         _WARNING,
-        "Renew the file, or remove an authority that is unused. No restart is needed.",
+        "Renew the certificate, or remove it if it is an unused CA. No restart is needed.",
     )
-    """A certificate in the file of the named flag is in the last tenth of its life, and has less
-    than 30 days left. If the certificate may be unused, such as a second authority in a CA file,
-    its expiry causes no error. The warning then lasts as long again, or until you remove it.
+    """A certificate is in the last tenth of its validity period and has less than 30 days left. The
+    message names the flag that points to the certificate's file.
+
+    Some certificates may not be in use, such as a second CA in a CA file. When one of these
+    expires, the warning does not become an error. It continues for as long after the expiry as it
+    was shown before, or until you remove the certificate.
 
     See [Renew certificates](SECRETS.md#renew-certificates).
     """
-    CERTIFICATE_EXPIRED = "certificate-expired", _ERROR, "Renew the file. No restart is needed."
-    """Open connections continue, but new connections fail, also those of `raftyard status`. The
-    member's log and its metrics port show the problem.
+    CERTIFICATE_EXPIRED = (
+        "certificate-expired",
+        _ERROR,
+        "Renew the certificate. No restart is needed.",
+    )
+    """A certificate has expired. Existing connections keep working, but new connections fail. That
+    includes `raftyard status`, so look for this problem in the member's log or on its metrics port.
 
     See [Renew certificates](SECRETS.md#renew-certificates).
     """
@@ -197,222 +228,274 @@ class Code(enum.StrEnum):
         _WARNING,
         "Correct the file. No restart is needed.",
     )
-    """A changed file cannot be loaded, or would not work, so the member keeps the former files of
-    that port in use. A certificate that is not valid yet is loaded when its validity begins. If the
-    files in use fail every handshake, for example by a wrong key usage, the problem is an error.
+    """A certificate or key file has changed, but the new contents cannot be loaded or would not
+    work. The member keeps using the certificates that it had already loaded for that port. If the
+    new certificate is not valid yet, the member loads it when it becomes valid.
+
+    The problem is an error if the certificates currently in use fail every TLS handshake, for
+    example because of a wrong key usage.
 
     See [Renew certificates](SECRETS.md#renew-certificates).
     """
 
     # -- Paused members
-    # A paused member answers no calls. [Commands that stop members](FAILURES.md) explains the vote
-    # and the skipping of a command. Skipping can lose an acknowledged command, so try the other
-    # remedies first.
+    # When a command fails in a way that might not happen on the other members, the member pauses
+    # and stops answering calls until the group has agreed on the outcome.
+    # [Commands that stop members](FAILURES.md) explains this *failure vote*, and how to skip a
+    # command. Skipping can lose a command that was already acknowledged to its caller, so try the
+    # other remedies first.
     VOTE_PENDING = (
         "vote-pending",
         _ERROR,
-        "Start the members that have not voted. If they are lost, run `raftyard skip`.",
+        "Start the members that have not voted. If they are permanently lost, run `raftyard skip`.",
     )
-    """A command has failed on this member with an error that may come from the host or from the
-    argument, so the member asks the others. That usually ends by itself.
+    """A command failed on this member with an error, such as `MemoryError`, that could be caused
+    either by this host or by the command's arguments. The member has paused to ask the others
+    whether the command failed for them too. This failure vote usually finishes without your help.
 
-    A member that has never run can be removed instead.
+    If the vote is waiting for a member that was never started, you can remove that member instead.
     """
     VOTE_UNDECIDABLE = (
         "vote-undecidable",
         _ERROR,
-        "Remove the cause of the error and restart the member, or run `raftyard skip`.",
+        "Fix the cause of the error and restart the member, or run `raftyard skip`.",
     )
-    """Another member may have applied and acknowledged the failed command, and cannot say so. If
-    that member was removed, only a skip helps. If it was restarted, the command may have succeeded
-    earlier, for example with more memory.
+    """A command failed on this member, and the group cannot establish whether it failed everywhere.
+    Another member may have applied the command and acknowledged it to the caller, but can no longer
+    confirm that, because it was removed or restarted.
 
-    Before a skip, start any member that the text names as not answering, because its vote can still
-    keep the command. The PySyncObj engine does not count a member that was removed before the vote
-    began.
+    If that member was removed, your only option is to skip the command. If it was restarted, the
+    command may have succeeded there before the restart, for example because more memory was
+    available.
+
+    Before you skip the command, start any member that the message lists as not answering, because
+    its vote could still save the command. With the PySyncObj engine, a member that was removed
+    before the vote began is not counted.
     """
     STATE_NEEDED = (
         "state-needed",
         _ERROR,
-        "Start a voter that has applied the command, or remove the cause and restart this member.",
+        "Start a voter that has applied the command, or fix the cause and restart this member.",
     )
-    """The command has failed here and succeeded on another member.
+    """A command failed on this member but succeeded on another, so this member is waiting for a
+    copy of that member's state.
 
-    Only the restart works on the PySyncObj engine, or if only a learner has applied the command,
-    because a learner cannot send its state.
+    The state cannot be sent if you use the PySyncObj engine, or if only a learner (a non-voting
+    member) has applied the command. In those cases, you have to fix the cause and restart this
+    member.
 
-    The problem also occurs if the command has failed on all members, at different places. This
-    member then needs the state of the member whose result the group has chosen. If that member was
-    removed during the vote, or you have since skipped an earlier command, no member has that state:
-    skip this command too.
+    The problem also occurs if the command failed on all members, but at different points, leaving
+    different partial changes. The group then chooses one member's result, and this member needs
+    that member's state. If the chosen member was removed during the vote, or you have since skipped
+    an earlier command, that state no longer exists. In that case, skip this command too.
     """
     SKIPPED_COMMAND_APPLIED = (
         "skipped-command-applied",
         _ERROR,
-        "Start the member that has skipped the command.",
+        "Start the member that skipped the command.",
     )
-    """This member has applied a command that was skipped on another member.
+    """You skipped a command on another member, but this member had already applied it. This member
+    is waiting for a copy of the state without the command.
 
-    If that member is lost, skip the index in the text: the group then keeps the command.
+    If the other member is permanently lost, run `raftyard skip` with the index that the message
+    suggests. The group then continues from this member's state, which includes the command.
     """
     SKIP_PENDING = (
         "skip-pending",
         _ERROR,
-        "A majority must run: skip the command on each member that it has stopped.",
+        "Start a majority, and skip the command on each member that it stopped.",
     )
-    """The group has not agreed yet to skip a command. A learner cannot skip a command for the
-    group, and waits for the leader's state instead.
+    """You asked this member to skip a command, but the group has not agreed to that yet. A learner
+    (a non-voting member) cannot skip a command on behalf of the group, so it waits for a copy of
+    the leader's state instead.
     """
-    PAUSED_ON_REQUEST = "paused-on-request", _ERROR, "To continue, start it without pause_at."
-    """The member was started with `pause_at`."""
+    PAUSED_ON_REQUEST = "paused-on-request", _ERROR, "To resume, restart it without pause_at."
+    """The member was started with `pause_at` (`--pause-at`), and has paused just before the command
+    at that index.
+    """
 
     # -- States that differ
-    # The members keep running after these problems, and each answers from its own state. Do not
-    # rebuild a member before you know which state is right, because a rebuild discards that
-    # member's state.
+    # With these problems, the members keep running and each one answers from its own state, so
+    # callers can get different answers. Rebuilding a member replaces its state with the leader's.
+    # Do not rebuild one until you know which state is correct.
     STATE_DIFFERS = (
         "state-differs",
         _ERROR,
-        "`raftyard diff` shows the values. The majority is not always right, so back up every "
-        f"member. {_HOW_TO_SWITCH} Then rebuild those that differ.",
+        "Compare the members with `raftyard diff`. Back up every member, because the majority is "
+        f"not always right. {_HOW_TO_SWITCH} Then rebuild the members whose state is wrong.",
     )
-    """The named attribute has different values on the members. Usually a command has used the
-    clock, random numbers, a file or the order of a set, or a query has changed the state. Or the
-    program was changed [without a switch](PRODUCTION.md#deploy-a-release).
+    """The members have diverged: the named attribute does not have the same value on all of them.
+    Usually a command depends on the clock, random numbers, a file or the iteration order of a set,
+    or a query has modified the state. Another cause is changed code that was deployed
+    [without a switch](PRODUCTION.md#deploy-a-release), so that old and new code applied the same
+    commands.
 
     1. Run `raftyard diff` with the endpoints of all members. It shows the first values that differ,
-       such as `orders[217].total`. Find the call with `checking=True` in a test, and correct it.
-       See the [rules](WRITING.md#rules-for-commands).
-    2. Save the state of each member:
+       such as `orders[217].total`. Run a test with `checking=True` to find the responsible call,
+       and fix it. See the [rules for commands](WRITING.md#rules-for-commands).
+    2. Save each member's state:
        `raftyard backup save a.backup --serializable --endpoints ADDRESS_OF_A`.
-    3. Deploy the correction with [`raftyard switch`](DEPLOYMENTS.md#raftyard-switch), because a
-       rollout refuses states that differ. The deployment warns, and does not repair the states.
-    4. Make a member with the right state the leader, and [rebuild](MEMBERS.md#rebuild-a-member) the
-       members that differ.
+    3. Deploy the fix with [`raftyard switch`](DEPLOYMENTS.md#raftyard-switch), because the group
+       does not switch to new code automatically while the states differ. The command warns about
+       the difference, but does not repair it.
+    4. Transfer leadership to a member with the correct state, and
+       [rebuild](MEMBERS.md#rebuild-a-member) the members that differ from it.
     """
     STATE_CHANGED_OUTSIDE = (
         "state-changed-outside",
         _ERROR,
-        f"Make the change in a method with @command. {_HOW_TO_SWITCH} Then rebuild the member. "
-        "checking=True names such a query.",
+        f"Move the change into a @command method. {_HOW_TO_SWITCH} Then rebuild the member. "
+        "checking=True detects such queries.",
     )
-    """A query, or code that uses the machine's object instead of its proxy, has changed an
-    attribute on this member. The other members lack the change, and a crash loses it.
+    """An attribute was modified on this member outside a command, either by a query or by code that
+    uses the state machine object directly instead of its proxy. The change is not replicated, so
+    the other members do not have it, and a crash loses it.
     """
     REPLAY_DIFFERS = (
         "replay-differs",
         _ERROR,
-        "If the program has changed, restart this member with the former program, and then "
-        "rebuild it. Otherwise find the code that is not deterministic with checking=True.",
+        "If the code has changed, restart this member with the previous program, and then "
+        "rebuild it. Otherwise use checking=True to find the nondeterministic code.",
     )
-    """After a crash, the member has applied its log again, and has reached another state than
-    before. Code or a constant has changed, `__init__` or a command is not deterministic, or the
-    state was changed outside a command.
+    """The member replayed its log after a crash, and ended up with a different state than it had
+    before the crash. There are three possible causes: code or a constant has changed, `__init__` or
+    a command is not deterministic, or the state was modified outside a command.
 
-    A [rebuild](MEMBERS.md#rebuild-a-member) needs a leader without this problem. Afterwards, deploy
-    the change with a [switch](PRODUCTION.md#deploy-a-release).
+    A [rebuild](MEMBERS.md#rebuild-a-member) copies the leader's state, so the leader must not have
+    this problem itself. Afterwards, deploy your code change with a
+    [switch](PRODUCTION.md#deploy-a-release).
     """
     RULE_BROKEN = (
         "rule-broken",
         _ERROR,
-        f"Correct the method that the checking mode has found. {HOW_TO_DEPLOY}",
+        f"Correct the method named in the message. {HOW_TO_DEPLOY}",
     )
-    """It appears only with `checking=True` and in the test fixture.
+    """A command or query broke one of the
+    [rules for replicated code](WRITING.md#rules-for-commands). Members check these rules only with
+    `checking=True` and in the test fixture.
 
-    - `is not deterministic`: the command has read the clock or random numbers, or two runs had
-      different effects. Use `context.now()` and `context.random()`, and sort sets.
-    - `raised after it had changed`: the changes of the failed command remain. Raise before the
-      first change, or use `@command(atomic=True)`.
-    - `is a query, but changed`: a query runs on one member only. Make the method a command, or let
-      it change nothing.
+    - `is not deterministic`: the command read the clock or used random numbers, or running it twice
+      had different effects. Use `context.now()` and `context.random()`, and sort sets before you
+      iterate over them.
+    - `raised after it had changed`: the command modified the state and then raised an exception,
+      which does not undo the changes. Raise before the first change, or use
+      `@command(atomic=True)`.
+    - `is a query, but changed`: a query runs on only one member, so its changes are not replicated.
+      Make the method a command, or stop it from modifying the state.
     """
 
     # -- Programs that differ
+    # A *program* is the state machine code that a member runs, and its *label* is its build ID.
+    # [Deployments](DEPLOYMENTS.md) explains how a group switches from one program to the next.
     CODE_DIFFERS = (
         "code-differs",
         _WARNING,
-        "If an effect has changed, a call makes the states differ: give the program a new label, "
-        "and deploy it.",
+        "If the command now behaves differently, calling it makes the members diverge. In that "
+        "case, give the program a new label, and deploy it.",
     )
-    """Two members run different code for one command. That is expected during an upgrade, and ends
-    with the upgrade.
+    """Two members have different code for the same command. This is expected while you restart the
+    members with a new release, and clears once they all run it.
 
     See [Deploy a release](PRODUCTION.md#deploy-a-release).
     """
     REPLAYED_WITH_NEW_CODE = (
         "replayed-with-new-code",
         _ERROR,
-        "If that code has the same effect, restart the member. Otherwise restart it with the "
-        "former program, and then rebuild it.",
+        "If the new code has the same effect as the old, restart the member. Otherwise restart "
+        "it with the previous program, and then rebuild it.",
     )
-    """The member has not saved its state before an upgrade, so it has applied old calls of a
-    command with changed code. See also [`replay-differs`](#replay-differs).
+    """The member did not save its state before you changed its code. At startup it therefore
+    replayed old calls from its log using a command's new code, which may have produced different
+    results. See also [`replay-differs`](#replay-differs).
 
-    After a halt or an unstorable state, a [fix](PRODUCTION.md#fix-a-release-that-has-started) has
-    to apply these calls, so the member only logs a warning.
+    If the member had halted or could not store its state, the
+    [fixed release](PRODUCTION.md#fix-a-release-that-has-started) has no choice but to replay those
+    calls. In that case the member only logs a warning.
     """
     ENVIRONMENT_DIFFERS = (
         "environment-differs",
         _ERROR,
         "Give all members the same libraries and settings.",
     )
-    """The members have different [versions of SQLite](SQLITE.md#versions-of-sqlite), different
-    settings of the database, or different SQL functions. The text names both values.
+    """The members have different [SQLite versions](SQLITE.md#versions-of-sqlite), database settings
+    or SQL functions, so the same command could give different results. The message shows both
+    values.
     """
-    SWITCH_OPEN = "switch-open", _WARNING, "Wait for the end of the switch."
-    """Commands wait for a [switch](DEPLOYMENTS.md#what-happens-during-a-switch).
+    SWITCH_OPEN = "switch-open", _WARNING, "Wait for the switch to finish."
+    """A [switch](DEPLOYMENTS.md#what-happens-during-a-switch) (the cutover to a new release) is in
+    progress, and commands wait until it finishes.
 
-    If the switch waits for you, the status names the members to restart, and how to roll back.
-    The problem is an error if commands cannot resume until you start a member.
+    If the switch needs action from you, `raftyard status` says which members to restart and how to
+    roll back. The problem becomes an error if commands cannot resume until you start a member.
     """
-    LABEL_DIFFERS = "label-differs", _ERROR, "Start the member with the group's program."
-    """The member's program has another label than the group, so the member applies no commands. It
-    forwards clients' calls to the leader; its own proxies do not work.
+    LABEL_DIFFERS = (
+        "label-differs",
+        _ERROR,
+        "Restart the member with the program that the group runs.",
+    )
+    """The member's code has a different label (build ID) than the code that the group runs, so the
+    member does not apply commands. It still forwards remote clients' calls to the leader, but calls
+    through proxies in its own process fail.
 
-    If the group should run the member's program next,
-    [deploy that program](PRODUCTION.md#deploy-a-release).
+    If you want the whole group to move to this member's code,
+    [deploy that release](PRODUCTION.md#deploy-a-release).
     """
     LABEL_INCOMPLETE = (
         "label-incomplete",
         _WARNING,
-        "Add the named modules to source_label. Without sources, write the label at build time.",
+        "Add the named modules to source_label. If you ship them without source files, compute "
+        "the label at build time.",
     )
-    """Commands use code that `source_label` does not hash: a module that the call does not name, or
-    a module that is installed without its source. A release that changes only that code keeps the
-    label, so old and new code would run side by side, and the members could diverge.
+    """`source_label` computes the label (build ID) by hashing source files, but your commands use a
+    module that it does not hash. Either you did not pass the module to `source_label`, or the
+    module is installed without its source. A release that changes only that module would keep the
+    same label, so old and new code would run side by side, and the members could diverge.
 
     See [Code outside the label](CHECKS.md#code-outside-the-label).
     """
     ROLLOUT_OPEN = "rollout-open", _WARNING, "Restart the next member when this member is ready."
-    """The member has a program with `auto_switch` and a new label. It prepares that program, or
-    waits for a majority of the voters. Meanwhile it votes, but applies no commands.
+    """A [rollout](DEPLOYMENTS.md) is in progress: you restarted this member with a release that has
+    `auto_switch` and a new label (build ID). The member is checking the release against its data,
+    or waiting until a majority of the voters have the release too. Meanwhile it still votes, but
+    does not apply commands.
 
-    The status names the member to restart next.
+    `raftyard status` says which member to restart next.
     """
     ROLLOUT_FAILED = (
         "rollout-failed",
         _ERROR,
-        "Start the member with a corrected program, or with the group's program.",
+        "Restart the member with a corrected program, or with the program that the group runs.",
     )
-    """The group does not switch to the member's program, and the text says why. No data have
-    changed. After an aborted switch, a clean restart of the member tries again.
+    """You restarted this member with a new release, but the group will not switch to that release.
+    The message says why. No data has changed.
+
+    If the message says that the switch was aborted, you can retry it by shutting the member down
+    cleanly and starting it again.
     """
     ROLLOUT_PAUSED = (
         "rollout-paused",
         _WARNING,
-        "Restart the other members with the new program, or these members with the former one.",
+        "Restart the other members with the new program, or roll these members back to the "
+        "previous one.",
     )
-    """The named members have had a new program for five minutes, and apply no commands. If the
-    other voters fail, commands wait until a member runs the former program.
+    """A rollout has stopped partway. The named members have had a new release for five minutes, but
+    the group has not switched to it, so they are not applying commands. If the remaining voters
+    fail now, commands wait until a member runs the previous release again.
     """
-    RELEASE_WAITS = "release-waits", _WARNING, "Start each with this release, or remove it."
-    """The named members run an earlier release of Raftyard, or have not connected since this member
-    started. The group [keeps its former behaviour](../project/UPGRADING.md#the-activation) until
-    all members have this release and a command has run.
+    RELEASE_WAITS = (
+        "release-waits",
+        _WARNING,
+        "Start each of these members with this Raftyard release, or remove it.",
+    )
+    """A rolling upgrade of Raftyard itself is unfinished. The named members still run an older
+    Raftyard release, or have not connected since this member started. The group
+    [keeps the older release's behaviour](../project/UPGRADING.md#the-activation) until all members
+    are upgraded and a command has run.
     """
-    VERSION_WAITS = "version-waits", _WARNING, "Start each such member, or remove it."
-    """The named members have never run, so their programs may lack a machine's
-    [version](CHANGING.md#migrations).
+    VERSION_WAITS = "version-waits", _WARNING, "Start each of these members, or remove it."
+    """The group is waiting to activate a new [schema version](CHANGING.md#migrations) of a state
+    machine. The named members have never been started, so the group cannot tell whether their code
+    supports that version.
     """
 
     # -- Stored data
@@ -421,15 +504,16 @@ class Code(enum.StrEnum):
         _WARNING,
         HOW_TO_DEPLOY,
     )
-    """The [check of a release](CHANGING.md#check-a-program) has found a change of the program, for
-    example a field that "would not get the stored values". The status names the declaration that
-    the change needs.
+    """The [compatibility check](CHANGING.md#check-a-program) found a code change that affects
+    stored data. For example, you renamed a field, and the new field "would not get the stored
+    values". `raftyard status` shows the declaration that you need to add.
 
-    - `the program of member`: that member could not run a pending timer. Before the timer is due,
-      give all members a program that accepts both forms of the call.
-    - `in a snapshot of another member`: that member's classes give stored values another meaning
-      than this member's. Declare the rename, and [rebuild](MEMBERS.md#rebuild-a-member) this
-      member.
+    - If the message says `the program of member`, that member's code would be unable to run a
+      pending timer. Before the timer is due, give all members a release that accepts both the old
+      and the new form of the timer's call.
+    - If it says `in a snapshot of another member`, this member received a snapshot from a member
+      whose classes interpret the stored values differently. Declare the rename, and
+      [rebuild](MEMBERS.md#rebuild-a-member) this member.
     """
     ATTRIBUTES_RENAMED = (
         "attributes-renamed",
@@ -437,171 +521,214 @@ class Code(enum.StrEnum):
         f"If an attribute was renamed, declare it in __renamed_fields__. {_HOW_TO_SWITCH} Then "
         "rebuild this member.",
     )
-    """The snapshot has an attribute that the machine does not use, and lacks another. Commands may
-    have changed the new attribute meanwhile.
+    """It looks as if you renamed an attribute without declaring the rename: the snapshot contains
+    an attribute that the state machine does not use, and is missing one that it does use. The new
+    attribute started from its initial value, and commands may have changed it since.
 
-    The [rebuild](MEMBERS.md#rebuild-a-member) needs a leader without this problem.
+    A [rebuild](MEMBERS.md#rebuild-a-member) copies the leader's state, so the leader must not have
+    this problem itself.
     """
     SLOTS_MISSING = (
         "slots-missing",
         _ERROR,
-        "Restore the data of the attributes. If they are new, restart the member after a command.",
+        "Restore the attributes' data. If the attributes are new, nothing is lost: run any "
+        "command, and then restart the member.",
     )
-    """A snapshot from before release 0.4 lacks attributes that the class declares as slots. See
-    [Upgrading](../project/OLDER_RELEASES.md#from-010).
+    """The member loaded a snapshot from before Raftyard 0.4 that is missing attributes which the
+    class declares as slots. These attributes now have their initial values. Releases before 0.2.0
+    did not store slots; see [Upgrading from 0.1.0](../project/OLDER_RELEASES.md#from-010).
     """
     TYPE_NOT_RESTORED = (
         "type-not-restored",
         _ERROR,
         f"Convert the value in load_state. {HOW_TO_DEPLOY}",
     )
-    """Your `load_state` has left a plain `dict` or `list` where `__init__` creates a subclass, such
-    as a `defaultdict`.
+    """Your `__init__` creates an attribute as a subclass of `dict` or `list`, such as a
+    `defaultdict`, but your `load_state` restored it as a plain `dict` or `list`.
     """
     STATE_UNSTORABLE = (
         "state-unstorable",
         _ERROR,
         "Remove the value with a command, or register its type.",
     )
-    """The state contains a value of an unsupported type, such as a lock or an open file. The text
-    names the path to the value. The member writes no snapshots, so its log grows; no data are lost.
+    """The state contains a value that cannot be serialized, such as a lock or an open file. The
+    message shows the path to the value. No data is lost, but the member cannot write snapshots, so
+    its log keeps growing.
 
-    No switch can begin. So a release that [registers the type](TYPES.md#other-types), or that
-    stores another value, [needs the group's label](PRODUCTION.md#fix-a-release-that-has-started).
-    The text names that label.
+    The group cannot switch to a new label (build ID) either, because a switch needs a saved state.
+    So if you fix the code, by [registering the type](TYPES.md#other-types) or storing a different
+    value, you must
+    [deploy it under the group's current label](PRODUCTION.md#fix-a-release-that-has-started). The
+    message includes that label.
     """
     ATTRIBUTE_NOT_STORED = (
         "attribute-not-stored",
         _ERROR,
         f"Keep the value in the machine's state. {HOW_TO_DEPLOY}",
     )
-    """A command has changed an object that snapshots do not contain.
+    """A command modified an object that is not included in snapshots.
 
-    - An object in the body of the class belongs in `__init__`. A clean stop writes no snapshot
-      meanwhile, so that the corrected program can apply the log again. That program
-      [needs the group's label](PRODUCTION.md#fix-a-release-that-has-started), which the text names.
-    - A Python attribute of a `SqliteMachine` belongs in a table. A restart loses the change.
+    - If the object is a class attribute, create it in `__init__` instead. Until you do, the member
+      does not write a snapshot at shutdown, so that the fixed code can recover the changes by
+      replaying the log. You must
+      [deploy the fix under the group's current label](PRODUCTION.md#fix-a-release-that-has-started)
+      (build ID), which the message includes.
+    - If it is a Python attribute of a `SqliteMachine`, store the value in a table instead. The
+      change to the attribute is lost when the member restarts.
     """
 
     # -- Migrations
     MIGRATION_FAILED = "migration-failed", _ERROR, f"Correct the migration. {HOW_TO_DEPLOY}"
-    """A migration or a SQL script has failed. The text says when.
+    """A migration or a SQL script failed. The message says at which stage of the deployment.
 
-    - After a failed trial, no data have changed, so you can also
-      [deploy the former release](PRODUCTION.md#roll-back).
-    - In a switch after the trial, you can also
-      [restore the kept backup](DEPLOYMENTS.md#the-way-back-after-migrate), which loses no command.
-      If the migration has succeeded on another voter, the member takes that state by itself.
-    - Outside a switch, the former version stays active, and you can also
-      [correct the data](ROLLING.md#a-migration-without-a-switch).
+    Depending on the stage, you have an alternative to fixing the migration:
+
+    - If it failed in the trial (the dry run on a copy of the data), no data has changed. You can
+      [roll back to the previous release](PRODUCTION.md#roll-back).
+    - If it failed after the trial, during the switch to the new release, you can
+      [restore the backup that the switch kept](DEPLOYMENTS.md#the-way-back-after-migrate) without
+      losing any command. If the migration succeeded on another voter, this member copies that
+      voter's state automatically.
+    - If you deployed without a switch, the previous schema version stays active. You can
+      [correct the data](ROLLING.md#a-migration-without-a-switch) that made the migration fail.
     """
     MIGRATION_EDITED = (
         "migration-edited",
         _ERROR,
         f"Undo the edit, and append a new migration. {HOW_TO_DEPLOY}",
     )
-    """A SQL script runs once, so a later edit has no effect. An edited comment is a warning."""
-    MIGRATION_UNKNOWN = "migration-unknown", _ERROR, "Deploy a release that has all scripts."
-    """The database has more migrations than this member's program. That is a warning if the
-    missing scripts only add tables, columns, views or non-unique indexes. See
-    [Roll back](CHANGING.md#roll-back).
+    """A SQL migration script was edited after it had been applied. Each script runs only once, so
+    the edit has no effect. If only a comment changed, the problem is a warning.
+    """
+    MIGRATION_UNKNOWN = (
+        "migration-unknown",
+        _ERROR,
+        "Deploy a release that has all the applied SQL scripts.",
+    )
+    """More SQL migration scripts have been applied to the database than this member's code
+    contains, for example after a [rollback](CHANGING.md#roll-back). The problem is only a warning
+    if the missing scripts just add tables, columns, views or non-unique indexes.
     """
 
     # -- Clocks and timers
-    # The clocks concern the dates of `context.now()`, and not the order of commands.
-    CLOCK_DIFFERS = "clock-differs", _WARNING, "Check the time synchronization of its host."
-    """The clock of this member differs from the group's time by more than 3 s."""
+    # A wrong clock affects the time that `context.now()` returns, but never the order of commands.
+    CLOCK_DIFFERS = (
+        "clock-differs",
+        _WARNING,
+        "Check the time synchronization on the member's host.",
+    )
+    """This member's wall clock differs by more than 3 seconds from the group's time, which is the
+    time that commands get from `context.now()`.
+    """
     GROUP_TIME_AHEAD = "group-time-ahead", _WARNING, "If those clocks are wrong, set them."
-    """The group's time is ahead of the clocks of a majority: wrong clocks have set it forward, or
-    the clocks were set back. The group's time never steps back by itself.
+    """The group's time, which commands get from `context.now()`, is ahead of the wall clocks of a
+    majority of the members. Either wrong clocks pushed it forward earlier, or the clocks have been
+    set back. The group's time never moves backwards automatically.
 
     If the clocks are right, [correct the group's time](TIME.md#correct-a-wrong-time).
     """
     TIMER_FAILING = (
         "timer-failing",
         _WARNING,
-        f"Correct the command or its data; a member's log has the error. {HOW_TO_DEPLOY} Then set "
-        "the timer again.",
+        f"Find the error in a member's log, and correct the command or its data. {HOW_TO_DEPLOY} "
+        "Then set the timer again.",
     )
-    """The command of a timer has raised another exception than `Refused`, or has
-    [failed by a vote](FAILURES.md). `raftyard timers` names the timer and its arguments.
+    """A command that was run by a timer raised an exception other than `Refused`, or a
+    [failure vote](FAILURES.md) decided that it had failed. `raftyard timers` shows the timer and
+    its arguments.
 
-    A periodic timer keeps running, unless a vote has ended it. The warning
-    [ends with the next successful run](MONITORING.md#timers-and-consumers), or after a day.
+    A periodic timer keeps running, unless a failure vote has cancelled it. The warning
+    [clears after the next successful run](MONITORING.md#timers-and-consumers), or after a day.
     """
     TIMERS_DIFFER = (
         "timers-differ",
         _WARNING,
-        "Once all members run one release, let a command cancel or set them again, or rebuild the "
-        "member whose timers are wrong.",
+        "Once all members run the same release, cancel the timers or set them again from a "
+        "command, or rebuild the member whose timers are wrong.",
     )
-    """A command has set other timers on another member, because its code differs or is not
-    deterministic.
+    """The members have different pending timers. The command that set the timers is not
+    deterministic, or its code differs between the members.
     """
     TIME_ZONE_UNKNOWN = (
         "time-zone-unknown",
         _WARNING,
-        "Install or update the package tzdata, and restart this member.",
+        "Install or update the tzdata package, and restart this member.",
     )
-    """The leader's host lacks the zone of a [daily or weekly timer](TIME.md#at-a-local-time), so
-    the timer waits.
+    """A [daily or weekly timer](TIME.md#at-a-local-time) uses a time zone that is not installed on
+    the leader's host. The timer does not run until the leader knows that zone.
     """
 
     # -- Consumers, queries and backups
     CONSUMER_STUCK = (
         "consumer-stuck",
         _WARNING,
-        "Start the consumer, or read its log. `raftyard consumer` can skip an event or remove it.",
+        "Start the consumer, or read its log. Use `raftyard consumer` to skip an event or remove "
+        "the consumer.",
     )
-    """A named consumer has had events for 30 s, and has handled none. It does not run, or fails at
-    one event again and again.
+    """Events have been waiting for a named consumer (a subscriber whose position the group stores)
+    for 30 seconds, and it has handled none of them. Either the consumer is not running, or it keeps
+    failing on the same event.
 
-    `raftyard consumer move` passes over an event, and `raftyard consumer remove` removes a
-    consumer.
+    `raftyard consumer move` skips an event, and `raftyard consumer remove` removes the consumer.
     """
     CONSUMER_BEHIND = (
         "consumer-behind",
         _WARNING,
         "Run the consumer, or remove it with unsubscribe().",
     )
-    """A named consumer is behind by half of the events that the group keeps for it."""
+    """The group keeps a limited backlog of unhandled events for a named consumer (a subscriber
+    whose position the group stores). This consumer's backlog has reached half of the limit. Beyond
+    the limit, it will miss events.
+    """
     CONSUMER_MISSED_EVENTS = (
         "consumer-missed-events",
         _WARNING,
-        "Repair their effects from the state, then subscribe with skip_missed=True.",
+        "Read the current state to make up for the missed events, and then subscribe with "
+        "skip_missed=True.",
     )
-    """A named consumer was so far behind that the group has dropped events before the consumer had
+    """A named consumer fell so far behind that the group discarded events before the consumer had
     handled them.
     """
     QUERY_STUCK = (
         "query-stuck",
         _ERROR,
-        f"Wait or restart the member. Then shorten the query. {HOW_TO_DEPLOY}",
+        f"Wait, or restart the member. Then make the query faster. {HOW_TO_DEPLOY}",
     )
-    """A [slow query](CALLS.md#slow-calls) holds this member's state, and clients take their calls
-    to other members.
+    """A [slow query](CALLS.md#slow-calls) is blocking other calls on this member. Meanwhile,
+    clients send their calls to the other members.
     """
-    BACKUP_FAILED = "backup-failed", _WARNING, "Check the directory of the backups and its disk."
-    """A [scheduled backup](BACKUP.md#scheduled-backups) has failed for the reason in the text, such
-    as a full disk. The member keeps the earlier backups, and tries again.
+    BACKUP_FAILED = "backup-failed", _WARNING, "Check the backup directory and its disk."
+    """A [scheduled backup](BACKUP.md#scheduled-backups) failed. The message gives the reason, such
+    as a full disk. The member keeps its existing backups, and retries.
     """
-    BACKUP_MISPLACED = "backup-misplaced", _WARNING, "Mount the volume, and give its absolute path."
-    """The directory looks like `s3://bucket` or `host:/path`, so the backups are in a local folder
-    of that name.
+    BACKUP_MISPLACED = (
+        "backup-misplaced",
+        _WARNING,
+        "Mount the remote storage, and use its absolute path as the backup directory.",
+    )
+    """The backup directory looks like a remote location, such as `s3://bucket` or `host:/path`.
+    Raftyard writes only to local paths, so the backups are going to a local directory with that
+    name.
     """
     BACKUP_OVERDUE = (
         "backup-overdue",
         _WARNING,
-        "Check the member that saves backups and its log. Run `raftyard backup save` meanwhile.",
+        "Check the member that saves backups, and read its log. Until it works again, run "
+        "`raftyard backup save` yourself.",
     )
-    """A scheduled backup is late by half of its interval. A backup needs a majority, and a
-    directory that accepts it.
+    """A scheduled backup is late by half of the backup interval or more. To save a backup, the
+    member needs a quorum and must be able to write to the backup directory.
     """
 
     # -- Other problems
-    OTHER = "other", _ERROR, "Follow the text, which is from a machine or from another release."
-    """The method `problems` of your own machine on disk has returned the text, or a member of a
-    later release has an unknown code. It can also be a warning.
+    OTHER = (
+        "other",
+        _ERROR,
+        "Follow the message, which comes from a state machine or another Raftyard release.",
+    )
+    """The problem has no code of its own. Either the `problems` method of your on-disk state
+    machine returned the message, or a member with a newer Raftyard release reported a code that
+    this release does not know. The problem can also be a warning.
     """
 
 

@@ -32,11 +32,13 @@ EXIT_CODES: Final = {"found": 0, "missed": 1, "false-alarm": 1, "invalid": 2}
 
 @click.command("calibrate")
 @click.argument("systems", nargs=-1, type=click.Choice(sorted(SCENARIOS)))
-@click.option("--only", multiple=True, metavar="NAME", help="Only this scenario; may be repeated.")
+@click.option(
+    "--only", multiple=True, metavar="NAME", help="Run only this scenario. Can be repeated."
+)
 @click.option(
     "--time-limit",
     type=click.FloatRange(min=1),
-    help="Start no scenario after this many seconds.",
+    help="Do not start more scenarios after this many seconds.",
 )
 @click.option(
     "--out",
@@ -46,10 +48,11 @@ EXIT_CODES: Final = {"found": 0, "missed": 1, "false-alarm": 1, "invalid": 2}
 @click.option(
     "--control",
     is_flag=True,
-    help="Also run each scenario on kvstore or consensus.syncobj, where nothing may be found.",
+    help="Also run each scenario on kvstore or consensus.syncobj as a control, which must show "
+    "no defect.",
 )
-@click.option("--list", "is_list", is_flag=True, help="List the scenarios, and run none.")
-@click.option("--json", "as_json", is_flag=True, help="Print one JSON document, for programs.")
+@click.option("--list", "is_list", is_flag=True, help="List the scenarios without running them.")
+@click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
 def calibrate_command(
     systems: tuple[str, ...],
     only: tuple[str, ...],
@@ -59,11 +62,13 @@ def calibrate_command(
     is_list: bool,
     as_json: bool,
 ) -> None:
-    """Search for known defects in unmodified systems: etcd 3.4.23, and PySyncObj as published.
+    """Verify that chaos finds known defects in etcd 3.4.23 and PySyncObj.
 
-    Exit status: 0 all defects were found (and with --control nothing on the controls), 1 one was
-    not (or something on a control), 2 nothing was proved. Each scenario may take 300 seconds, and
-    its control as many.
+    Both systems run unmodified. Each scenario can take 300 seconds, and its control run another
+    300.
+
+    Exit status: 0 if all defects were found and the control runs (--control) found nothing, 1 if a
+    defect was missed or a control run found one, 2 if the result is inconclusive.
 
     \b
     Examples:

@@ -12,7 +12,12 @@ from chaos.lossyfs.mount import serve
 @click.command()
 @click.argument("store", type=click.Path(path_type=Path))
 @click.argument("mountpoint", type=click.Path(exists=True, file_okay=False, path_type=Path))
-@click.option("--seed", default=0, show_default=True, help="Determines what survives a crash.")
+@click.option(
+    "--seed",
+    default=0,
+    show_default=True,
+    help="Random seed that determines which changes survive a crash.",
+)
 def main(store: Path, mountpoint: Path, seed: int) -> None:
     """Mount STORE as a file system that loses unsynced changes, until SIGTERM."""
     serve(store, mountpoint, seed)

@@ -115,21 +115,23 @@ class _Screen:
     "--sample",
     "sample_size",
     type=click.IntRange(min=1),
-    help="Run each package with only this many of the workloads.",
+    help="Run each fault package with only this many of the workloads.",
 )
-@click.option("--controls", is_flag=True, help="Run only the cells without faults.")
+@click.option(
+    "--controls", is_flag=True, help="Run only the control cells, which inject no faults."
+)
 @click.option(
     "--smoke",
     "is_smoke",
     is_flag=True,
-    help="Run a short selection of cells instead.",
+    help="Run a small selection of cells instead of the whole matrix.",
 )
 @click.option(
     "--rotate",
     default="",
     show_default=False,
     metavar="COMMIT",
-    help="With --smoke: commit id that selects the cells after the fixed ones.",
+    help="With --smoke: a commit ID that determines which cells run after the fixed ones.",
 )
 @click.option(
     "--seconds",
@@ -138,15 +140,18 @@ class _Screen:
     help="Duration of the load in each cell.",
 )
 @click.option(
-    "--seed", type=int, help="Random seed [default: random, or with --resume the earlier one]."
+    "--seed", type=int, help="Random seed [default: random; --resume reuses the previous seed]."
 )
 @click.option(
-    "--jobs", type=click.IntRange(1, JOBS_MAX), default=2, help="Number of cells at the same time."
+    "--jobs",
+    type=click.IntRange(1, JOBS_MAX),
+    default=2,
+    help="Number of cells to run in parallel.",
 )
 @click.option(
     "--time-limit",
     type=click.FloatRange(min=1),
-    help="Start no cell that would end after this many seconds.",
+    help="Do not start a cell that would finish after this many seconds.",
 )
 @click.option(
     "--at-least",
@@ -157,18 +162,18 @@ class _Screen:
 @click.option(
     "--min-share",
     type=click.FloatRange(0, 1),
-    help="Share of the requested load and faults below which a cell is inconclusive "
-    f"[default: {MIN_SHARE:g} divided by --jobs; 0 with --smoke].",
+    help="A cell is inconclusive if it achieves less than this fraction of the requested load "
+    f"and faults [default: {MIN_SHARE:g} divided by --jobs; 0 with --smoke].",
 )
 @click.option(
     "--out",
     type=click.Path(file_okay=False, path_type=Path),
-    help="Directory for pages, histories and logs [default: runs/matrix-DATE-TIME].",
+    help="Directory for reports, histories and logs [default: runs/matrix-DATE-TIME].",
 )
 @click.option(
     "--resume", is_flag=True, help="Continue the matrix in --out: run only cells without a result."
 )
-@click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
+@click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
 def matrix(
     engines: str,
     workloads: str,
@@ -187,11 +192,12 @@ def matrix(
     resume: bool,
     as_json: bool,
 ) -> None:
-    """Run workloads under packages of faults on engines, and write one page about all results.
+    """Test combinations of engines, workloads and fault packages.
 
-    Each workload first runs without faults on each engine. Violations that the engine or the
-    workload declares count as expected. The pages are written after each cell, and an interrupted
-    matrix can be continued with --resume.
+    Each combination is called a cell, and one HTML report summarizes all cells. Each workload first
+    runs without faults on each engine. Violations that the engine or the workload declares count as
+    expected. The reports are updated after each cell, and you can continue an interrupted matrix
+    with --resume.
 
     \b
     Examples:

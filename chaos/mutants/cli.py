@@ -39,21 +39,24 @@ ERROR_CHARS_MAX: Final = 110
     "--seconds",
     type=click.FloatRange(min=10, max=3600),
     default=20.0,
-    help="Simulated length of each seed.",
+    help="Simulated duration of each seed's run.",
 )
 @click.option(
     "--states",
     type=click.IntRange(min=0),
     default=STATES,
-    help="States checked in each scope of the model checker; 0 for none.",
+    help="Number of states to check in each model checker scope; 0 skips model checking.",
 )
 @click.option(
-    "--tests/--no-tests", default=True, help="Run the test that is named in the table, too."
+    "--tests/--no-tests",
+    default=True,
+    help="Also run the test that the table lists for each mutant.",
 )
 @click.option(
     "--replayed",
     is_flag=True,
-    help="Replay bugs of real systems instead: scripts that pass, and fail with their mutant.",
+    help="Replay bugs from real systems instead. Each script must pass on the unchanged code and "
+    "fail with its mutant.",
 )
 @click.option(
     "--shrink",
@@ -77,14 +80,13 @@ def mutants(
     jobs: int,
     out: Path | None,
 ) -> None:
-    """Put known bugs into the product, and print what finds each. Run it in a checkout.
+    """Inject known bugs (mutants) into Raftyard, and show which checks find them.
 
-    NAMES: only mutants whose name contains one of these; with --replayed, scripts whose name or
-    whose issue (etcd#15271) does.
+    Run this command in a source checkout. If you give NAMES, only mutants whose name contains one
+    of them run. With --replayed, NAMES select scripts by name or by issue, such as etcd#15271.
 
-    \b
-    Exit status: 0 every mutant was found (with --shrink: all found seeds became short), 1 one was
-    not, 2 nothing could be run.
+    Exit status: 0 if every mutant was found (with --shrink: if every failing seed was shrunk to a
+    short schedule), 1 if not, 2 if nothing could be run.
     """
     if replayed:
         refuse_options("--replayed: scripts do not search", "seeds", "seconds", "states", "tests")

@@ -19,14 +19,14 @@ from chaos.nemesis.packages import PACKAGES, draw_plan
 @click.option(
     "--faults",
     default="storm",
-    help="Packages of faults that alternate, separated by + or commas; see --list.",
+    help="Fault packages to alternate between, separated by + or commas; see --list.",
 )
 @click.option(
     "--seconds", type=click.FloatRange(min=2, max=3600), default=20.0, help="Duration of the load."
 )
 @click.option("--list", "list_all", is_flag=True, help="List all packages and fault types.")
 def plan(seed: int | None, faults: str, seconds: float, list_all: bool) -> None:
-    """Print a random plan of faults as TOML.
+    """Print a random fault plan as TOML.
 
     \b
     Examples:

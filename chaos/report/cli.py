@@ -17,10 +17,10 @@ HISTORY_NAME = "history.jsonl"
 @click.command()
 @click.argument("run_dir", type=click.Path(path_type=Path))
 def report(run_dir: Path) -> None:
-    """Check every history in RUN_DIR again and write an HTML page beside it.
+    """Recheck every history in RUN_DIR, and write an HTML report next to it.
 
-    RUN_DIR is the directory from `chaos run --out`, or a history file. A page needs no network and
-    no other file.
+    RUN_DIR is the directory from `chaos run --out`, or a history file. Each report is a
+    self-contained file that works offline.
     """
     paths = [run_dir] if run_dir.is_file() else sorted(run_dir.rglob(HISTORY_NAME))
     try:

@@ -139,36 +139,37 @@ def _proxy_program(choice: str) -> str | None:
 @click.option(
     "--target",
     default="kvstore",
-    help="The system to test: kvstore, etcd, or your own, module:Target.",
+    help="The system to test: kvstore, etcd, or module:Target for your own.",
 )
 @click.option(
     "--command",
     default="",
     show_default=False,
-    help="Command line of your program with a Replica, to test that program. Placeholders: {name}, "
-    "{address}, {members}, {named_members}, {directory}, and {port} for its own API.",
+    help="Test your own program that embeds a Replica, started with this command line. "
+    "Placeholders: {name}, {address}, {members}, {named_members}, {directory}, and {port} for "
+    "the program's own API.",
 )
 @click.option(
     "--engine",
     default="native",
-    help="Replication engine of kvstore or of the machine: native, pysyncobj or module:Name.",
+    help="Replication engine for kvstore or --machine: native, pysyncobj or module:Name.",
 )
 @click.option(
     "--workers",
     type=click.IntRange(0, 16),
     default=0,
-    help="Worker processes of each kvstore member.",
+    help="Number of worker processes per kvstore member.",
 )
 @click.option(
     "--program",
     default="",
     show_default=False,
-    help="The kvstore command of another installation, to test that one.",
+    help="Test another installation of kvstore, started with this command.",
 )
 @click.option(
     "--workload",
     default="register",
-    help=f"What the clients do: {', '.join(WORKLOADS)}; or your own, module:Workload.",
+    help=f"What the clients do: {', '.join(WORKLOADS)}; or module:Workload for your own.",
 )
 @click.option(
     "--machine",
@@ -181,11 +182,11 @@ def _proxy_program(choice: str) -> str | None:
     default="",
     show_default=False,
     metavar="DIRECTORY",
-    help="Directory with the next release of the machine's module. Each cell deploys it with a "
-    "rolling restart, which the faults interrupt.",
+    help="Directory with the next release of the state machine's module. Each cell deploys it by "
+    "a rolling restart while faults are injected.",
 )
 @click.option(
-    "--replica", is_flag=True, help="Run the machine in Replica programs, not in raftyard serve."
+    "--replica", is_flag=True, help="Host the state machine with Replica instead of raftyard serve."
 )
 @click.option(
     "--checking/--no-checking",
@@ -196,19 +197,20 @@ def _proxy_program(choice: str) -> str | None:
     "--model",
     default="",
     show_default=False,
-    help="Model of that machine to check against: module:Model.",
+    help="Model that defines the state machine's correct behaviour: module:Model.",
 )
 @click.option(
     "--faults",
     default="kill,pause,partition",
-    help=f"Packages of faults, one cell each: {_PACKAGE_NAMES}; a plus alternates packages in one "
-    f"cell. A control cell without faults always runs first.",
+    help=f"Fault packages: {_PACKAGE_NAMES}. Each gets its own test run, called a cell. Join "
+    "packages with + to alternate them in one cell. A control cell without faults always runs "
+    "first.",
 )
 @click.option(
     "--plan",
     "plan_path",
     type=click.Path(dir_okay=False, path_type=Path),
-    help="File with a plan of faults (see chaos plan) to run instead of --faults.",
+    help="Run the fault plan in this file (see chaos plan) instead of --faults.",
 )
 @click.option(
     "--seconds",
@@ -218,51 +220,57 @@ def _proxy_program(choice: str) -> str | None:
 )
 @click.option("--seed", type=int, help="Random seed [default: random].")
 @click.option("--nodes", type=click.IntRange(3, NODES_MAX), default=3)
-@click.option("--clients", type=click.IntRange(1, 100), help="[default: the workload's]")
+@click.option(
+    "--clients",
+    type=click.IntRange(1, 100),
+    help="Number of clients [default: set by the workload].",
+)
 @click.option(
     "--rate",
     type=click.FloatRange(min=10),
-    help="Maximum operations per second of all clients [default: the workload's].",
+    help="Maximum operations per second across all clients [default: set by the workload].",
 )
 @click.option(
     "--min-share",
     type=click.FloatRange(0, 1),
     default=MIN_SHARE,
-    help="Share of the requested load and faults below which a cell is inconclusive.",
+    help="A cell is inconclusive if it achieves less than this fraction of the requested load "
+    "and faults.",
 )
 @click.option(
     "--available-within",
     type=click.FloatRange(min=0),
     default=AVAILABLE_WITHIN_S,
     metavar="SECONDS",
-    help="Time in which members must serve during and after a fault; 0 turns the check off.",
+    help="How soon members must serve requests during and after a fault; 0 disables the check.",
 )
 @click.option(
     "--answer-within",
     type=click.FloatRange(min=0, min_open=True),
     default=ANSWER_WITHIN_S,
     metavar="SECONDS",
-    help="How long a request to a program's own API stays open. One isolation waits that long.",
+    help="How long to wait for a response from your program's own API. One network isolation is "
+    "held for that long.",
 )
 @click.option(
     "--recover-within",
     type=click.FloatRange(min=0),
     default=RECOVER_WITHIN_S,
     metavar="SECONDS",
-    help="Time in which a program's own API must answer after the faults; 0 turns the check off.",
+    help="How soon your program's own API must answer after the faults end; 0 disables the check.",
 )
 @click.option(
     "--proxy",
     type=click.Choice(["auto", "toxid", "toxiproxy"]),
     default="toxid",
-    help="Proxy server of all links; auto uses toxiproxy-server if it is on PATH.",
+    help="Proxy server for all network links; auto uses toxiproxy-server if it is on PATH.",
 )
 @click.option(
     "--out",
     type=click.Path(file_okay=False, path_type=Path),
     help="Directory for histories and logs [default: runs/DATE-TIME].",
 )
-@click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
+@click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
 def run(
     target: str,
     command: str,
@@ -437,7 +445,7 @@ def _fail(message: str, as_json: bool) -> NoReturn:
 
 @click.command()
 @click.argument("history", type=click.Path(dir_okay=False, path_type=Path))
-@click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
+@click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
 def check(history: Path, as_json: bool) -> None:
     """Check a recorded HISTORY again."""
     try:

@@ -33,19 +33,20 @@ PASSED, VIOLATED, INVALID = 0, 1, 2
     "--repeats",
     type=click.IntRange(1, 100),
     default=REPEATS,
-    help="For a run: runs of each try; it fails if one of them does.",
+    help="With RUN: how many times to run each candidate plan. A plan counts as failing if any "
+    "of its runs fails.",
 )
 @click.option(
     "--time-limit",
     type=click.FloatRange(min=1),
-    help="Real seconds after which the best result so far is printed "
-    f"[default: {TIME_LIMIT_S:g} for a seed, {RUN_TIME_LIMIT_S:g} for a run].",
+    help="Stop after this many wall-clock seconds, and print the best result so far [default: "
+    f"{TIME_LIMIT_S:g} for a seed, {RUN_TIME_LIMIT_S:g} for a run].",
 )
 @click.option(
     "--out",
     type=click.Path(path_type=Path),
-    help="For a seed: file for the schedule [default: shrunk-SEED.json]. For a run: directory for "
-    "the plan and the tries [default: runs/shrink-DATE-TIME].",
+    help="With SEED: file for the schedule [default: shrunk-SEED.json]. With RUN: directory for "
+    "the plan and the attempts [default: runs/shrink-DATE-TIME].",
 )
 @click.option(
     "--replay",
@@ -61,19 +62,20 @@ def shrink(
     out: Path | None,
     replay: Path | None,
 ) -> None:
-    """Find the few faults and operations without which a run does not fail.
+    """Reduce a failing run to the few faults and operations that cause the failure.
 
-    SEED is one on which `chaos sim` fails; the remaining actions are written as a schedule. RUN is
-    the directory of a cell of `chaos run` or `chaos matrix` with a violation: it is run repeatedly
-    with fewer faults, and a plan is written.
+    Give either a SEED for which `chaos sim` fails, or RUN, the directory of a cell in which
+    `chaos run` or `chaos matrix` found a violation. For a seed, the remaining actions are saved as
+    a schedule. A run is repeated with fewer and fewer faults, and the result is saved as a fault
+    plan.
 
     \b
     Examples:
       chaos shrink 7841
       chaos shrink runs/20260131-120000/storm --repeats 3 --time-limit 300
 
-    Exit status: 1 if it fails (the schedule or plan was written, or the replayed schedule fails), 0
-    if it does not, 2 if nothing could be run.
+    Exit status: 1 if the failure was reproduced (a schedule or plan was written, or the replayed
+    schedule fails), 0 if it was not, 2 if nothing could be run.
     """
     if (target is None) == (replay is None):
         raise click.UsageError("name a SEED or a RUN, or a schedule with --replay")

@@ -40,13 +40,14 @@ seconds_option = click.option(
     "--seconds",
     type=click.FloatRange(min=10, max=3600),
     default=SECONDS,
-    help="Simulated length of each run.",
+    help="Simulated duration of each run.",
 )
 profile_option = click.option(
     "--profile",
     type=click.Choice(PROFILES),
     default=SWARM,
-    help="swarm: each seed draws its faults. kill-all: all members lose power at once.",
+    help="swarm: each seed picks its own mix of faults. kill-all: all members lose power at the "
+    "same time.",
 )
 
 
@@ -59,19 +60,19 @@ def refuse_options(reason: str, *names: str) -> None:
 
 
 @click.command()
-@click.option("--seeds", type=click.IntRange(min=0), default=200, help="How many seeds.")
+@click.option("--seeds", type=click.IntRange(min=0), default=200, help="Number of seeds to run.")
 @click.option("--start", type=click.IntRange(min=0), default=0, help="The first seed.")
 @click.option(
     "--from-commit",
     metavar="HASH",
-    help="Continue with seeds drawn from this commit id until the time limit.",
+    help="Continue with seeds derived from this commit ID until the time limit.",
 )
 @seconds_option
 @jobs_option
 @click.option(
     "--time-limit",
     type=click.FloatRange(min=1),
-    help="Start no more seeds after this many real seconds.",
+    help="Do not start more seeds after this many wall-clock seconds.",
 )
 @click.option(
     "--replay",
@@ -94,7 +95,7 @@ def refuse_options(reason: str, *names: str) -> None:
     help="Inject the faults of this plan (see chaos plan) instead of random ones.",
 )
 @click.option("--trace", is_flag=True, help="With --seed: print all events.")
-@click.option("--json", "as_json", is_flag=True, help="Print one JSON document, for programs.")
+@click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
 def sim(
     seeds: int,
     start: int,
@@ -110,12 +111,14 @@ def sim(
     trace: bool,
     as_json: bool,
 ) -> None:
-    """Run whole clusters, each simulated in one process, under random faults.
+    """Simulate whole clusters under random faults, each in a single process.
 
-    Clock, network and disks are simulated; the Raft core, the log and the engine's driver are the
-    real ones. Raft's invariants are checked after every event. The seed determines a run
-    completely. PySyncObj runs unmodified: its processes are killed but machines never lose power,
-    and only what clients see is checked.
+    The clock, network and disks are simulated, while the Raft core, the log and the engine's driver
+    are the real code. Raft's invariants are checked after every event. The same seed always
+    produces the same run.
+
+    PySyncObj runs unmodified. Its processes are killed, but its hosts never lose power, and only
+    the results that clients see are checked.
 
     \b
     Examples:

@@ -124,15 +124,15 @@ class ReplayNode(Node):
         if not (index := self.group.failures.paused_index):
             return
         cause = (
-            "the command has failed in another way than in the group, or the group has not "
+            "the command failed differently than it did in the group, or the group has not "
             "decided about it"
         )
         remedy = f"Use an earlier index, or skip the command (--skip {index})"
         if index in self._activations:
             cause = "the group ran another migration there, or it has failed only here"
             remedy = (
-                "Use the release of that time. If the log has a later entry for the same version, "
-                f"this attempt changed nothing: pass --skip {index}"
+                "Use the release that the group ran at that time. If the log has a later entry "
+                f"for the same version, this attempt changed nothing: pass --skip {index}"
             )
         text = f"the replay cannot pass index {index}: {cause}"
         raise Halted(advised(Code.MEMBER_HALTED, text, remedy=remedy))

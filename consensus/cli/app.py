@@ -46,32 +46,32 @@ COMMANDS: Final = {
 }
 
 SUMMARIES: Final = {
-    "activate": "Activate the version that each machine declares, and run its migrations.",
+    "activate": "Migrate to new schema versions and activate them.",
     "backup": "Save, inspect and restore backups.",
-    "bench": "Measure the rate and the latency of a command or query.",
-    "call": "Run a command of the served machine and print its result as JSON.",
-    "check": "Check whether a program can use stored data, and how to deploy it.",
-    "console": "Show a group in the browser: members, problems, charts, log, state and calls.",
-    "consumer": "List, move and remove the named consumers of events.",
-    "consumers": "List the named consumers, with the events that they have not handled.",
-    "correct-time": "Set the group's time back to the wall clocks of a majority.",
-    "credential": "Print a credential that applications use instead of the secret.",
-    "dev": "Run three members and the console on this host, for development.",
-    "diff": "Show the first values that differ between the members at --endpoints.",
-    "health": "Check each member.",
-    "label": "Print the label of a program.",
-    "log": "List the commands in a member's log: index, time, command and arguments.",
-    "member": "Change the members of a served group (native engine).",
-    "query": "Run a query of the served machine and print its result as JSON.",
-    "serve": "Run one member of a group that replicates a state machine.",
-    "skip": "Let the group continue without the command at INDEX.",
-    "snapshot": "Let the member NAME write a snapshot and shorten its log.",
-    "sql": "Run SQL on a served database.",
-    "state": "Print the state of a running group, or of a data directory, as JSON.",
-    "status": "Show the members, problems, backups, timers and consumers of the group.",
-    "switch": "Deploy a program: `raftyard switch --machine shop:Shop -- ./deploy.sh`.",
-    "timers": "List the failing timers, and the pending ones in the order of their next runs.",
-    "transfer-leadership": "Make NAME the leader, or else any other voter.",
+    "bench": "Measure a method's throughput and latency.",
+    "call": "Run a command and print its result as JSON.",
+    "check": "Check that a release is compatible with stored data.",
+    "console": "Open a web console for a running group.",
+    "consumer": "List, move and remove named event consumers.",
+    "consumers": "List named event consumers and their backlog.",
+    "correct-time": "Set the group's time back to match the wall clocks.",
+    "credential": "Print a restricted credential for applications.",
+    "dev": "Run a local development group with a web console.",
+    "diff": "Compare the states of the members at --endpoints.",
+    "health": "Check the health of each member.",
+    "label": "Print the label (build ID) of a release.",
+    "log": "List the commands in a member's Raft log.",
+    "member": "Manage the members of a group (native engine).",
+    "query": "Run a query and print its result as JSON.",
+    "serve": "Run one member of a state machine's Raft group.",
+    "skip": "Skip a command that has paused or halted members.",
+    "snapshot": "Write a snapshot on member NAME and compact its log.",
+    "sql": "Run SQL on a replicated database.",
+    "state": "Print the state of a group or data directory as JSON.",
+    "status": "Show the group's members, problems and other details.",
+    "switch": "Deploy a release with a manual switch (cutover).",
+    "timers": "List failing and pending timers.",
+    "transfer-leadership": "Transfer leadership to NAME, or to any other voter.",
 }
 """The first sentence of the help of each command, so that ``--help`` imports none of them."""
 
@@ -143,7 +143,7 @@ class _Commands(click.Group):
 )
 @click.version_option(__version__)
 def main() -> None:
-    """Serve a replicated state machine and call it."""
+    """Run, call and operate replicated state machines."""
     protect_streams()
 
 

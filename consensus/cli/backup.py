@@ -32,10 +32,14 @@ def backup() -> None:
 
 @backup.command()
 @click.argument("file")
-@click.option("--serializable", is_flag=True, help="Need no majority; the member may be behind.")
+@click.option(
+    "--serializable",
+    is_flag=True,
+    help="Read from one member without a quorum. The data may be stale.",
+)
 @with_client
 def save(client: SyncClient, file: str, serializable: bool) -> None:
-    """Write the state of a running group to FILE, or with - to standard output."""
+    """Save the state of a running group to FILE. Use - for standard output."""
     if file == "-" and sys.stdout.isatty():
         raise click.UsageError("A backup is binary: redirect the output to a file or a pipe.")
     consistency = Consistency.SERIALIZABLE if serializable else Consistency.LINEARIZABLE
@@ -54,16 +58,27 @@ def verify(file: Path) -> None:
 @backup.command()
 @_file
 def show(file: Path) -> None:
-    """Print the state in a backup as JSON. The machines' classes are not needed."""
+    """Print the state in a backup as JSON. This does not need your state machine classes."""
     write_backup_json(file, sys.stdout)
 
 
 @backup.command()
 @_file
 @click.option("--name", required=True, help="This member's name in the new group.")
-@click.option("--initial-cluster", required=True, help="All new members: name=http://host:port,...")
-@click.option("--data-dir", type=click.Path(path_type=Path), help="Default: NAME.raftyard.")
-@click.option("--initial-cluster-token", help="[default: that of the saved group]")
+@click.option(
+    "--initial-cluster",
+    required=True,
+    help="All members of the new group: name=http://host:port,...",
+)
+@click.option(
+    "--data-dir",
+    type=click.Path(path_type=Path),
+    help="Data directory to create.  [default: NAME.raftyard]",
+)
+@click.option(
+    "--initial-cluster-token",
+    help="Name of the new group.  [default: the name stored in the backup]",
+)
 def restore(
     file: Path,
     name: str,
@@ -71,9 +86,9 @@ def restore(
     data_dir: Path | None,
     initial_cluster_token: str | None,
 ) -> None:
-    """Create the data directory of one member of a new group.
+    """Restore a backup into the data directory of one member of a new group.
 
-    Run it for each member, with the same FILE and --initial-cluster.
+    Run this command once for each member, with the same FILE and --initial-cluster.
     """
     members = parse_founders(initial_cluster)
     info = restore_backup(file, name, members, data_dir, cluster=initial_cluster_token)

@@ -19,23 +19,26 @@ from consensus.runtime.reasons import UNCONVERTED_DICT, reason_of
 
 ARGUMENTS: Final = click.argument("arguments", nargs=-1, metavar="[NAME=VALUE]...")
 CONVERT: Final = click.option(
-    "--convert", is_flag=True, help="Convert JSON objects to their annotations too."
+    "--convert",
+    is_flag=True,
+    help="Also convert JSON objects to the classes in the parameters' annotations.",
 )
 
 
 @click.command()
 @click.argument("method")
 @ARGUMENTS
-@click.option("--raw", is_flag=True, help="METHOD is the complete command, as text.")
+@click.option("--raw", is_flag=True, help="Send METHOD unchanged as the whole command.")
 @CONVERT
 @with_client
 def call(client: SyncClient, **options: Any) -> None:
-    """Run a command of the served machine and print its result as JSON.
+    """Run a command and print its result as JSON.
 
-    A VALUE is JSON, or otherwise text. It is converted to the annotation of its parameter, such as
-    UUID, Decimal or date. Malformed JSON that begins with { or [ is refused.
+    Each VALUE is parsed as JSON if possible, and is otherwise treated as a string. It is then
+    converted to the parameter's annotated type, such as UUID, Decimal or date. A value that begins
+    with { or [ must be valid JSON.
 
-    Exits with 3 if the command may have been applied or not.
+    Exits with 3 if it is unknown whether the command was applied.
     """
     try:
         result = _propose(client, _request(**options))
@@ -48,12 +51,16 @@ def call(client: SyncClient, **options: Any) -> None:
 @click.command()
 @click.argument("method")
 @ARGUMENTS
-@click.option("--raw", is_flag=True, help="METHOD is the complete query, as text.")
+@click.option("--raw", is_flag=True, help="Send METHOD unchanged as the whole query.")
 @CONVERT
-@click.option("--serializable", is_flag=True, help="Answer from one member, which may be behind.")
+@click.option(
+    "--serializable",
+    is_flag=True,
+    help="Read from one member without a quorum. The data may be stale.",
+)
 @with_client
 def query(client: SyncClient, serializable: bool, **options: Any) -> None:
-    """Run a query of the served machine and print its result as JSON."""
+    """Run a query and print its result as JSON."""
     consistency = "serializable" if serializable else "linearizable"
     _print(_result(client, "/query", {**_request(**options), "consistency": consistency}))
 
@@ -61,7 +68,7 @@ def query(client: SyncClient, serializable: bool, **options: Any) -> None:
 def _request(method: str, arguments: tuple[str, ...], raw: bool, convert: bool) -> dict[str, Any]:
     if raw:
         if arguments:
-            raise ConfigError("--raw takes one text, and no arguments")
+            raise ConfigError("--raw takes one string, and no arguments")
         return wire.encode_command(os.fsencode(method))
     return json_request(method, split_arguments(arguments), convert)
 

@@ -23,7 +23,7 @@ _TLS_OPTIONS: Final = {
     "secret-file": "File with the group's secret.  [default: the value of RAFTYARD_SECRET]",
     "key": "Private key of --cert.",
     "cert": "This client's certificate.",
-    "cacert": "CA of the members' certificates.",
+    "cacert": "CA file for verifying the members' certificates.",
 }
 
 
@@ -71,13 +71,16 @@ def client_options(command: Callable[..., None]) -> Callable[..., None]:
     for name, text in _TLS_OPTIONS.items():
         variable = f"RAFTYARD_{name.upper().replace('-', '_')}"
         click.option(f"--{name}", metavar="PATH", envvar=variable, help=text)(command)
-    click.option("--timeout", default=PROPOSE_TIMEOUT_S, show_default=True, help="Seconds.")(
-        command
-    )
+    click.option(
+        "--timeout",
+        default=PROPOSE_TIMEOUT_S,
+        show_default=True,
+        help="Request timeout in seconds.",
+    )(command)
     return click.option(
         "--endpoints",
         default=DEFAULT_CLIENT_URL,
         show_default=True,
         envvar="RAFTYARD_ENDPOINTS",
-        help="Client addresses of some members, separated by commas.",
+        help="Client addresses of one or more members, separated by commas.",
     )(command)

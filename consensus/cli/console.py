@@ -30,10 +30,11 @@ _port = click.option(
 @_port
 @client_options
 def console(port: int, **options: Any) -> None:
-    """Show a group in the browser: members, problems, charts, log, state and calls.
+    """Open a web console for a running group.
 
-    The page is served on loopback until Ctrl-C. Whoever has the printed address can use the
-    credentials of this command.
+    The console shows members, problems, charts, the log and the state, and lets you make calls. It
+    is served on the loopback interface until you press Ctrl-C. Anyone who can open the printed URL
+    acts with this command's credentials.
     """
     connect = connector(Client, options)
 
@@ -64,14 +65,15 @@ def console(port: int, **options: Any) -> None:
     metavar="[native|pysyncobj|local|MODULE:NAME]",
     default="native",
     show_default=True,
-    help="As for `serve`. Only the native engine keeps the data when the source changes.",
+    help="Replication engine, as for `serve`. Only the native engine keeps the data when the "
+    "source changes.",
 )
 @click.option(
     "--log-level",
     type=click.Choice(list(LEVELS), case_sensitive=False),
     default="info",
     show_default=True,
-    help="The lowest level of the program's records that is shown.",
+    help="Minimum log level of the messages shown from your code.",
 )
 @click.option(
     "--log-format", type=click.Choice(["console", "json"]), default="console", show_default=True
@@ -85,10 +87,11 @@ def dev(
     log_level: str,
     log_format: str,
 ) -> None:
-    """Run three members and the console on this host, for development.
+    """Run a local development group with a web console.
 
-    The members restart together when the source of MODULE:MACHINE changes. COMMAND gets their
-    addresses in RAFTYARD_ENDPOINTS. Ctrl-C stops all processes and removes the data.
+    Three members run on this host, and restart together whenever the source of MODULE:MACHINE
+    changes. If you give a COMMAND, it runs with the members' addresses in RAFTYARD_ENDPOINTS.
+    Ctrl-C stops all processes and deletes the data.
     """
 
     async def run(group: DevelopmentGroup) -> None:

@@ -21,12 +21,14 @@ from consensus.remote.client import SyncClient
 from consensus.report import ConsumerReport, to_json
 from consensus.types import Consistency
 
-_machine = click.option("--machine", default="", help="The machine's name, if there are several.")
+_machine = click.option(
+    "--machine", default="", help="Name of the state machine, if the group has several."
+)
 
 
 @click.group()
 def consumer() -> None:
-    """List, move and remove the named consumers of events."""
+    """List, move and remove named event consumers."""
 
 
 @click.command("consumers")
@@ -34,7 +36,7 @@ def consumer() -> None:
 @click.option("--json", "as_json", is_flag=True, help="Print all fields as JSON.")
 @with_client
 def list_consumers(client: SyncClient, machine: str, as_json: bool) -> None:
-    """List the named consumers, with the events that they have not handled."""
+    """List named event consumers and their backlog."""
     states = _read_consumers(client, machine)
     if as_json:
         click.echo(json.dumps(to_json(states), indent=1))
@@ -65,14 +67,16 @@ consumer.add_command(_alias)
     "--after",
     required=True,
     metavar="POSITION|now|oldest",
-    help="Continue after this position, with new events only, or with the oldest one that is kept.",
+    help="Where to resume: after a given position, with new events only, or at the oldest "
+    "retained event.",
 )
 @_machine
 @with_client
 def move(client: SyncClient, name: str, after: str, machine: str) -> None:
-    """Let the consumer NAME continue at another event, also while it runs.
+    """Move the consumer NAME to another position, even while it is running.
 
-    It never gets the events that it is moved past. Moving it back delivers events again.
+    If you move it forward, it never receives the events in between. If you move it back, it
+    receives events again.
     """
     try:
         position = logged_position(int(after) if after.isdecimal() else after)
@@ -87,7 +91,10 @@ def move(client: SyncClient, name: str, after: str, machine: str) -> None:
 @_machine
 @with_client
 def remove(client: SyncClient, name: str, machine: str) -> None:
-    """Remove the consumer NAME, so that no events are kept for it. End its loops first."""
+    """Remove the consumer NAME, so that the group stops keeping events for it.
+
+    First stop any code that is subscribed under that name.
+    """
     if not _propose(client, "remove", machine, name):
         fail(f"there is no consumer {name!r}; `raftyard consumers` prints the names")
     click.echo(f"removed the consumer {name!r}")

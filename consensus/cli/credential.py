@@ -20,10 +20,11 @@ from consensus.runtime.security.credentials import RIGHTS, create_credential
     help="File with the group's secret.  [default: the value of RAFTYARD_SECRET]",
 )
 def credential(allow: Literal["calls", "queries"], secret_file: str | None) -> None:
-    """Print a credential that applications use instead of the secret.
+    """Print a restricted credential for applications.
 
-    `calls` allows commands and queries, and `queries` allows only reading. Neither allows
-    administration, backups, the log or a connection as a member. No member needs to run.
+    Applications use it instead of the group's secret. A `calls` credential allows commands and
+    queries, and a `queries` credential is read-only. Neither allows administration, backups,
+    reading the log or connecting as a member. The group does not have to be running.
     """
     secret = read_secret(secret_file)
     if secret is None:

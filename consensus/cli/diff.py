@@ -18,11 +18,13 @@ EXIT_NOT_COMPARED: Final = 2
 @click.command()
 @with_client
 def diff(client: SyncClient) -> None:
-    """Show the first values that differ between the members at --endpoints.
+    """Compare the states of the members at --endpoints.
 
-    The members are compared at one index, while the group applies commands. The machines' classes
-    are not needed, but all states must fit into this host's memory. Exits with 1 if they differ,
-    and with 2 if a state cannot be read.
+    Prints the first values that differ. The members are compared at the same log index, while the
+    group keeps applying commands. You do not need the state machine classes, but all the states
+    must fit in this host's memory.
+
+    Exits with 1 if the states differ, and with 2 if a state cannot be read.
     """
     from consensus.backup.statediff import differing_parts  # it needs sqlite3
 

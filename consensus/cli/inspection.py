@@ -37,7 +37,9 @@ COMPARISON_SLOWDOWN: Final = 5
 _PATH: Final = click.Path(path_type=Path)
 _INDEX: Final = click.IntRange(min=0)
 _data_dir = click.option(
-    "--data-dir", type=_PATH, help="Read this directory, instead of --endpoints. It is not changed."
+    "--data-dir",
+    type=_PATH,
+    help="Read this data directory instead of asking --endpoints. It is not modified.",
 )
 _STATE_OPTIONS: Final = (
     click.option(
@@ -45,17 +47,32 @@ _STATE_OPTIONS: Final = (
         "machines",
         metavar="[NAME=]MODULE:MACHINE",
         multiple=True,
-        help="The machine that applies the log, as for `serve`. Repeat it for several.",
+        help="State machine with which to replay the log, as for `serve`. Can be repeated.",
     ),
-    click.option("--index", type=_INDEX, help="The last command to include."),
+    click.option("--index", type=_INDEX, help="Index of the last command to include."),
     click.option("--time", metavar="TIME", help="Include the commands up to this ISO 8601 time."),
-    click.option("--from-backup", "backup", type=_PATH, help="Apply the log to this backup."),
+    click.option(
+        "--from-backup",
+        "backup",
+        type=_PATH,
+        help="Start from this backup, and replay the log on top of it.",
+    ),
     click.option("--skip", type=_INDEX, multiple=True, help="Leave out the command at this index."),
     click.option(
-        "--rerun-from", type=_INDEX, help="Run the commands from this index on with --machine."
+        "--rerun-from",
+        type=_INDEX,
+        help="Rerun the commands from this index onwards with the code of --machine.",
     ),
-    click.option("--skip-call", "skip_calls", metavar="NAME", multiple=True, help="See `serve`."),
-    click.option("--uncommitted", is_flag=True, help="Also use commands that may be uncommitted."),
+    click.option(
+        "--skip-call",
+        "skip_calls",
+        metavar="NAME",
+        multiple=True,
+        help="Skip logged calls of this unknown command, as for `serve`.",
+    ),
+    click.option(
+        "--uncommitted", is_flag=True, help="Include commands that may not have been committed."
+    ),
 )
 
 
@@ -67,20 +84,32 @@ def _state_options(command: Callable[..., None]) -> Callable[..., None]:
 
 @click.command("log")
 @_data_dir
-@click.option("--start-index", type=_INDEX, help="The first index.")
-@click.option("--end-index", type=_INDEX, help="The last index.")
-@click.option("--since", metavar="TIME", help="The earliest time, in ISO 8601.")
-@click.option("--until", metavar="TIME", help="The latest time.")
-@click.option("--command", metavar="NAME", help="A method, a machine, or MACHINE.METHOD.")
-@click.option("--kind", metavar="KIND", help="call, repeat, data, vote, ...")
-@click.option("--contains", metavar="TEXT", help="Text in the JSON of the arguments.")
-@click.option("-n", "--last", type=_INDEX, help="Only so many of the last matching entries.")
-@click.option("--json", "as_json", is_flag=True, help="Print one JSON object in each line.")
+@click.option("--start-index", type=_INDEX, help="First index to list.")
+@click.option("--end-index", type=_INDEX, help="Last index to list.")
+@click.option("--since", metavar="TIME", help="Only entries from this ISO 8601 time onwards.")
+@click.option("--until", metavar="TIME", help="Only entries up to this ISO 8601 time.")
+@click.option(
+    "--command", metavar="NAME", help="Only calls of this method, state machine, or MACHINE.METHOD."
+)
+@click.option(
+    "--kind", metavar="KIND", help="Only entries of this kind: call, repeat, data, vote, ..."
+)
+@click.option(
+    "--contains", metavar="TEXT", help="Only entries whose JSON arguments contain this text."
+)
+@click.option(
+    "-n",
+    "--last",
+    type=_INDEX,
+    help="List only this many matching entries, from the end of the log.",
+)
+@click.option("--json", "as_json", is_flag=True, help="Print one JSON object per line.")
 @with_client
 def show_log(client: SyncClient, data_dir: Path | None, as_json: bool, **conditions: Any) -> None:
-    """List the commands in a member's log: index, time, command and arguments.
+    """List the commands in a member's Raft log.
 
-    The renewals of running consumers are listed only with --json or --kind consumers.
+    Each line shows the index, time, command and arguments. The periodic renewal entries of running
+    event consumers are hidden unless you pass --json or --kind consumers.
     """
     where = LogFilter(**conditions, omit_renewals=not (as_json or conditions["kind"]))
     read = (
@@ -104,10 +133,14 @@ def show_log(client: SyncClient, data_dir: Path | None, as_json: bool, **conditi
 @click.command()
 @_data_dir
 @_state_options
-@click.option("--serializable", is_flag=True, help="Need no majority; the member may be behind.")
+@click.option(
+    "--serializable",
+    is_flag=True,
+    help="Read from one member without a quorum. The data may be stale.",
+)
 @with_client
 def state(client: SyncClient, data_dir: Path | None, serializable: bool, **options: Any) -> None:
-    """Print the state of a running group, or of a data directory, as JSON."""
+    """Print the state of a group or data directory as JSON."""
     with tempfile.TemporaryDirectory(prefix="raftyard-") as temporary:
         file = Path(temporary, "state.backup")
         if data_dir is not None:
@@ -122,12 +155,15 @@ def state(client: SyncClient, data_dir: Path | None, serializable: bool, **optio
 
 @click.command()
 @click.argument("file", type=_PATH, required=False)
-@click.option("--data-dir", type=_PATH, required=True, help="It is not changed.")
+@click.option(
+    "--data-dir", type=_PATH, required=True, help="The member's data directory. It is not modified."
+)
 @_state_options
 def extract(file: Path | None, data_dir: Path, **options: Any) -> None:
-    """Write the state at an index or time to FILE, from a member's snapshots and log.
+    """Create a backup of a past state from a member's snapshots and log.
 
-    Without FILE, this only prints which states are available.
+    Choose the state with --index or --time. Without FILE, the command only prints which states are
+    available.
     """
     history = _history(data_dir)
     click.echo(f"{data_dir} has {describe_range(history)}")
@@ -215,10 +251,10 @@ def _save_repair(
         _warn(f"the results of later calls were not compared. Without the skip, {error}")
         return info
     if not changes:
-        click.echo("no later call has another result than without the skip", err=True)
+        click.echo("no later call has a different result than without the skip", err=True)
         return info
     calls = "call has" if len(changes) == 1 else "calls have"
-    _warn(f"{len(changes)} later {calls} another result than without the skip:")
+    _warn(f"{len(changes)} later {calls} a different result than without the skip:")
     for command, before, after in changes:
         for line in str(command), f"  before: {before}", f"  now:    {after}":
             ellipsis = "..." if len(line) > ARGUMENT_CHARACTERS_MAX else ""

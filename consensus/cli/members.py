@@ -21,7 +21,7 @@ _named_peer = click.argument("named_peer", metavar="NAME=URL")
 
 @click.group()
 def member() -> None:
-    """Change the members of a served group (native engine)."""
+    """Manage the members of a group (native engine)."""
 
 
 @member.command("list")
@@ -44,7 +44,9 @@ def list_members(client: SyncClient, as_json: bool) -> None:
 
 @member.command()
 @_named_peer
-@click.option("--learner", is_flag=True, help="Add it without a vote, until it is promoted.")
+@click.option(
+    "--learner", is_flag=True, help="Add it as a learner, which does not vote until you promote it."
+)
 @with_client
 def add(client: SyncClient, named_peer: str, learner: bool) -> None:
     """Add a member and print the command that starts it. URL is its peer URL."""
@@ -57,7 +59,10 @@ def add(client: SyncClient, named_peer: str, learner: bool) -> None:
 @_named_peer
 @with_client
 def replace(client: SyncClient, old: str, named_peer: str) -> None:
-    """Remove the member OLD, which may be lost, and add another. It can have the same URL."""
+    """Remove the member OLD, and add a new member in its place.
+
+    OLD does not have to be running, and the new member can reuse its URL.
+    """
     name, url = parse_member(named_peer, "NAME=URL")
     _print_start(name, url, client.replace_member(old, name, urlsplit(url).netloc))
 
@@ -76,7 +81,7 @@ def _print_start(name: str, url: str, members: dict[str, str]) -> None:
 @_name
 @with_client
 def promote(client: SyncClient, name: str) -> None:
-    """Wait until a learner has caught up with the leader, and give it a vote."""
+    """Wait until a learner has caught up with the leader, and make it a voter."""
     client.promote_member(name)
     click.echo(f"{name} is a voter now")
 
@@ -104,6 +109,9 @@ def remove(client: SyncClient, name: str) -> None:
 @_name
 @with_client
 def rebuild(client: SyncClient, name: str) -> None:
-    """Replace the state of a member with the leader's. It must be among the endpoints."""
+    """Replace a member's state with a copy of the leader's.
+
+    --endpoints must include the member that you want to rebuild.
+    """
     client.rebuild(name)
     click.echo(f"{name} was rebuilt")

@@ -15,7 +15,7 @@ from consensus.remote.client import SyncClient
 @click.argument("name", required=False)
 @with_client
 def snapshot(client: SyncClient, name: str | None) -> None:
-    """Let the member NAME write a snapshot and shorten its log."""
+    """Write a snapshot on member NAME and compact its log."""
     index = client.save_snapshot(name)
     click.echo(f"saved a snapshot at index {index}")
 
@@ -27,15 +27,23 @@ def snapshot(client: SyncClient, name: str | None) -> None:
     "directories",
     type=click.Path(path_type=Path),
     multiple=True,
-    help="The directory of a stopped member, instead of --endpoints. Repeat it for several.",
+    help="Data directory of a stopped member, to use instead of --endpoints. Can be repeated.",
 )
-@click.option("--force", is_flag=True, help="Also if a directory has stopped at another command.")
+@click.option(
+    "--force",
+    is_flag=True,
+    help="Accept INDEX even if the directory's member stopped at a different command.",
+)
 @with_client
 def skip(client: SyncClient, index: int | None, directories: tuple[Path, ...], force: bool) -> None:
-    """Let the group continue without the command at INDEX.
+    """Skip a command that has paused or halted members.
 
-    The command may have been acknowledged; its effect is lost on all members. Without INDEX, this
-    only prints the index at which the member of each --data-dir has stopped.
+    This is a last resort, because the command at INDEX may already have been acknowledged to its
+    caller. The group continues from the state of one member that asked for the skip, and members
+    that applied the command lose its effect. However, any changes that the command made on that one
+    member before it failed can remain.
+
+    Without INDEX, this only prints the index at which the member of each --data-dir stopped.
     """
     if index is None:
         if not directories:
@@ -49,15 +57,20 @@ def skip(client: SyncClient, index: int | None, directories: tuple[Path, ...], f
     if not directories:
         client.skip_entry(index)
         click.echo(f"the command at index {index} is skipped as soon as a majority runs")
-    click.echo(f"warning: {notes.SKIP_WARNING}", err=True)
+    click.echo(
+        "warning: the command may have been acknowledged. Members that applied it lose its effect, "
+        "but changes that it made before it failed can remain",
+        err=True,
+    )
 
 
 @click.command()
 @with_client
 def activate(client: SyncClient) -> None:
-    """Activate the version that each machine declares, and run its migrations.
+    """Migrate to new schema versions and activate them.
 
-    Afterwards a release with an earlier version cannot be started.
+    Each state machine moves to the version that its class declares. Afterwards, you can no longer
+    start a release that has an older version.
     """
     for name, version in client.activate_versions().items():
         click.echo(f"{name}: version {version} is active")
@@ -67,7 +80,7 @@ def activate(client: SyncClient) -> None:
 @click.argument("name", required=False)
 @with_client
 def transfer_leadership(client: SyncClient, name: str | None) -> None:
-    """Make NAME the leader, or else any other voter."""
+    """Transfer leadership to NAME, or to any other voter."""
     leader = client.transfer_leadership(name)
     click.echo(f"{leader} is the leader")
 
@@ -75,5 +88,9 @@ def transfer_leadership(client: SyncClient, name: str | None) -> None:
 @click.command("correct-time")
 @with_client
 def correct_time(client: SyncClient) -> None:
-    """Set the group's time back to the wall clocks of a majority."""
+    """Set the group's time back to match the wall clocks.
+
+    The group's time never moves backwards automatically. Use this command if it is ahead of the
+    clocks of a majority of the members, and those clocks are right.
+    """
     click.echo(f"the time of the group was set back by {abs(client.correct_time()):.3f} s")

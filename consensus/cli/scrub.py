@@ -19,12 +19,13 @@ from consensus.hosting.program.loading import load_machines
     "machines",
     metavar="[NAME=]MODULE:MACHINE",
     multiple=True,
-    help="The group's machine, for dropped values and SQL functions. Repeat it for several.",
+    help="The group's state machine, which declares the dropped values and SQL functions. Can be "
+    "repeated.",
 )
 def scrub(source: Path, target: Path, machines: tuple[str, ...]) -> None:
-    """Copy the backup SOURCE to TARGET without deleted and dropped data.
+    """Copy the backup SOURCE to TARGET, leaving out deleted and dropped data.
 
-    To erase these data from a group, restore TARGET into empty directories.
+    To erase that data from a group, restore TARGET into empty data directories.
     """
     with tempfile.TemporaryDirectory(prefix="raftyard-") as directory:
         machine = load_machines(machines, Path(directory)) if machines else None

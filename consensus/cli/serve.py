@@ -43,10 +43,18 @@ YOUNG_OBJECTS_MAX: Final = 50_000
 @click.command()
 @click.argument("machine", metavar="MODULE:MACHINE")
 @click.option("--name", default="default", show_default=True, help="This member's name.")
-@click.option("--data-dir", type=click.Path(path_type=Path), help="Default: NAME.raftyard.")
+@click.option(
+    "--data-dir",
+    type=click.Path(path_type=Path),
+    help="This member's data directory.  [default: NAME.raftyard]",
+)
 @click.option("--listen-peer-urls", default=DEFAULT_PEER_URL, show_default=True)
 @click.option("--listen-client-urls", default=DEFAULT_CLIENT_URL, show_default=True)
-@click.option("--listen-metrics-urls", default="", help="Serve only health and metrics there.")
+@click.option(
+    "--listen-metrics-urls",
+    default="",
+    help="Additional URLs that serve only health checks and metrics.",
+)
 @click.option(
     "--initial-cluster",
     default="",
@@ -57,126 +65,164 @@ YOUNG_OBJECTS_MAX: Final = 50_000
     type=click.Choice(["new", "existing"]),
     default="new",
     show_default=True,
-    help="existing: join a running group (see `raftyard member add`).",
+    help="Use `existing` to join a running group after `raftyard member add`.",
 )
 @click.option(
     "--initial-cluster-token",
     metavar="TEXT",
-    help="Members with another token are refused.  [default: the name of the machine]",
+    help="Name of the group. Peers with a different token are rejected.  [default: the name of "
+    "the state machine]",
 )
 @click.option(
-    "--join", default="", metavar="PEER_URL", help="Join the group of this running member."
+    "--join",
+    default="",
+    metavar="PEER_URL",
+    help="Join a group through the running member at this peer address.",
 )
 @click.option(
     "--replace-lost",
     is_flag=True,
-    help="With --join: replace a silent member that has this address, at most once a day.",
+    help="With --join: replace an unresponsive member that has the same address. The group "
+    "allows this at most once a day.",
 )
 @click.option(
-    "--restore", type=click.Path(path_type=Path), help="Begin a new group with this backup."
+    "--restore", type=click.Path(path_type=Path), help="Bootstrap a new group from this backup."
 )
-@click.option("--backup-dir", metavar="PATH", help="Save backups there, at an interval.")
+@click.option("--backup-dir", metavar="PATH", help="Save scheduled backups in this directory.")
 @click.option(
     "--backup-interval",
     metavar="TIME",
-    help="Time between these backups, such as 90s, 15m, 6h or 1d.  [default: 1h]",
+    help="Time between scheduled backups, such as 90s, 15m, 6h or 1d.  [default: 1h]",
 )
-@click.option("--backup-keep", type=int, help="How many of these backups stay.  [default: 24]")
+@click.option("--backup-keep", type=int, help="Number of scheduled backups to keep.  [default: 24]")
 @click.option(
     "--force-new-cluster",
     is_flag=True,
-    help="Continue as the only member after the loss of the majority. Acts at one start.",
+    help="Recover from quorum loss by making this the only member. Takes effect once, even if "
+    "you leave the flag set.",
 )
 @click.option(
     "--no-bootstrap",
     is_flag=True,
-    help="Never found a group: refuse an empty data directory, unless the member joins.",
+    help="Never bootstrap a new group: reject an empty data directory unless the member is "
+    "joining.",
 )
 @click.option(
     "--secret-file",
     metavar="PATH",
     envvar="RAFTYARD_SECRET_FILE",
-    help="Protects the peer and client ports.  [default: the value of RAFTYARD_SECRET]",
+    help="File with the secret that protects the peer and client ports.  [default: the value of "
+    "RAFTYARD_SECRET]",
 )
 @click.option(
     "--accepted-secret-file",
     metavar="PATH",
     envvar="RAFTYARD_ACCEPTED_SECRET_FILE",
-    help="A second secret to accept while the group changes its secret.  "
-    "[default: the value of RAFTYARD_ACCEPTED_SECRET]",
+    help="File with a second secret to accept while you rotate the secret.  [default: the value "
+    "of RAFTYARD_ACCEPTED_SECRET]",
 )
-@click.option("--checking", is_flag=True, help="Report calls that break the rules. For tests.")
+@click.option(
+    "--checking",
+    is_flag=True,
+    help="Report calls that break the replication rules, such as nondeterministic commands. "
+    "Intended for tests.",
+)
 @click.option(
     "--engine",
     metavar="[native|pysyncobj|local|MODULE:NAME]",
     default="native",
     show_default=True,
-    help="pysyncobj does not sync to disk. local is one member in memory. MODULE:NAME "
-    "creates an engine of another package.",
+    help="Replication engine. pysyncobj does not sync to disk, local runs a single member in "
+    "memory, and MODULE:NAME loads an engine from another package.",
 )
-@click.option("--election-timeout", default=1000, show_default=True, help="Milliseconds.")
-@click.option("--heartbeat-interval", default=100, show_default=True, help="Milliseconds.")
+@click.option(
+    "--election-timeout",
+    default=1000,
+    show_default=True,
+    help="Time without a leader before an election, in milliseconds.",
+)
+@click.option(
+    "--heartbeat-interval",
+    default=100,
+    show_default=True,
+    help="Time between the leader's heartbeats, in milliseconds.",
+)
 @click.option(
     "--leader-priority",
     type=int,
-    help="The leadership moves to the voter with the highest number, up to 1000.  [default: 0]",
+    help="Leadership moves to the voter with the highest priority (at most 1000).  [default: 0]",
 )
 @click.option(
-    "--snapshot-count", default=10_000, show_default=True, help="Commands between snapshots."
+    "--snapshot-count",
+    default=10_000,
+    show_default=True,
+    help="Number of commands between snapshots.",
 )
 @click.option(
     "--history-snapshots",
     type=click.IntRange(min=0),
-    help="Earlier snapshots that stay on disk, with the log since then.  [default: 1]",
+    help="Number of older snapshots to keep on disk, with the log that follows them.  [default: 1]",
 )
 @click.option(
     "--max-learners",
     type=click.IntRange(min=1),
-    help="Learners of the group, including members that are joining.  [default: no limit]",
+    help="Maximum number of learners (non-voting members), including members that are joining.  "
+    "[default: no limit]",
 )
 @click.option(
     "--max-command-bytes",
     type=click.IntRange(min=1),
-    help="Length of the longest command; a client sends at most about 60 MiB. Raise "
-    "--election-timeout with it.  [default: 16 MiB]",
+    help="Maximum size of a command. Clients can send at most about 60 MiB. If you raise this "
+    "limit, raise --election-timeout too.  [default: 16 MiB]",
 )
 @click.option(
     "--max-log-bytes",
     type=click.IntRange(min=0),
-    help="Size of the log at which a snapshot is written; 0 for no limit.  [default: 64 MiB]",
+    help="Write a snapshot when the log reaches this size; 0 for no limit.  [default: 64 MiB]",
 )
 @click.option(
-    "--peer-password-file", type=click.Path(path_type=Path), help="For --engine pysyncobj."
+    "--peer-password-file",
+    type=click.Path(path_type=Path),
+    help="File with the peer password for --engine pysyncobj.",
 )
 @click.option("--cert-file", metavar="PATH", help="Certificate for https:// client URLs.")
-@click.option("--key-file", metavar="PATH", help="Its private key.")
-@click.option("--trusted-ca-file", metavar="PATH", help="CA of the clients' certificates.")
+@click.option("--key-file", metavar="PATH", help="Private key of --cert-file.")
+@click.option(
+    "--trusted-ca-file", metavar="PATH", help="CA file for verifying client certificates."
+)
 @click.option(
     "--client-cert-auth",
     is_flag=True,
-    help="Refuse clients without a trusted certificate (implied by --trusted-ca-file).",
+    help="Reject clients without a trusted certificate (implied by --trusted-ca-file).",
 )
-@click.option("--peer-cert-file", metavar="PATH", help="This member's certificate: https:// peers.")
-@click.option("--peer-key-file", metavar="PATH", help="Its private key.")
-@click.option("--peer-trusted-ca-file", metavar="PATH", help="CA of the members' certificates.")
+@click.option(
+    "--peer-cert-file", metavar="PATH", help="This member's certificate for https:// peer URLs."
+)
+@click.option("--peer-key-file", metavar="PATH", help="Private key of --peer-cert-file.")
+@click.option(
+    "--peer-trusted-ca-file",
+    metavar="PATH",
+    help="CA file for verifying the members' certificates.",
+)
 @click.option(
     "--peer-client-cert-auth",
     is_flag=True,
-    help="Refuse members without a trusted certificate (implied by --peer-trusted-ca-file).",
+    help="Reject members without a trusted certificate (implied by --peer-trusted-ca-file).",
 )
 @click.option(
     "--skip-call",
     metavar="NAME",
     multiple=True,
-    help="Skip logged calls of this command if the machine does not know it. "
-    "Set it on all members.",
+    help="Skip logged calls of this command if the state machine does not define it. Set the "
+    "flag on all members.",
 )
 @click.option(
     "--pause-at",
     metavar="INDEX",
     type=click.IntRange(min=0),
     default=0,
-    help="Apply no command from this index on, to read or back up the state before it.",
+    help="Pause before the command at this index, so that you can read or back up the state up "
+    "to that point.",
 )
 @click.option(
     "--trial-timeout",
@@ -184,31 +230,33 @@ YOUNG_OBJECTS_MAX: Final = 50_000
     type=click.FloatRange(min=0),
     default=TRIAL_TIMEOUT_S,
     show_default=True,
-    help="Limit for each trial of the migrations, before or during a switch; 0 omits them.",
+    help="Timeout for each trial (dry run) of the migrations before or during a switch; 0 skips "
+    "the trials.",
 )
 @click.option(
     "--log-level",
     type=click.Choice(list(LEVELS), case_sensitive=False),
     default="info",
     show_default=True,
-    help="The lowest level that is logged.",
+    help="Minimum level of log messages.",
 )
 @click.option(
     "--log-format",
     type=click.Choice(["console", "json", "auto"]),
     default="console",
     show_default=True,
-    help="auto: console on a terminal, and otherwise json.",
+    help="Log format. auto means console on a terminal, and json otherwise.",
 )
 def serve(machine: str, data_dir: Path | None, **options: Any) -> None:
-    """Run one member of a group that replicates a state machine.
+    """Run one member of a state machine's Raft group.
 
-    MODULE:MACHINE is a class or function that creates the machine. It is called without arguments,
-    or with `directory` if it has that parameter. Clients use HTTP: POST /propose, POST /query, GET
-    /status.
+    MODULE:MACHINE is a class or function that creates the state machine. It is called without
+    arguments, or with `directory` if it has that parameter. Clients use HTTP: POST /propose, POST
+    /query, GET /status.
 
-    Under systemd, a member with auto_switch and a new label finishes its start when the next member
-    may stop. It exits with 1 if its check or its trial fails.
+    When systemd restarts a member with auto_switch and a new label (build ID), the member reports
+    that it has started only once it is safe to stop the next member. It exits with 1 if the
+    compatibility check or the migration dry run fails.
     """
     flags = {name.replace("_", "-"): value for name, value in options.items()}
     directory = data_dir or Path(f"{flags['name']}.raftyard")

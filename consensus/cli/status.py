@@ -30,10 +30,13 @@ _json = click.option("--json", "as_json", is_flag=True, help="Print all fields a
 @_json
 @with_client
 def status(client: SyncClient, as_json: bool) -> None:
-    """Show the members, problems, backups, timers and consumers of the group.
+    """Show the group's members, problems and other details.
 
-    One endpoint is enough. Exits with 1 if an endpoint does not answer, or if there are two groups.
-    With --json, each endpoint has its member's status, and the group's as "report".
+    The details include backups, timers and event consumers. One endpoint is enough to see the whole
+    group. With --json, the entry for each endpoint contains that member's status, and the group's
+    status under "report".
+
+    Exits with 1 if an endpoint does not answer, or if two different groups are found.
     """
     statuses, report = asyncio.run(_read(client, timeout_s()))
     errors = [fields["error"] for fields in statuses.values() if "error" in fields]
@@ -218,12 +221,13 @@ def _not_reported(report: GroupReport) -> str:
 
 
 @click.command()
-@click.option(
-    "--strict", is_flag=True, help="Also fail for warnings, such as a voter that is down."
-)
+@click.option("--strict", is_flag=True, help="Also fail on warnings, such as a voter that is down.")
 @with_client
 def health(client: SyncClient, strict: bool) -> None:
-    """Check each member. Exits with 1 unless all are ready and have no problems but warnings."""
+    """Check the health of each member.
+
+    Exits with 1 if a member is not ready or reports an error. Warnings count only with --strict.
+    """
     found = client.health(timeout_s())
     for endpoint, each in found.items():
         texts = ("healthy", *each.problems) if each else each.problems
@@ -242,13 +246,21 @@ def health(client: SyncClient, strict: bool) -> None:
     type=click.IntRange(0, LISTED_TIMERS_MAX),
     default=20,
     show_default=True,
-    help="List so many pending timers.",
+    help="Number of pending timers to list.",
 )
-@click.option("--offset", type=click.IntRange(0), default=0, help="Omit so many of the first ones.")
+@click.option(
+    "--offset",
+    type=click.IntRange(0),
+    default=0,
+    help="Number of pending timers to skip, for pagination.",
+)
 @_json
 @with_client
 def timers(client: SyncClient, limit: int, offset: int, as_json: bool) -> None:
-    """List the failing timers, and the pending ones in the order of their next runs."""
+    """List failing and pending timers.
+
+    Pending timers are sorted by their next run.
+    """
     report = client.report(timeout_s())
     if not reports_state(report):
         fail(f"timers are {_not_reported(report)}")

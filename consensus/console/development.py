@@ -290,7 +290,10 @@ class DevelopmentGroup:
 
     async def _start_without_data(self) -> str:
         if self._engine != "native":
-            self._announce("They begin without data, because only the native engine can switch.")
+            self._announce(
+                "The members start without data, because only the native engine can switch to "
+                "new code."
+            )
         self._delete_data()
         return await self._start_members(self._members, "/readyz")
 

@@ -21,15 +21,15 @@ _EXPECTED_CODES: Final = frozenset(
 _RESET: Final = "Then press Reset data in the console."
 _CORRECT: Final = f"Correct the source. {_RESET}"
 _DETERMINISTIC: Final = (
-    f"Let commands use no clock, random numbers, files or order of a set, and let queries change "
-    f"nothing. {_RESET}"
+    "Commands must not depend on the clock, random numbers, files or the order of a set, and "
+    f"queries must not modify the state. {_RESET}"
 )
 _WHOLE_REMEDIES: Final = {
     **dict.fromkeys([Code.STATE_DIFFERS, Code.REPLAY_DIFFERS, Code.TIMERS_DIFFER], _DETERMINISTIC),
     **dict.fromkeys([Code.MEMBER_HALTED, Code.STATE_NEEDED, Code.STATE_DISCARDED], _CORRECT),
     **dict.fromkeys([Code.VOTE_PENDING, Code.VOTE_UNDECIDABLE, Code.SKIP_PENDING], _CORRECT),
     **dict.fromkeys([Code.CODE_DIFFERS, Code.REPLAYED_WITH_NEW_CODE], _CORRECT),
-    Code.STATE_CHANGED_OUTSIDE: f"Make the change in a method with @command. {_RESET}",
+    Code.STATE_CHANGED_OUTSIDE: f"Move the change into a @command method. {_RESET}",
     Code.ATTRIBUTE_NOT_STORED: "Keep the value in the machine's state.",
     Code.ATTRIBUTES_RENAMED: f"Declare a renamed attribute in __renamed_fields__. {_RESET}",
 }
@@ -37,12 +37,12 @@ _WHOLE_REMEDIES: Final = {
 REMEDIES: Final = {
     **_WHOLE_REMEDIES,
     Code.PROGRAM_CHANGED: "Or press Reset data in the console.",
-    Code.RULE_BROKEN: "Correct the method that the checking mode has found.",
+    Code.RULE_BROKEN: "Correct the method named in the message.",
     Code.TYPE_NOT_RESTORED: "Convert the value in load_state.",
     Code.MIGRATION_FAILED: "Correct the migration.",
     Code.MIGRATION_EDITED: "Undo the edit, and append a new migration.",
     Code.TIMER_FAILING: "Correct the command or its data. Then set the timer again.",
-    Code.QUERY_STUCK: "Wait or restart the member. Then shorten the query.",
+    Code.QUERY_STUCK: "Wait, or restart the member. Then make the query faster.",
 }
 """None of them names a deployment, because saving the source deploys it."""
 

@@ -147,15 +147,25 @@ class LocalOperations(MemberOperations):
         self, consistency: Consistency, timeout_s: float
     ) -> AsyncGenerator[bytes, None]:
         """Yield the content of a backup file. The member applies commands meanwhile."""
+        try:
+            await self._prepare_backup(consistency, timeout_s)
+            async with contextlib.aclosing(backup_blocks(self._runner.node)) as blocks:
+                async for block in blocks:
+                    yield block
+        except ReadFailed as error:
+            failures = self._runner.node.group.failures
+            problem = failures.problem()
+            if problem and problem.code in (Code.VOTE_PENDING, Code.VOTE_UNDECIDABLE):
+                raise ReadFailed(messages.no_backup(failures.paused_index)) from error
+            raise
+
+    async def _prepare_backup(self, consistency: Consistency, timeout_s: float) -> None:
         if consistency is Consistency.LINEARIZABLE:
             await self._runner.wait_for_state(timeout_s)
         elif stopped_at := self._runner.node.stopped_at:
             await self._runner.reopen(pause_at=stopped_at[0])
         elif self._runner.is_catching_up or not self._runner.node.engine.has_state:
             raise ReadFailed("this member has not received the state yet: use another one")
-        async with contextlib.aclosing(backup_blocks(self._runner.node)) as blocks:
-            async for block in blocks:
-                yield block
 
     async def read_log(
         self, where: LogFilter | None = None, timeout_s: float | None = None

@@ -103,7 +103,7 @@ class _NativeProvider(EngineProvider):
                 return None
             diagnosis = self._diagnose()
             if diagnosis.is_joining:
-                remedy = "If that lasts, follow the remedy of the problem not-joined"
+                remedy = "If this persists, follow the remedy for the not-joined problem"
                 problem = advised(Code.NO_LEADER, "this member knows no leader", remedy=remedy)
                 return None if diagnosis.leader else problem
             if finding := diagnosis.finding():
@@ -205,8 +205,8 @@ class _NativeProvider(EngineProvider):
         if self._stored and self._stored.origin == settings.name and not has_shrunk:
             raise ConfigError(
                 f"cannot join {settings.join}: {settings.directory} has the data of a group that "
-                "this member founded alone. To keep these data, start without join. To join "
-                "without them, use an empty directory"
+                "this member bootstrapped alone. To keep that data, start without join. To join "
+                "without it, use an empty directory"
             )
 
     def _save(self) -> None:

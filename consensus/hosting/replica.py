@@ -253,7 +253,9 @@ class Replica(ThreadedMember):
         if restore == "":
             raise ConfigError("restore= is empty: give the path of a backup, or omit it")
         if join and restore:
-            raise ConfigError("restore founds a new group, and join enters a running one: use one")
+            raise ConfigError(
+                "restore bootstraps a new group, and join enters a running one: use one"
+            )
         path = Path(directory).absolute()
         creation = stored_member.new_creation(path, address, join or "", bool(replace_lost))
         replica = cls._of(path, stored_member.StoredMember.created_by(creation), options)

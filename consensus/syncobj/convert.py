@@ -156,10 +156,13 @@ def create_parser() -> argparse.ArgumentParser:
         nargs="+",
         required=True,
         metavar=("ADDRESS", "FILE"),
-        help="ADDRESS JOURNAL DUMP; - for a file that is not configured, no files if they are lost",
+        help="ADDRESS JOURNAL DUMP; use - for a file that is not configured, and give only "
+        "ADDRESS if the files are lost",
     )
     parser.add_argument(
-        "--custom-serializer", action="store_true", help="the program's serializer wrote the dumps"
+        "--custom-serializer",
+        action="store_true",
+        help="the dumps were written by your program's own serializer",
     )
     return parser
 

@@ -16,7 +16,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "Half or more of the members of {{ $labels.job }} do not answer"
-          description: Writes need a majority of the voting members. Start the missing ones.
+          description: Writes need a quorum of the voting members. Start the members that are down.
 
       - alert: KvstoreNoLeader
         expr: etcd_server_has_leader{job=~"kvstore.*"} == 0
@@ -24,7 +24,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} has no leader"
-          description: Check that a majority runs, and that the members reach their peer URLs.
+          description: Check that a majority of the members are running and can reach each other's peer URLs.
 
       - alert: KvstoreFrequentElections
         expr: |
@@ -40,7 +40,7 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "Writes fail on {{ $labels.instance }}"
+          summary: "Writes are failing on {{ $labels.instance }}"
           description: The cluster is overloaded or has no stable leader.
 
       - alert: KvstoreRequestsFailing
@@ -92,7 +92,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} uses more than 95% of its quota"
-          description: Writes are refused at 100%. Free space, then run `kvctl alarm disarm`.
+          description: Writes are rejected at 100%. Free up space, then run `kvctl alarm disarm`.
 
       - alert: KvstoreDiskLow
         expr: raftyard_disk_low{job=~"kvstore.*"} == 1
@@ -100,7 +100,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The disk of {{ $labels.instance }} is nearly full"
-          description: A full disk stops the member. Free space or inodes on that disk, or enlarge it.
+          description: A full disk stops the member. Free up space or inodes on that disk, or enlarge it.
 
       - alert: KvstoreFragmented
         expr: |
@@ -133,7 +133,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "The task {{ $labels.task }} fails on {{ $labels.instance }}"
+          summary: "The task {{ $labels.task }} is failing on {{ $labels.instance }}"
           description: The member's log has the reason.
 
       - alert: KvstoreCertificateProblem
@@ -141,7 +141,7 @@ groups:
         for: 2m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} has the problem {{ $labels.code }}"
+          summary: "{{ $labels.instance }} reports the problem {{ $labels.code }}"
           description: Renew or correct the file that the member's log names. No restart is needed.
 
       - alert: KvstoreLogLinesLost
@@ -149,5 +149,5 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} cannot write its log"
-          description: Check the free space and the readers of --log-outputs.
+          summary: "{{ $labels.instance }} cannot write its log messages"
+          description: Check the destinations in --log-outputs for a full disk or a process that has stopped reading.

@@ -8,7 +8,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} does not answer, or has halted"
-          description: Check its process and log. Replace the member if its data are lost.
+          description: Check its process and log. Replace the member if its data is lost.
 
       - alert: RaftyardNoLeader
         expr: raftyard_has_leader{job=~"raftyard.*"} == 0
@@ -16,7 +16,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} has no leader"
-          description: Check that a majority runs, and that the members reach each other.
+          description: Check that a majority of the voters are running and can reach each other.
 
       - alert: RaftyardGroupDown
         expr: max by (job) (up{job=~"raftyard.*"}) == 0
@@ -40,8 +40,8 @@ groups:
         for: 2m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} has the problem {{ $labels.code }}"
-          description: "`raftyard status` shows its text and its remedy."
+          summary: "{{ $labels.instance }} reports the problem {{ $labels.code }}"
+          description: "Run `raftyard status` to see the details and the remedy."
 
       # Members restart during a switch, so a gap in their metrics does not reset the alert.
       # The second part ends it once members answer without the problem. A trial may take 5 minutes.
@@ -55,8 +55,8 @@ groups:
         for: 6m
         labels: { severity: critical }
         annotations:
-          summary: "Commands of {{ $labels.job }} wait for a switch"
-          description: Repeat the deployment, or deploy the former release. `raftyard status` has the cause.
+          summary: "Commands of {{ $labels.job }} are waiting for the switch to a new release"
+          description: Repeat the deployment, or roll it back. `raftyard status` shows the cause.
 
       # The members report this problem five minutes after the first restart.
       - alert: RaftyardRolloutPaused
@@ -67,7 +67,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Only {{ $value }} of the voters of {{ $labels.job }} can apply commands"
-          description: Finish the rolling restart, or deploy the former release. `raftyard status` names the next member.
+          description: Finish the rollout, or roll it back. `raftyard status` says which member to restart next.
 
       - alert: RaftyardDiskLow
         expr: raftyard_problem{job=~"raftyard.*", code="disk-low"} > 0
@@ -75,7 +75,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The disk of {{ $labels.instance }} is nearly full"
-          description: A full disk halts the member. Free space or inodes on that disk, or enlarge it.
+          description: A full disk halts the member. Free up space or inodes on that disk, or enlarge it.
 
       - alert: RaftyardWarning
         expr: |
@@ -84,8 +84,8 @@ groups:
         for: 30m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.job }} has the warning {{ $labels.code }}"
-          description: "`raftyard status` shows its text and its remedy."
+          summary: "{{ $labels.job }} reports the warning {{ $labels.code }}"
+          description: "Run `raftyard status` to see the details and the remedy."
 
       - alert: RaftyardFrequentElections
         expr: max by (job) (delta(raftyard_term{job=~"raftyard.*"}[15m])) > 4
@@ -100,7 +100,7 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.member }} of {{ $labels.job }} is far behind"
+          summary: "{{ $labels.member }} of {{ $labels.job }} is far behind the leader"
           description: Check its CPU, disk and network, and look for slow queries.
 
       # The second part finds the errors from before a member's first scrape.
@@ -125,7 +125,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.machine }}.{{ $labels.method }} is often slow"
-          description: Other calls wait meanwhile. Shorten the method, or divide its work.
+          description: The method blocks other calls while it runs. Make it faster, or split it into smaller calls.
 
       - alert: RaftyardSlowDisk
         expr: |
@@ -134,7 +134,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The disk of {{ $labels.instance }} is slow"
-          description: Give the data directory a faster disk, or one that nothing else uses.
+          description: Move the data directory to a faster or dedicated disk.
 
       - alert: RaftyardTimerFailing
         expr: max by (job) (raftyard_timers_failing{job=~"raftyard.*"}) > 0
@@ -142,14 +142,14 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "A timer of {{ $labels.job }} has failed"
-          description: "`raftyard timers` names it, and a member's log has the error."
+          description: "`raftyard timers` shows which timer failed, and a member's log has the error."
 
       - alert: RaftyardConsumerStuck
         expr: |
           max by (job, machine, consumer) (raftyard_consumer_stalled_seconds{job=~"raftyard.*"}) > 300
         labels: { severity: warning }
         annotations:
-          summary: "The consumer {{ $labels.consumer }} of {{ $labels.job }} handles no events"
+          summary: "The consumer {{ $labels.consumer }} of {{ $labels.job }} is not handling its events"
           description: Start the consumer, or read its log. `raftyard consumers` shows its lag.
 
       - alert: RaftyardBackupOverdue
@@ -160,7 +160,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The last backup of {{ $labels.job }} is too old"
-          description: Read the log of the member that saves backups, and check its directory.
+          description: Read the log of the member that saves backups, and check the backup directory.
 
       - alert: RaftyardNoBackup
         expr: |

@@ -42,9 +42,10 @@ infra2=http://10.0.1.12:2380 \\
 
 To change the engine of a cluster, see `kvstore convert --help`.
 
-Flags are etcd's: one dash or two, `--flag value` or `--flag=value`. Each can be set as an
-environment variable (--data-dir is ETCD_DATA_DIR); flags win. With --config-file FILE (YAML, the
-same names) flags and environment are ignored.
+kvstore takes the same flags as etcd, with one dash or two, as `--flag value` or `--flag=value`.
+You can also set each one as an environment variable (--data-dir is ETCD_DATA_DIR), but flags take
+precedence. With --config-file FILE (YAML with the same names), other flags and environment
+variables are ignored.
 """
 
 CONVERT_HELP: Final = """\
@@ -56,7 +57,7 @@ Stop all members, convert each directory, and start all members with --engine na
 FLAGS are those with which the member was started: --data-dir, --name,
 --initial-cluster, --initial-advertise-peer-urls and --initial-cluster-token.
 
-A snapshot changes the engine in both directions:
+You can also change the engine, in either direction, by restoring a snapshot:
 
   kvctl snapshot save FILE
   kvctl snapshot restore FILE --engine ENGINE FLAGS      (with a new --data-dir)
@@ -65,7 +66,7 @@ A snapshot changes the engine in both directions:
 OUTRO: Final = """\
 All other flags of etcd are accepted, with a warning that says why they have no effect.
 
-Exit status: 0 stopped on request, 1 wrong setting or failure, 2 wrong command line.
+Exit status: 0 stopped on request, 1 invalid setting or failure, 2 invalid command line.
 """
 
 

@@ -26,18 +26,25 @@ def _machine(name: str) -> type[SqliteMachine]:
 def main() -> None:
     parser = argparse.ArgumentParser("python -m statemachines.sqlite", description=__doc__)
     commands = parser.add_subparsers(dest="command", required=True)
-    importing = commands.add_parser("import", help="write a backup from which a group can start")
+    importing = commands.add_parser(
+        "import", help="create a backup from which you can bootstrap a group"
+    )
     importing.add_argument(
-        "database", help="an SQLite file, or a dump whose name ends with .sql; also with .gz"
+        "database",
+        help="an SQLite file, or a dump whose name ends with .sql; may be compressed (.gz)",
     )
     importing.add_argument("backup")
     importing.add_argument(
-        "--schema-version", type=int, help="how many of the machine's migrations the file reflects"
+        "--schema-version",
+        type=int,
+        help="number of the state machine's migrations that are already applied to the file",
     )
-    exporting = commands.add_parser("export", help="write the database in a backup")
+    exporting = commands.add_parser("export", help="extract the database from a backup")
     exporting.add_argument("backup")
     exporting.add_argument("database")
-    exporting.add_argument("--name", help="of the machine, if the group has several databases")
+    exporting.add_argument(
+        "--name", help="name of the state machine, if the group has several databases"
+    )
     exporting.add_argument("--sql", action="store_true", help="write a dump, not an SQLite file")
     for command in importing, exporting:
         command.add_argument(

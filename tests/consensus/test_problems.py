@@ -39,7 +39,7 @@ def test_the_cause_and_the_remedy_of_a_text_are_fields() -> None:
     assert ADVISED.text == "commands wait. Restart b"
     assert (ADVISED.cause, ADVISED.remedy) == ("commands wait", "Restart b.")
     usual = advised(Code.MIGRATION_UNKNOWN, "it is old").as_warning()
-    assert usual == "warning: it is old. Deploy a release that has all scripts"
+    assert usual == "warning: it is old. Deploy a release that has all the applied SQL scripts"
     assert (usual.cause, usual.remedy) == ("it is old", Code.MIGRATION_UNKNOWN.remedy)
 
 

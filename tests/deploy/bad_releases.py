@@ -157,7 +157,7 @@ def halts_the_members(operator):
 def is_not_deterministic(operator):
     operator.deploy(operator.release(5, ("context.now()", "datetime.now().astimezone()")))
     advice = operator.advice("state-differs")
-    assert re.search("back up every member.*`raftyard switch --machine`.*rebuild", advice), advice
+    assert re.search("Back up every member.*`raftyard switch --machine`.*rebuild", advice), advice
     for name in "abc":
         operator.run("backup", "save", str(operator.directory / name), "--serializable", at=name)
     assert "states of the members differ" in operator.deploy(operator.release(6))

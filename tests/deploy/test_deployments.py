@@ -58,7 +58,7 @@ def test_the_remedy_for_each_exit_code_works(tmp_path):
         site.deploy(first, 0, "needs no switch", price=1)
         second = site.release(2, PASSES, changes=[("auto_switch=False", "auto_switch=True")])
         with site.units.down("host-c"):
-            site.deploy(site.release(2, RAISES_ON_MEMBERS), 3, "Deploy the former")
+            site.deploy(site.release(2, RAISES_ON_MEMBERS), 3, "Deploy the previous")
             site.deploy(first, 5, "was aborted", price=1)
             site.deploy(second, 5, "repeat the deployment", price=2)
         site.deploy(second, 0, "needs no switch", price=2)

@@ -61,7 +61,7 @@ def test_the_patch_for_backups_gives_a_valid_manifest(tmp_path):
 def test_the_unit_founds_a_group_only_on_request(tmp_path, capfd):
     with Hosts(tmp_path) as hosts, socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
         assert start_unit(hosts, "host-a").wait(TIMEOUT_S) != 0
-        assert "forbids this member to found a group" in capfd.readouterr().err
+        assert "forbids this member to bootstrap a group" in capfd.readouterr().err
 
         manager.bind(f"\0machine-test-{os.getpid()}")
         manager.settimeout(TIMEOUT_S)

@@ -53,7 +53,7 @@ def test_the_disk_is_nearly_full(disk, drill):
     drill.found(drill.release())
     drill.ends_well()
     filler = occupy(disk)
-    drill.advice("disk-low", f"on {socket.gethostname()} is nearly full", "Free space")
+    drill.advice("disk-low", f"on {socket.gethostname()} is nearly full", "Free up space")
     drill.add()
     filler.unlink()
     drill.ends_well()
@@ -61,7 +61,7 @@ def test_the_disk_is_nearly_full(disk, drill):
     filler.mkdir()
     for number in range(os.statvfs(disk).f_favail - 60):
         (filler / str(number)).touch()
-    drill.advice("disk-low", "inodes are free", "Free space or inodes")
+    drill.advice("disk-low", "inodes are free", "Free up space or inodes")
     drill.add()
     shutil.rmtree(filler)
     drill.ends_well()

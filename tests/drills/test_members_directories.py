@@ -41,7 +41,7 @@ def test_a_directory_names_its_owner(group):
 
 
 @any_origin
-@pytest.mark.drill("refusal: forbids this member to found a group")
+@pytest.mark.drill("refusal: forbids this member to bootstrap a group")
 @pytest.mark.drill("refusal: restarted with a different data directory")
 @pytest.mark.drill("refusal: cannot join the group")
 @pytest.mark.drill("refusal: was removed from its group for good")

@@ -45,7 +45,7 @@ def test_one_member_grows_to_three_and_no_call_fails(group, origin):
 
 
 @one_founder
-@pytest.mark.drill("refusal: cannot found a group")
+@pytest.mark.drill("refusal: cannot bootstrap a new group")
 def test_a_founder_is_refused_beside_a_running_group(group, origin):
     group.create(origin, "a", cluster="shop")
     restore = group.arguments["a"].get("restore")
@@ -70,12 +70,12 @@ def test_a_longer_list_founds_a_second_group_that_is_reported(group, origin):
         group.run(name, **longer)
     group.notes["b"].add("of the second group")
     if origin == "founded":
-        with pytest.raises(StorageError, match=r"Start with the former list.*loses their writes"):
+        with pytest.raises(StorageError, match=r"Start with the original list.*loses their writes"):
             group.run("a", **longer)
     group.run("a")
     problem = group.problem("b", "other-group", group.at["a"])
     assert not problem.is_warning
-    assert "empty their directories, which loses their writes" in problem.remedy
+    assert "empty their data directories (this loses their writes)" in problem.remedy
     assert group.problem("a", "other-group", "b, c").is_warning
     for command in "status", "health":
         exit_code, output = group.command(command, "abc")
@@ -122,7 +122,7 @@ def test_a_founder_that_has_lost_its_directory_is_no_other_group(group):
 
 
 @pytest.mark.drill("other-group")
-@pytest.mark.drill("refusal: founded alone")
+@pytest.mark.drill("refusal: bootstrapped alone")
 def test_the_endpoints_of_two_lone_members_are_not_healthy(group):
     group.create("founded", "a")
     group.run("b", members=group.listed("b"))
@@ -131,10 +131,10 @@ def test_the_endpoints_of_two_lone_members_are_not_healthy(group):
         assert exit_code == 1
         assert f"{group.endpoints['b']} is in a group of b" in output
     assert group.command("status", "a")[0] == 0
-    with pytest.raises(ConfigError, match="To keep these data, start without join"):
+    with pytest.raises(ConfigError, match="To keep that data, start without join"):
         group.join("a", "b")
     group.run("a")
-    with pytest.raises(ConfigError, match="To join without them, use an empty directory"):
+    with pytest.raises(ConfigError, match="To join without it, use an empty directory"):
         group.join("b", "a")
     group.lose("b")
     group.join("b", "a")
@@ -212,7 +212,7 @@ def test_a_late_founder_of_an_earlier_release_is_told_to_upgrade(group, monkeypa
 def test_a_member_with_another_secret_is_not_shown_as_down(group):
     group.create("founded", secret=SECRET)
     group.run("c", secret=SECRET + "!")
-    assert "restart the member" in group.problem("a", "member-refused", "with c").remedy
+    assert "change its settings" in group.problem("a", "member-refused", "with c").remedy
     group.run("c", secret=SECRET)
     group.assert_whole("abc")
 

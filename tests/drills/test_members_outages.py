@@ -39,7 +39,7 @@ def test_members_that_are_down_are_started_or_replaced(group, origin):
     group.run("b")
     group.write("c")
     assert "Start the member, or replace it" in group.problem("c", "member-unreachable").remedy
-    assert "Stop no further" in group.problem("c", "redundancy-lost", "without a").remedy
+    assert "Do not stop another" in group.problem("c", "redundancy-lost", "without a").remedy
     group.run("a")
     group.assert_whole("abc")
 
@@ -153,7 +153,7 @@ def test_the_warning_about_a_replacement_ends_after_a_day(group, origin, monkeyp
     group.join("d", "b")
     problem = group.problem("c", "member-replaced", "has replaced a")
     assert problem.is_warning
-    assert "ends after a day" in problem.remedy
+    assert "clears after a day" in problem.remedy
     monkeypatch.setattr(replacement, "RECENT_S", 1)
     group.assert_whole("bcd")
 

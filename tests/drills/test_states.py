@@ -13,7 +13,7 @@ from tests.waiting import wait_until_sync
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
 
-DEPLOY = "Deploy the correction"
+DEPLOY = "Deploy the fix"
 SWITCH = "with `raftyard switch --machine`"
 OTHER_PRICE = "PRICE = 1", "PRICE = 2"
 OTHER_EFFECT = "+= PRICE", "+= 2 * PRICE"
@@ -36,7 +36,7 @@ def test_the_majority_has_a_wrong_state(drill, tmp_path):
     drill.found(right)
     drill.restart("bc", drill.under_label(OTHER_PRICE))
     drill.add()
-    drill.advice("state-differs", "`raftyard diff`", "back up every member", "rebuild")
+    drill.advice("state-differs", "`raftyard diff`", "Back up every member", "rebuild")
     assert "total" in drill.invoke("diff", "--timeout", WAIT_S).output
     drill.restart("bc", right)
     for name in "abc":
@@ -84,7 +84,7 @@ def test_a_changed_program_replays_the_log(drill, code, change, size):
         drill.shop("b").add("meanwhile")
         drill.acknowledged.append("meanwhile")
         drill.group.settle()
-    problem = drill.advice(code, "with the former program")
+    problem = drill.advice(code, "with the previous program")
     assert ("and then rebuild it" in problem.remedy) == (size > 1)
     drill.restart("a", former)
     if size > 1:
@@ -113,7 +113,7 @@ def test_a_member_has_other_timers(drill):
     for remedy in drill.shop().plan, lambda: drill.raftyard("member", "rebuild", "c"):
         drill.restart("c", wrong)
         drill.shop().plan()
-        drill.advice("timers-differ", "set them again, or rebuild")
+        drill.advice("timers-differ", "set them again from a command, or rebuild")
         drill.restart("c", right)
         remedy()
         drill.ends_well()
@@ -237,7 +237,7 @@ def test_a_script_is_edited_and_a_member_is_rolled_back(drill):
     drill.ends_well()
     assert drill.shop().query("SELECT count(size) FROM items") == [(0,)]
     drill.restart("a", drill.under_label(source=ON_DISK))
-    drill.advice("migration-unknown", "Deploy a release that has all scripts")
+    drill.advice("migration-unknown", "Deploy a release that has all the applied SQL scripts")
     drill.restart("a", appended)
     drill.ends_well()
 

@@ -4,7 +4,7 @@ import threading
 
 import pytest
 
-from consensus import ConsensusError, Replay, with_options
+from consensus import ConsensusError, ReadFailed, Replay, with_options
 from tests.drills.shop import WAIT_S, adding, with_arguments
 from tests.drills.shop import drill as drill
 from tests.waiting import wait_until_sync
@@ -64,6 +64,11 @@ def test_a_backup_is_taken_before_a_skip(drill, tmp_path):
     index = drill.send("a", "risky")
     for name in "ab":
         drill.advice("vote-pending", "Start c", at=name)
+    for consistency in "serializable", "linearizable":
+        with pytest.raises(ReadFailed, match=f"restart it with pause_at={index}"):
+            drill.group.replicas["a"].backup(
+                tmp_path / "backup", consistency=consistency, timeout_s=1
+            )
     drill.group.stop("a")
     drill.group.start("a", pause_at=index, wait=False)
     drill.advice("paused-on-request", "without pause_at", at="a")
@@ -159,7 +164,7 @@ def test_a_query_does_not_end(drill, remedy):
     try:
         with pytest.raises(ConsensusError):
             with_options(drill.shop("a"), timeout_s=2, consistency="serializable").slow()
-        drill.advice("query-stuck", "Wait or restart the member")
+        drill.advice("query-stuck", "Wait, or restart the member")
         if remedy == "wait":
             release.ENDED.set()
         else:

@@ -63,8 +63,8 @@ def test_failed_timers_are_set_again_after_a_switch(drill):
     wait_until_sync(lambda: len(drill.group.replicas["a"].report().failing_timers) == 2, WAIT_S)
     drill.advice(
         "timer-failing",
-        "Correct the command",
-        "Deploy the correction",
+        "correct the command",
+        "Deploy the fix",
         "Then set the timer again",
     )
     drill.deploy(release("item"))
@@ -148,7 +148,7 @@ def test_consumers_do_not_run(drill, monkeypatch):
         drill.add()
     with monkeypatch.context() as impatient:
         impatient.setattr("consensus.report.STUCK_CONSUMER_S", 0.5)
-        drill.advice("consumer-stuck", "Start the consumer", "skip an event or remove it")
+        drill.advice("consumer-stuck", "Start the consumer", "skip an event or remove the consumer")
         drill.advice("consumer-behind", "Run the consumer, or remove it")
         assert consume(drill, "run") == drill.acknowledged[1:]
         drill.raftyard("consumer", "move", "moved", "--after", "now")

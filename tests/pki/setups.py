@@ -231,7 +231,7 @@ def _usages() -> Iterator[Setup]:
         issuing = ca(root, usage(only))
         shown, advice = (
             [leaf(issuing), issuing],
-            "(the extended key usage of its authority must include {role}Auth)",
+            "(the extended key usage of its CA must include {role}Auth)",
         )
         yield Setup(f"a {role}'s issuer", ACCEPTED, shown, [root], only_for=role, advice=advice)
     yield Setup("a leaf for mail", INVALID, [leaf(root, usage(Usage.EMAIL_PROTECTION))], [root])

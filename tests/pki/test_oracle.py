@@ -223,7 +223,7 @@ def test_handshakes_and_the_status_have_the_results_of_the_table(tmp_path, first
             except ssl.SSLCertVerificationError as error:
                 is_accepted = False
                 assert setup.advice.format(role=role) in error.verify_message, setup.name
-                names_serial = "former serial number" in error.verify_message
+                names_serial = "old serial number" in error.verify_message
                 assert names_serial == ("serial number" in setup.advice), setup.name
             assert is_accepted == setup.accepts(role, after=False), (setup.name, role)
 

@@ -24,7 +24,7 @@ STATES: Final = 1_000_000
     "names",
     type=click.Choice([scope.name for scope in SCOPES]),
     multiple=True,
-    help="A scope to search; may be repeated. All, if none is named.",
+    help="Scope to search. Can be repeated [default: all scopes].",
 )
 @click.option(
     "--states",
@@ -32,16 +32,16 @@ STATES: Final = 1_000_000
     default=STATES,
     help="Stop after this many distinct states, divided among the scopes.",
 )
-@click.option("--time-limit", type=click.FloatRange(min=1), help="Stop after these seconds.")
+@click.option("--time-limit", type=click.FloatRange(min=1), help="Stop after this many seconds.")
 @jobs_option
-@click.option("--json", "as_json", is_flag=True, help="Print one JSON document, for programs.")
+@click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
 def explore(
     names: Sequence[str], states: int, time_limit: float | None, jobs: int, as_json: bool
 ) -> None:
     """Model-check the Raft core: visit all states that a small cluster can reach.
 
-    A scope has three members, few terms and entries, and a budget for everything that can go wrong:
-    lost, duplicated and reordered messages, and members that crash and lose unsynced data. Raft's
+    A scope limits the search to three members, a few terms and entries, and a fixed number of
+    faults: lost, duplicated and reordered messages, and crashes that lose unsynced data. Raft's
     invariants are checked in every distinct state.
 
     \b

@@ -32,40 +32,58 @@ HTTP_WARNING: Final = (
 @click.command(context_settings={"show_default": True})
 @click.argument("method")
 @ARGUMENTS
-@click.option("--machine", metavar="MODULE:MACHINE", help="Start three temporary members for it.")
+@click.option(
+    "--machine",
+    metavar="MODULE:MACHINE",
+    help="Measure a temporary three-member group that runs this state machine.",
+)
 @click.option(
     "--engine",
     metavar="[native|pysyncobj|local|MODULE:NAME]",
-    help="The engine of the members of --machine; native by default. local has one member.",
+    help="Engine of the temporary group; local runs only one member.  [default: native]",
 )
-@click.option("--clients", type=click.IntRange(1, 1000), default=8, help="Client processes.")
-@click.option("--duration", metavar="TIME", default="10s", help="Time of the measurement.")
-@click.option("--warmup", metavar="TIME", default="1s", help="Time of the calls before it.")
+@click.option(
+    "--clients", type=click.IntRange(1, 1000), default=8, help="Number of client processes."
+)
+@click.option("--duration", metavar="TIME", default="10s", help="How long to measure.")
+@click.option(
+    "--warmup", metavar="TIME", default="1s", help="How long to send calls before measuring."
+)
 @click.option(
     "--rate",
     type=click.FloatRange(0.001, 1e9),
-    help="Calls per second of all clients. Latency then counts from each call's planned time.",
+    help="Total calls per second across all clients. Latency is then measured from the time at "
+    "which each call was scheduled.",
 )
-@click.option("--serializable", is_flag=True, help="Answer a query from one member.")
+@click.option(
+    "--serializable",
+    is_flag=True,
+    help="Answer queries from one member's state, which may be stale.",
+)
 @CONVERT
-@click.option("--yes", is_flag=True, help="Send commands to a running group without a question.")
+@click.option(
+    "--yes",
+    is_flag=True,
+    help="Do not ask for confirmation before sending commands to a running group.",
+)
 @click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
 @client_options
 def bench(method: str, arguments: tuple[str, ...], machine: str | None, **flags: Any) -> None:
-    """Measure the rate and the latency of a command or query.
+    """Measure a method's throughput and latency.
 
-    Each client makes one call at a time, to --endpoints or to a temporary group of --machine.
-    Arguments are written as for `raftyard call`. In each call, these placeholders are replaced:
+    Each client makes one call at a time, either to the group at --endpoints or to a temporary group
+    that runs --machine. Write arguments as for `raftyard call`. They can contain these
+    placeholders, which are replaced for each call:
 
     \b
-    {n}         a number that no other call of this run has
-    {client}    the client's number, from 0
+    {n}         a number that is unique within this run
+    {client}    the client's number, starting at 0
     {random:N}  a random integer from 0 to N - 1
     {text:N}    N random letters
     {uuid}      a random UUID
 
-    Ctrl-C ends the measurement early, prints its figures and exits with 130. Otherwise the exit
-    code is 1 if a call has failed.
+    Ctrl-C stops the measurement early, prints the results and exits with 130. Otherwise the exit
+    code is 1 if any call failed.
     """
     # The other commands start without multiprocessing and the launcher.
     from consensus.cli.bench.group import temporary_group

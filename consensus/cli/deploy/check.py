@@ -28,14 +28,15 @@ def check_options(command: Callable[..., None]) -> Callable[..., None]:
         "skip_calls",
         metavar="NAME",
         multiple=True,
-        help="Check for members that get this flag of `serve`. It does not give it to them.",
+        help="Assume that the members run with this --skip-call flag. You still have to pass it "
+        "to `raftyard serve` yourself.",
     )
     check_timeout = click.option(
         "--check-timeout",
         type=click.FloatRange(0, _TIME_LIMIT_S_MAX, clamp=True),
         default=TIME_LIMIT_S,
         show_default=True,
-        help="Seconds for the whole check, with its migrations.",
+        help="Timeout in seconds for the whole compatibility check, including migrations.",
     )
     return skip_call(check_timeout(command))
 
@@ -46,18 +47,26 @@ def check_options(command: Callable[..., None]) -> Callable[..., None]:
     "--against",
     metavar="BACKUP|DIRECTORY|ADDRESS",
     required=True,
-    help="A backup, a member's data directory, or client addresses separated by commas.",
+    help="The data to check: a backup, a member's data directory, or a group's client addresses "
+    "separated by commas.",
 )
 @check_options
-@click.option("--strict", is_flag=True, help="Also fail for a warning.")
-@click.option("--timeout", default=30.0, show_default=True, help="Seconds to wait for a group.")
+@click.option("--strict", is_flag=True, help="Treat warnings as failures.")
+@click.option(
+    "--timeout", default=30.0, show_default=True, help="Seconds to wait for the group to answer."
+)
 @click.option(
     "--secret-file",
     metavar="PATH",
     envvar="RAFTYARD_SECRET_FILE",
     help="File with the group's secret.  [default: the value of RAFTYARD_SECRET]",
 )
-@click.option("--cacert", metavar="PATH", envvar="RAFTYARD_CACERT", help="CA of the members.")
+@click.option(
+    "--cacert",
+    metavar="PATH",
+    envvar="RAFTYARD_CACERT",
+    help="CA file for verifying the members' certificates.",
+)
 @click.option("--cert", metavar="PATH", envvar="RAFTYARD_CERT", help="This client's certificate.")
 @click.option("--key", metavar="PATH", envvar="RAFTYARD_KEY", help="Private key of --cert.")
 def check(
@@ -68,17 +77,18 @@ def check(
     check_timeout: float,
     **options: Any,
 ) -> None:
-    """Check whether a program can use stored data, and how to deploy it. Nothing is changed.
+    """Check that a release is compatible with stored data.
 
-    Name all machines of the program, as in `raftyard check shop:Shop statemachines:Locks`, or a
-    function that returns their MachineSet.
+    The check also tells you how to deploy the release, and does not change the data. List all your
+    state machines, as in `raftyard check shop:Shop statemachines:Locks`, or name a function that
+    returns their MachineSet.
 
-    The new scripts and migrations run on a temporary copy of the data. For a directory, that
-    requires a member that has shut down cleanly.
+    New SQL scripts and migrations are run on a temporary copy of the data. If you check a data
+    directory, they can run only if its member was shut down cleanly.
 
     The last line is the verdict: "cannot start" (exit code 1), "blocked" or "needs a switch or a
-    version" (warnings, exit code 0), or "no obstacle found" (0). The exit code is 2 if the program
-    or the data cannot be read, or the migrations have no result.
+    version" (warnings, exit code 0), or "no obstacle found" (0). The exit code is 2 if the code or
+    the data cannot be read, or if the migrations could not be run to a result.
     """
     try:
         settings = client_settings(options)
@@ -99,11 +109,14 @@ def check(
 
 @click.command("label")
 @click.argument("machines", metavar="[NAME=]MODULE:MACHINE...", nargs=-1, required=True)
-@click.option("--files", is_flag=True, help="First list the files of a source_label, with hashes.")
+@click.option(
+    "--files", is_flag=True, help="Also list the files that source_label covers, with their hashes."
+)
 def show_label(machines: tuple[str, ...], files: bool) -> None:
-    """Print the label of a program.
+    """Print the label (build ID) of a release.
 
-    If two installations have different labels, compare their output of --files.
+    To find out why two installations have different labels, run this command with --files in both,
+    and compare the output.
     """
     label = load_label(machines)
     if files:

@@ -177,7 +177,7 @@ def _decide_by_report(goal: Goal, voters: Voters, state: RolloutState) -> Decisi
         return Decision(NextStep.ABORT, cause)
     if _fails_at_down_voter(goal, voters, state):
         return Decision(NextStep.ABORT, state.failure)
-    remedy = "Deploy the former or a corrected program"
+    remedy = "Deploy the previous or a corrected program"
     if voters.are_majority(labels := third_labels(goal, voters, state)):
         cause = _other_program(goal, labels)
     elif _is_stuck(goal, voters, state):

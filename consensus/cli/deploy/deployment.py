@@ -52,13 +52,13 @@ SAVE_TIMEOUT_S: Final = 120.0
 """A group that answers has at least this time to save its state."""
 
 _FIX_NOTE: Final = (
-    "the deployment continues, because the group needs a fix under its own label. The members "
-    "apply their logs with this code, so it must keep the results of acknowledged commands. "
-    "Give the next release a new label, as source_label does"
+    "the deployment continues, because the group needs a fix under its current label. The "
+    "members will replay their logs with this code, so it must not change the results of "
+    "acknowledged commands. Give the next release a new label, as source_label does"
 )
 _SKIP_CALL_NOTE: Final = (
-    "note: a member starts only if it has --skip-call {name} too. For a command, "
-    '__dropped__ = ["{name}"] in the class needs no flag'
+    "note: a member starts only if it has --skip-call {name} too. To remove a command without "
+    'that flag, declare __dropped__ = ["{name}"] in the class'
 )
 
 
@@ -112,8 +112,8 @@ class Deployment:
             cause = errors[0] if is_silent else "the members have no leader"
             raise DeploymentFailed(
                 Exit.REFUSED,
-                f"no group answers: {cause}. For a first installation, or if the members do not "
-                "start, add --allow-down. Members that halt name the fix in their logs",
+                f"no group answers: {cause}. For a first installation, or if the members cannot "
+                "start, add --allow-down. If members have halted, their logs say what to do",
             )
 
     def _deploy_first(self, rollout: Rollout) -> int:
@@ -186,7 +186,7 @@ class Deployment:
         elif result.verdict is CheckOutcome.NOT_CHECKED and _lacks_own_program(report):
             refusal = "the program was not checked, because no voter has the group's program"
         else:
-            refusal = f"{doubt}. No switch has begun. --force deploys the program nevertheless"
+            refusal = f"{doubt}. No switch has begun. --force deploys the program anyway"
         for reason in reasons_to_wait(report).values():
             click.echo(reason, err=True)
         raise DeploymentFailed(Exit.REFUSED, refusal)

@@ -30,17 +30,17 @@ from consensus.runtime.releases import NEWEST_RELEASE, parse_release, release_na
 REMINDER_S: Final = 30.0
 
 NO_LEADER: Final = (
-    "no leader answers, which is normal during restarts and migrations. If it lasts, follow the "
-    "members' logs. Only if the new program has never started, deploy the former program with "
-    "`raftyard switch --allow-down --machine`"
+    "no leader answers, which is normal during restarts and migrations. If this persists, read "
+    "the members' logs. Only if the new program has never started, deploy the previous program "
+    "with `raftyard switch --allow-down --machine`"
 )
 NO_LEADER_AFTER_MIGRATE: Final = (
-    "no leader answers, and the group has taken the new program, so the former program cannot "
-    "continue. If that lasts, a command or a migration has halted or ended the members. Start "
-    "them again, and follow their logs"
+    "no leader answers, and the group has switched to the new program, so the previous program "
+    "cannot continue. If this persists, a command or a migration has halted or crashed the "
+    "members. Start them again, and follow the advice in their logs"
 )
 
-SEE_STATUS: Final = "`raftyard status` shows whether these errors last, and their remedies"
+SEE_STATUS: Final = "`raftyard status` shows whether these errors persist, and how to fix them"
 REBUILD: Final = (
     "the states still differ: make a member with the right state the leader, and run "
     "`raftyard member rebuild NAME` for each member that differs from it"
@@ -103,8 +103,7 @@ def warnings_before(report: GroupReport | None) -> list[str]:
     if report and (down := ", ".join(sorted(Voters(report).down()))):
         warnings.append(
             f"warning: there is no answer from {down}. The switch needs a majority of the voters "
-            "with this program, so the deploy command must continue after a member that cannot "
-            "start"
+            "with this program, so the deploy command must continue even if a member cannot start"
         )
     return warnings
 
@@ -116,7 +115,7 @@ def upgrade_warning(report: GroupReport) -> str:
     return (
         f"warning: this deployment also upgrades Raftyard {report.active_release} to "
         f"{release_name(NEWEST_RELEASE)}, which cannot be undone once all members have it. For a "
-        f"rollback, install the former program with Raftyard {__version__}"
+        f"rollback, install the previous program with Raftyard {__version__}"
     )
 
 

@@ -167,8 +167,8 @@ class Rollout:
         if failure := self._stop_cause or self._command.failure:
             raise DeploymentFailed(
                 Exit.INCOMPLETE,
-                f"the group takes commands with this program, but {failure}. Remove the cause, "
-                "and repeat the deployment",
+                f"the group accepts commands with this program, but {failure}. Fix the cause, and "
+                "repeat the deployment",
             )
 
     def run_command(self) -> None:

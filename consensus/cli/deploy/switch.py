@@ -33,38 +33,48 @@ BACKUP_TIMEOUT_S: Final = 30.0
     "machines",
     metavar="[NAME=]MODULE:MACHINE",
     multiple=True,
-    help="The program to check and deploy. Repeat it for each machine of a Replica.",
+    help="State machine to check and deploy. Repeat the option for each state machine of a "
+    "Replica.",
 )
-@click.option("--allow-down", is_flag=True, help="Also deploy if no group answers.")
-@click.option("--force", is_flag=True, help="Deploy despite an uncertain finding of the check.")
-@click.option("--abort", is_flag=True, help="End an open switch, and keep the former program.")
+@click.option("--allow-down", is_flag=True, help="Deploy even if the group does not answer.")
+@click.option(
+    "--force", is_flag=True, help="Deploy even if the compatibility check finds a possible problem."
+)
+@click.option(
+    "--abort", is_flag=True, help="Cancel an unfinished switch, and keep the previous release."
+)
 @click.option(
     "--wait",
     "wait_s",
     type=click.FloatRange(min=0),
     default=600.0,
     show_default=True,
-    help="Seconds to wait for the end of the switch, after COMMAND has ended.",
+    help="Seconds to wait for the switch to finish after COMMAND has exited.",
 )
 @check_options
 @client_options
 def switch(words: tuple[str, ...], machines: tuple[str, ...], abort: bool, **options: Any) -> None:
-    """Deploy a program: `raftyard switch --machine shop:Shop -- ./deploy.sh`.
+    """Deploy a release with a manual switch (cutover).
 
-    Run it from the release that you deploy, also for a rollback. It checks the program, and begins
-    a switch if the label is new: commands wait, and the members save their state.
-    Then COMMAND restarts the members. Without COMMAND, restart the members yourself.
+    \b
+    Example:
+      raftyard switch --machine shop:Shop -- ./deploy.sh
 
-    With LABEL instead of --machine, a switch begins without a check. Saving is then limited by
-    --timeout; with --machine, it can take at least two minutes.
+    Run this command from the release that you want to deploy, even for a rollback. It runs the
+    compatibility check first. If the release has a new label (build ID), it then begins a switch:
+    commands wait, and the members save their state. Finally it runs COMMAND, which must restart the
+    members with the release. If you omit COMMAND, restart them yourself.
+
+    If you give a LABEL instead of --machine, the switch begins without a check, and the members
+    must save their state within --timeout. With --machine, they are allowed at least two minutes.
 
     \b
     Exit codes with --machine:
-    0  the group takes commands with this program, or there is no COMMAND
+    0  the group is serving with this release, or no COMMAND was given
     1  nothing was deployed
     3  commands may be waiting
-    4  the switch was aborted; deploy the former program
-    5  the group takes commands with this program, but COMMAND has failed or was ended
+    4  the switch was aborted; deploy the previous release
+    5  the group is serving with this release, but COMMAND failed or was stopped
     """
     if abort == bool(words or machines):
         raise click.UsageError("Give either --machine, LABEL or --abort.")

@@ -22,7 +22,7 @@ FILE: Final = JsonFile("hashes.json", is_synced=False)
 
 def way_back(*, has_peers: bool) -> str:
     """Return the advice for a member that has applied its log with the wrong program."""
-    restart = "restart this member with the former program"
+    restart = "restart this member with the previous program"
     return f"{restart}, and then rebuild it" if has_peers else restart
 
 
@@ -99,8 +99,8 @@ class ReplayCheck:
         if self.has_changed_program:
             return f"The program has changed, so {restart}"
         return (
-            f"If a constant or a library has changed, {restart}. Otherwise find the code that is "
-            "not deterministic with checking=True"
+            f"If a constant or a library has changed, {restart}. Otherwise use checking=True to "
+            "find the nondeterministic code"
         )
 
     def can_be_undone(self, applied_index: int) -> bool:

@@ -240,7 +240,7 @@ def moved_members(
         if member in new or old.get(present, value) != value:
             moved[value] = Change(
                 f"a stored {name}.{member} would mean {name}.{present}",
-                "Give the members their former values and add new members at the end, "
+                "Restore the original values of the enum members and add new members at the end, "
                 f"{or_drop(f'{name}.{member}')}",
             )
     return moved

@@ -17,7 +17,7 @@ def undecided(
     reasons, remedies = [], []
     if silent := ", ".join(each for each in ballot.silent if each in members):
         reasons.append(f"{silent} may have applied it and did not answer")
-        remedies.append(f"Start {silent}, or check its status if it runs.")
+        remedies.append(f"Start {silent}, or check its status if it is running.")
     if removed := ", ".join(each for each in ballot.silent if each not in members):
         reasons.append(f"{removed} may have applied it and was removed")
     if ballot.unsure:
@@ -35,22 +35,39 @@ def undecided(
 
 def unsettled(index: int) -> str:
     """Return why a member that has not paused yet refuses a query."""
-    return f"this member answers no query until the members have decided about index {index}"
+    return f"this member answers no query until the failure vote on index {index} has finished"
+
+
+def no_backup(index: int) -> str:
+    """Return why a member that is paused in a failure vote rejects a backup."""
+    return (
+        f"this member is paused at index {index}, so its state may contain part of a failed "
+        "command. First try the remedy in its status. To back up the state before that command, "
+        f"restart it with pause_at={index} (--pause-at), and save a serializable backup"
+    )
 
 
 def needs_state(index: int, cause: str, obstacle: str) -> Problem:
     """Return the problem of a member whose state is not that of its group."""
-    remedy = f"It cannot take it: {obstacle}" if obstacle else "Start a voter that has it"
+    remedy = (
+        f"The state transfer is blocked: {obstacle}"
+        if obstacle
+        else "Start a voter with that state"
+    )
     return advised(
         Code.STATE_NEEDED,
         f"this member is paused at index {index} after {cause}, and needs the state of the others",
-        remedy=f"{remedy}. Or remove the cause and restart this member. {how_to_skip(index)}",
+        remedy=f"{remedy}. Or fix the cause and restart this member. {how_to_skip(index)}",
     )
 
 
 def has_applied_skipped(index: int, skipped_index: int, obstacle: str) -> Problem:
     """Return the problem of a member that has applied a command before the group skipped it."""
-    remedy = f"It cannot take it: {obstacle}" if obstacle else "Start a member that has it"
+    remedy = (
+        f"The state transfer is blocked: {obstacle}"
+        if obstacle
+        else "Start a member with that state"
+    )
     return advised(
         Code.SKIPPED_COMMAND_APPLIED,
         f"this member is paused at index {index}: it may have applied the skipped command "
@@ -76,7 +93,7 @@ def awaits_repair(damage: str, kept: Collection[Path], leader: str | None = None
     files = f". Its earlier files are kept in {', '.join(map(str, kept))}" if kept else ""
     return advised(
         Code.STATE_DISCARDED,
-        "this member has discarded its state, and waits for that of an intact member: "
+        "this member has discarded its state, and waits for a healthy member's copy: "
         f"{damage.rstrip('.')}{files}",
         remedy=f"Wait until the leader, {leader}, has sent its state" if leader else "",
     )
@@ -85,8 +102,8 @@ def awaits_repair(damage: str, kept: Collection[Path], leader: str | None = None
 def leader_is_paused(index: int) -> str:
     """Return why a new member receives no state during a vote."""
     return (
-        f"the leader is paused at index {index}, and sends its state when the group has decided "
-        "about that command. The leader's status names the remedy"
+        f"the leader is paused at index {index}, and sends its state once the failure vote on "
+        "that command has finished. The leader's status says what to do"
     )
 
 
@@ -136,13 +153,15 @@ def halt_remedy(indexes: range, label: str, *, is_automatic: bool = False) -> st
         return f"{fix}. {after_halt(indexes)}"
     # With a label, the message has no room for pause_at.
     rest = _skip_in_directory(indexes[0]) if label else after_halt(indexes)
-    return f"Remove the cause, and restart the member. {fix}. {rest}"
+    return f"Fix the cause, and restart the member. {fix}. {rest}"
 
 
 def after_halt(indexes: range) -> str:
     """Return the advice for a member that one of these commands has stopped."""
     if len(indexes) > 1:
-        return "To find the index of the command, start the member once more without a change"
+        return (
+            "To find the index of the command, start the member once more without changing anything"
+        )
     return (
         f"With pause_at={indexes[0]} (--pause-at) it serves the state before the command. "
         f"{_skip_in_directory(indexes[0])}"

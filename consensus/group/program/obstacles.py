@@ -21,8 +21,8 @@ from consensus.machines.source.whole_code import whole_code_of
 
 _SWITCH: Final = "Give the program a new label, and deploy it with a switch"
 _SWITCH_OR_VERSION: Final = (
-    "Unless every command keeps its effect, give the program a new label and deploy it with a "
-    "switch, or declare a version"
+    "Unless every command behaves exactly as before, give the program a new label and deploy it "
+    "with a switch, or declare a version"
 )
 _READING_ALL_FIELDS: Final = frozenset(
     {"vars", "__dict__", "repr", "asdict", "astuple", "to_builtins", "__struct_fields__"}
@@ -116,7 +116,7 @@ class Obstacles:
             return
         present_name = after.get("alias_of", name)
         if present_name not in (before.get("alias_of"), *self._former["classes"]):
-            yield f"the former program does not know {name} by its new name {present_name}"
+            yield f"the previous program does not know {name} by its new name {present_name}"
         if change := changed_meaning(name, before, after, ()):
             yield change.text
         elif "members" in before:
@@ -175,7 +175,7 @@ class Obstacles:
 def _removed_field(name: str, field: str, after: Shape) -> str:
     if field in after.get("inherited_names", ()):
         return (
-            f"{name}.__renamed_fields__ does not repeat {field!r} of its base class, so the former "
-            "program cannot read new values"
+            f"{name}.__renamed_fields__ does not repeat {field!r} of its base class, so the "
+            "previous program cannot read new values"
         )
     return f"{name}.{field} is gone, but the records that other members create still have it"

@@ -36,8 +36,8 @@ PAUSE_S: Final = 0.01
 _PASSED_PER_CALL: Final = 20
 """Recognizing so many calls of a known form takes as long as resolving one call."""
 _REMEDY: Final = (
-    "That program cannot run these timers. Before they are due, give all members one program that "
-    "accepts the former and the new calls"
+    "That program cannot run these timers. Before they are due, give all members one program "
+    "that accepts both the old and the new calls"
 )
 
 
@@ -69,7 +69,8 @@ def unresolved_call(
             f"{or_drop(f'{method.name}.{unknown[0]}')}",
         )
     return Change(
-        reason, "Give a new argument a default, and let an annotation accept the former type too"
+        reason,
+        "Give a new argument a default, and make a changed annotation accept the old type too",
     )
 
 

@@ -36,7 +36,7 @@ class ChangedKeys:
                 if after.get("members", {}).get(member, value) != value and not is_dropped:
                     change = Change(
                         f"{name}.{member} has another value, so a key with it finds no timer",
-                        f"Give it its former value, {or_drop(f'{name}.{member}')}",
+                        f"Restore its original value, {or_drop(f'{name}.{member}')}",
                     )
                     is_named = not before.get("equals_values", True)
                     self._values[json.dumps(value)].append((is_named, change))

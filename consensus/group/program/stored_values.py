@@ -214,7 +214,7 @@ class Inspector(ValueCodec):
             return change
         if present and type(content) is dict and (change := self._replacement(name, content)):
             return Change(change.text, f"{change.remedy}. A field that is new needs a default")
-        return Change(str(error), "Let the class accept its stored values")
+        return Change(str(error), "Make the class accept its stored values")
 
     def _lost_member(self, name: str, content: Any) -> Change | None:
         """Return the change for a value that an enumeration has lost, unless it is dropped."""

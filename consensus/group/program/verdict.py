@@ -138,7 +138,7 @@ def _try_loading(findings: Findings) -> None:
                 change = Change(
                     f"{type(adapter.machine).__name__}.load_state raised {type(error).__name__} "
                     "for the stored state",
-                    "Let it accept what the previous dump_state returned",
+                    "Make load_state accept what the previous dump_state returned",
                 )
                 findings.add(change, kind=FindingKind.UNUSABLE_DATA)
                 findings.exception = error

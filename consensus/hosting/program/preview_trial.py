@@ -64,7 +64,7 @@ def run_trial(
     if trial.difference:
         change = Change(
             f"a second run of the migrations on the same data {trial.difference}",
-            "Each member runs them twice. Change no variable of a module, copy a template with "
-            "copy.deepcopy, and take the time and random values from context",
+            "Each member runs them twice. Do not modify module-level variables, copy shared "
+            "templates with copy.deepcopy, and take the time and random values from context",
         )
         findings.add(change, kind=FindingKind.UNSTABLE_TRIAL)

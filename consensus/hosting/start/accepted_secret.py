@@ -112,7 +112,7 @@ def _checked_own_secret(settings: MemberSettings, accepted: str | bytes) -> str 
         raise ConfigError(f"{_ARGUMENT}: {error}") from None
     if plain_form(accepted) == plain_form(secret_bytes(settings.secret)):
         raise ConfigError(
-            f"{_ARGUMENT} is the same as the secret: one must be the former secret, and the other "
+            f"{_ARGUMENT} is the same as the secret: one must be the old secret, and the other "
             "the new secret"
         )
     return settings.secret

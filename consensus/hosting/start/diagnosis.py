@@ -60,7 +60,7 @@ class Diagnosis:
             return LinkFault(cause, self.remedy_for_move())
         if leader and not (self.leader or self.is_joining):
             cause = f"{leader} leads, but its messages do not reach this member at {self.address}"
-            return LinkFault(cause, "If that lasts, check the firewall and the leader's log")
+            return LinkFault(cause, "If this persists, check the firewall and the leader's log")
         return None
 
     def remedy_for_move(self) -> str:

@@ -55,7 +55,7 @@ def native_engine(
     """Return the native engine, with other members or options than those of the settings."""
     _check_names(settings, EngineOptions.__optional_keys__)
     if settings.join and settings.restore:
-        raise ConfigError("restore founds a new group, and join enters a running one: use one")
+        raise ConfigError("restore bootstraps a new group, and join enters a running one: use one")
     options = {**settings.options, **peer_tls(settings), "join": bool(settings.join), **changed}
     # A member that joins is a learner at first, so etcd's limit of one would let a permanent
     # learner block every join.

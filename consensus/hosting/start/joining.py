@@ -195,9 +195,9 @@ async def check_founding(settings: MemberSettings, cluster: str) -> None:
         names = [member.id for member in group.members]
         if names and settings.name not in names:
             raise errors.ConfigError(
-                f"cannot found a group: {address} already has one, of {', '.join(names)}. To add "
-                f'{settings.name} to that group, start it with join="{address}" (--join) and '
-                "without restore. To found another group, first stop that one"
+                f"cannot bootstrap a new group: {address} already has one, of {', '.join(names)}. "
+                f'To add {settings.name} to that group, start it with join="{address}" (--join) '
+                "and without restore. To bootstrap a new group, first stop the existing one"
             )
 
     with contextlib.suppress(TimeoutError):
@@ -262,8 +262,8 @@ def _refuse_lost_data(settings: MemberSettings, directory_ids: Mapping[str, str]
     if settings.name in directory_ids and stored_identity(settings.directory) is None:
         raise errors.ConfigError(
             f"cannot join the group: its member {settings.name!r} had data, and "
-            f"{settings.directory} has none. Start it with its original data. If they are lost, "
-            "remove it from the group, and join with a new name"
+            f"{settings.directory} has none. Start it with its original data. If that data is "
+            "lost, remove it from the group, and join with a new name"
         )
 
 
@@ -296,7 +296,7 @@ async def join(
                     await engine.request_change(steps, engine.scaled_timeout_s(ASK_TIMEOUT_S))
                 except errors.MemberExists:  # its log has not arrived yet
                     reason = await _why_without_state(engine)
-                    remedy = "If that lasts, read the leader's status and log"
+                    remedy = "If this persists, read the leader's status and log"
                     report(advised(Code.NOT_JOINED, f"{NOT_JOINED}: {reason}", remedy=remedy))
             else:
                 await node.read_index(engine.scaled_timeout_s(READ_TIMEOUT_S))
@@ -324,7 +324,7 @@ async def join(
 
 def _awaits_rollout() -> Problem:
     """Return the problem of a learner that cannot catch up, although no member need be down."""
-    cause = f"{NOT_JOINED}: it catches up when the group takes its program"
+    cause = f"{NOT_JOINED}: it catches up when the group switches to its program"
     remedy = "Continue the rollout, or start this member with the group's program"
     return advised(Code.NOT_JOINED, cause, remedy=remedy)
 

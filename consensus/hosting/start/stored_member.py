@@ -184,7 +184,8 @@ def _started_member(directory: Path, identity: StoredIdentity, record: HostRecor
     if name not in members:
         raise StorageError(
             f"data directory {directory} does not record the address of {name}. Start this member "
-            "once with its former arguments; if the group has removed it, use an empty directory"
+            "once with its original arguments; if the group has removed it, use an empty "
+            "directory"
         )
     contacts = [address for other, address in record.joining.items() if other != name]
     # With join=True, a member takes its group only from its log or from a leader. A member that

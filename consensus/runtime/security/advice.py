@@ -71,7 +71,7 @@ def _missing_usages(
     if _lacks_bits(own, _NETSCAPE_TYPE, purpose.netscape_type):
         yield f"its nsCertType must include {purpose.name}"
     if any(_lacks_extended_usage(issuer, purpose) for issuer in issuers):
-        yield f"the extended key usage of its authority must include {purpose.name}Auth"
+        yield f"the extended key usage of its CA must include {purpose.name}Auth"
 
 
 def _lacks_extended_usage(certificate: Fields, purpose: CertificatePurpose) -> bool:
@@ -106,8 +106,8 @@ def former_serial_number(chain: Sequence[bytes], authorities: Sequence[bytes]) -
             present = {issuer.serial_number for issuer in issuers}
             if present and serial_number not in present:
                 return (
-                    "it names its authority's former serial number: renew the authority with "
-                    f"serial number 0x{int.from_bytes(serial_number):x}, or issue it again"
+                    "it names its CA's old serial number: renew the CA with serial number "
+                    f"0x{int.from_bytes(serial_number):x}, or issue it again"
                 )
     return ""
 

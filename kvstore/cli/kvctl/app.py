@@ -143,9 +143,9 @@ V2_COMMANDS: Final = {
     "rm": ("v2.commands:rm", "remove a key or a directory"),
     "rmdir": ("v2.directories:rmdir", "remove an empty directory or a key"),
     "ls": ("v2.commands:ls", "list a directory"),
-    "setdir": ("v2.directories:setdir", "make a directory, or set its time to live"),
+    "setdir": ("v2.directories:setdir", "make a directory, or set its TTL"),
     "update": ("v2.commands:update", "change the value of a key that exists"),
-    "updatedir": ("v2.directories:updatedir", "set the time to live of a directory that exists"),
+    "updatedir": ("v2.directories:updatedir", "set the TTL of an existing directory"),
     "watch": ("v2.watch:watch", "watch a key for changes"),
     "exec-watch": ("v2.watch:exec_watch", "run a program at each change"),
     "version": ("about:version", "print the version"),
@@ -228,7 +228,7 @@ def _failed_call(error: Exception) -> int:
         if TlsProblem.HOST_NAME in error.tls_problems:
             hint = "use a name or address of its certificate in --endpoints"
         elif TlsProblem.CERTIFICATE in error.tls_problems:
-            hint = "set --cacert to its authority, and --cert and --key to your certificate"
+            hint = "set --cacert to its CA, and --cert and --key to your certificate"
         elif advice := library_advice(error.failures):
             hint = advice
         elif CLOSED.text in error.failures.values():

@@ -316,7 +316,7 @@ def role_list(ctx: click.Context, args: tuple[str, ...]) -> None:
 
 
 _prefix = click.option("--prefix", is_flag=True, help="All keys that begin with KEY.")
-_from_key = click.option("--from-key", is_flag=True, help="All keys from KEY on.")
+_from_key = click.option("--from-key", is_flag=True, help="All keys greater than or equal to KEY.")
 
 
 def _range(keys: tuple[str, ...], prefix: bool, from_key: bool) -> tuple[bytes, bytes]:

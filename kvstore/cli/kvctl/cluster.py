@@ -151,7 +151,7 @@ def status(ctx: click.Context, args: tuple[str, ...]) -> int:
 @endpoint.command()
 @click.argument("args", metavar="", nargs=-1)
 @_cluster_option
-@click.option("--rev", type=INT64, default=0, help="Newest revision that is included [all].")
+@click.option("--rev", type=INT64, default=0, help="Hash the history up to this revision [latest].")
 @click.pass_context
 def hashkv(ctx: click.Context, args: tuple[str, ...], rev: int) -> int:
     """Show the hash of each server's key history."""

@@ -11,9 +11,9 @@ from kvstore.pb import etcdserverpb_pb2 as pb
 
 @click.group(short_help="Return to the previous version")
 def downgrade() -> None:
-    """Lower the cluster version before the members return to an earlier release.
+    """Lower the cluster version so that you can roll the members back to an older release.
 
-    To return to release 0.1.0, stop all members before you start the first one with it.
+    To roll back to release 0.1.0, stop all members before you start any of them with that release.
 
     \b
     Examples:

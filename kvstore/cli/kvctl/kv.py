@@ -70,7 +70,7 @@ def lease_id_of(text: str, what: str = "bad lease ID") -> int:
 
 
 consistency_option: Final = click.option(
-    "--consistency", default="l", help="l: linearizable; s: serializable, perhaps stale."
+    "--consistency", default="l", help="l: linearizable; s: serializable (may be stale)."
 )
 
 
@@ -119,7 +119,7 @@ def range_request(args: tuple[bytes, ...], **options: Any) -> pb.RangeRequest:
 @click.command(short_help="Read keys")
 @click.argument("args", metavar="KEY [RANGE_END]", nargs=-1, type=Bytes())
 @click.option("--prefix", is_flag=True, help="Read all keys that start with KEY.")
-@click.option("--from-key", is_flag=True, help="Read all keys from KEY on, in byte order.")
+@click.option("--from-key", is_flag=True, help="Read all keys >= KEY, in byte order.")
 @click.option("--limit", type=INT64, default=0, help="Maximum number of keys [no limit].")
 @click.option(
     "--rev", type=INT64, default=0, help="Read the store as it was at this revision [now]."
@@ -216,7 +216,7 @@ def put_request(args: tuple[bytes, ...], stdin: bool = True, **options: Any) -> 
 @click.command(short_help="Store a value")
 @click.argument("args", metavar="KEY [VALUE]", nargs=-1, type=Bytes())
 @click.option("--lease", default="0", help="ID of the lease to attach, in hexadecimal.")
-@click.option("--prev-kv", is_flag=True, help="Print the pair as it was before.")
+@click.option("--prev-kv", is_flag=True, help="Print the previous key-value pair.")
 @click.option("--ignore-value", is_flag=True, help="Keep the value, change the lease only.")
 @click.option("--ignore-lease", is_flag=True, help="Keep the lease, change the value only.")
 @click.pass_context
@@ -249,14 +249,14 @@ def delete_request(args: tuple[bytes, ...], **options: Any) -> pb.DeleteRangeReq
 @click.command("del", short_help="Delete keys")
 @click.argument("args", metavar="KEY [RANGE_END]", nargs=-1, type=Bytes())
 @click.option("--prefix", is_flag=True, help="Delete all keys that start with KEY.")
-@click.option("--from-key", is_flag=True, help="Delete all keys from KEY on, in byte order.")
+@click.option("--from-key", is_flag=True, help="Delete all keys >= KEY, in byte order.")
 @click.option("--prev-kv", is_flag=True, help="Print the deleted pairs.")
-@click.option("--range", is_flag=True, help="Accepted without effect: no range is delayed.")
+@click.option("--range", is_flag=True, help="Ignored: range deletions are never delayed.")
 @click.pass_context
 def delete(ctx: click.Context, /, args: tuple[bytes, ...], **options: Any) -> None:
-    """Delete a key, a range, all keys with a prefix, or all from a key on.
+    """Delete a key, a range, all keys with a prefix, or all keys from KEY onwards.
 
-    Prints how many keys there were. A range is [KEY, RANGE_END).
+    Prints the number of deleted keys. A range is [KEY, RANGE_END).
 
     \b
     Examples:

@@ -92,7 +92,7 @@ def revoke(ctx: click.Context, args: tuple[str, ...]) -> None:
 
 @lease.command()
 @click.argument("args", metavar="ID", nargs=-1)
-@click.option("--keys", is_flag=True, help="Show its keys.")
+@click.option("--keys", is_flag=True, help="Also list the attached keys.")
 @click.pass_context
 def timetolive(ctx: click.Context, args: tuple[str, ...], keys: bool) -> None:
     """Show the remaining time of a lease."""

@@ -22,12 +22,12 @@ if TYPE_CHECKING:
 _HELP = """List, add, promote, update and remove members.
 
 \b
-A new member, step by step:
+To add a member:
   kvctl member add infra3 --learner --peer-urls http://10.0.1.13:2380
   (start kvstore on 10.0.1.13 with the settings that this prints)
   kvctl member promote ID             once it has caught up
 
-Add one member at a time, and remove one that is lost for good before its replacement is added.
+Add one member at a time. Remove a permanently lost member before you add its replacement.
 """
 
 
@@ -56,8 +56,10 @@ def member_list(ctx: click.Context, args: tuple[str, ...], consistency: str) -> 
 
 @member.command("add")
 @click.argument("args", metavar="NAME", nargs=-1)
-@click.option("--peer-urls", default="", help="Its peer URLs, separated by commas.")
-@click.option("--learner", is_flag=True, help="Add it without a vote, until it is promoted.")
+@click.option("--peer-urls", default="", help="The new member's peer URLs, separated by commas.")
+@click.option(
+    "--learner", is_flag=True, help="Add it as a learner, which does not vote until promoted."
+)
 @click.pass_context
 def member_add(ctx: click.Context, args: tuple[str, ...], peer_urls: str, learner: bool) -> None:
     """Add a member; print the settings with which to start it.
@@ -118,7 +120,7 @@ def _listen_url(advertised: str) -> str:
 
 @member.command("update")
 @click.argument("args", metavar="ID", nargs=-1)
-@click.option("--peer-urls", default="", help="Its new peer URLs, separated by commas.")
+@click.option("--peer-urls", default="", help="The new peer URLs, separated by commas.")
 @click.pass_context
 def member_update(ctx: click.Context, args: tuple[str, ...], peer_urls: str) -> None:
     """Change the peer URLs of a member.
@@ -157,7 +159,7 @@ def member_remove(ctx: click.Context, args: tuple[str, ...]) -> None:
 @click.argument("args", metavar="ID", nargs=-1)
 @click.pass_context
 def member_promote(ctx: click.Context, args: tuple[str, ...]) -> None:
-    """Make a learner that has caught up a voting member.
+    """Promote a learner to a voting member. The learner must have caught up.
 
     \b
     Example:

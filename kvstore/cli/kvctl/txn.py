@@ -48,7 +48,7 @@ _HELP = """Run several operations atomically, depending on conditions.
 
 Reads three blocks from standard input, each ended by an empty line: conditions, operations if all
 of them are true, operations otherwise. Conditions compare the value, version, create, mod or lease
-of a key by =, !=, < or > with a text in double quotes. Leases are IDs as printed by `lease grant`.
+of a key by =, !=, < or > with a double-quoted string. Leases are IDs as printed by `lease grant`.
 
 \b
 Example:
@@ -142,9 +142,7 @@ def _block(heading: str, interactive: bool) -> list[str]:
 
 @click.command(help=_HELP, short_help="Run a transaction")
 @click.argument("args", metavar="", nargs=-1)
-@click.option(
-    "-i", "--interactive/--no-interactive", default=False, help="Print the name of each block."
-)
+@click.option("-i", "--interactive/--no-interactive", default=False, help="Prompt for each block.")
 @click.pass_context
 def txn(ctx: click.Context, args: tuple[str, ...], interactive: bool) -> None:
     """Run a transaction and print its result."""

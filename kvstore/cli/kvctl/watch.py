@@ -107,8 +107,8 @@ def _watch_options(command: Any) -> Any:
 @click.option(
     "-i", "--interactive/--no-interactive", default=False, help="Read watches from standard input."
 )
-@click.option("-f", "--forever", is_flag=True, help="As etcdctl v2: until interrupted.")
-@click.option("-r", "--recursive", is_flag=True, help="As etcdctl v2: all keys below KEY too.")
+@click.option("-f", "--forever", is_flag=True, help="Watch until interrupted, like etcdctl v2.")
+@click.option("-r", "--recursive", is_flag=True, help="Include keys below KEY, like etcdctl v2.")
 @click.pass_context
 def watch(
     ctx: click.Context,

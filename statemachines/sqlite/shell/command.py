@@ -64,9 +64,9 @@ def _run_script(interpreter: Interpreter, lines: Iterable[str]) -> None:
     default="http://localhost:2379",
     show_default=True,
     envvar="RAFTYARD_ENDPOINTS",
-    help="Client addresses of some members, separated by commas, or a raftyard:// URL.",
+    help="Client addresses of one or more members, separated by commas, or a raftyard:// URL.",
 )
-@click.option("--name", help="Name of the database, if the group has several machines.")
+@click.option("--name", help="Name of the database, if the group has several state machines.")
 @click.option("--format", type=click.Choice(list(FORMATS)), default="table", show_default=True)
 @click.option(
     "--timeout",
@@ -75,12 +75,12 @@ def _run_script(interpreter: Interpreter, lines: Iterable[str]) -> None:
 )
 @_file_options
 def sql(statements: tuple[str, ...], endpoints: str, format: str, **given: Any) -> None:
-    """Run SQL on a served database.
+    """Run SQL on a replicated database.
 
-    Without arguments, statements are read from the standard input, and a terminal gets a shell
-    with line editing and history. Arguments and scripts stop at the first error.
+    Without arguments, statements are read from standard input. In a terminal, this opens a shell
+    with line editing and history. Statements from arguments or a script stop at the first error.
 
-    Exits with 3 if a statement may have been applied or not.
+    Exits with 3 if it is unknown whether a statement was applied.
     """
     options = {name: value for name, value in given.items() if value is not None}
     named = options.keys() | dict(parse_qsl(endpoints.partition("?")[2])).keys()

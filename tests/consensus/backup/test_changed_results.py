@@ -48,10 +48,10 @@ def extract(member, tmp_path):
 @pytest.mark.slow
 def test_changed_results_are_counted_and_listed(extract):
     output = extract("--skip", 1)
-    assert "2 later calls have another result" in output
+    assert "2 later calls have a different result" in output
     assert '"ann"}\n  before: {"refused": "blocked"}\n  now:    0\n' in output
     assert '"bob"}\n  before: 0\n  now:    1\n' in output
-    assert "no later call has another result" in extract("--skip", 1, "--skip", 2)
+    assert "no later call has a different result" in extract("--skip", 1, "--skip", 2)
 
 
 @pytest.mark.slow

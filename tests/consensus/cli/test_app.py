@@ -348,7 +348,7 @@ def test_data_of_a_single_member_cannot_found_a_larger_group(tmp_path: Path) -> 
     members = f"ann={urls[1]},bob=http://127.0.0.1:{next(ports)},cas=http://127.0.0.1:{next(ports)}"
     done = raftyard("serve", "statemachines:Counter", *data, *urls, "--initial-cluster", members)
     assert done.exit_code == 1
-    assert "is from a group founded by ann, but the configured founders are" in done.stderr
+    assert "is from a group founded by ann, but the configured initial members are" in done.stderr
 
 
 @pytest.mark.slow

@@ -300,7 +300,7 @@ def test_mistakes_and_records_are_shown_once_and_change_no_result(tmp_path):
         for text in "imported", "visit of ada", "it called time", "CACHE has", "Visits.seen":
             assert console.output.count(text) == 1, console.output
         assert "hidden" not in console.output
-        assert "back up" not in str(console.call("report")["report"]["problems"])
+        assert "Back up" not in str(console.call("report")["report"]["problems"])
 
 
 def test_a_missing_package_names_the_environment(project):

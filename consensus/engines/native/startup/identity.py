@@ -24,9 +24,9 @@ def lost_data_reason(node_id: NodeId, peer: NodeId, directory: Path) -> str:
 def may_not_found_reason(directory: Path) -> str:
     """Return why a member without data and with ``bootstrap=False`` does not start."""
     return (
-        f"{directory} has no data, and bootstrap=False (--no-bootstrap) forbids this "
-        "member to found a group. If its data are lost, remove it from the group and let it "
-        "join under a new name. To found or restore a group, leave the setting out for one start"
+        f"{directory} has no data, and bootstrap=False (--no-bootstrap) forbids this member to "
+        "bootstrap a group. If its data is lost, remove it from the group and let it join under "
+        "a new name. To bootstrap or restore a group, start once without that setting"
     )
 
 
@@ -50,10 +50,10 @@ def check_directory(config: EngineConfig, data: DataDirectory) -> str:
         data.set_origin("" if data.incarnation else config.origin)
     elif data.origin and config.founders and not _lists_own_group(config, data):
         raise StorageError(
-            f"data directory {config.directory} is from a group founded by {data.origin}, "
-            f"but the configured founders are {config.founders}. Start with the former list, and "
-            "add members with join= (--join). If they have founded a second group, first empty "
-            "their directories, which loses their writes"
+            f"data directory {config.directory} is from a group founded by {data.origin}, but the "
+            f"configured initial members are {config.founders}. Start with the original list, and "
+            "add members with join= (--join). If they have bootstrapped a second group, first "
+            "empty their directories, which loses their writes"
         )
     return data.origin or data.joined_origin
 

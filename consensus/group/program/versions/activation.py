@@ -82,7 +82,7 @@ def supported(release: Release) -> Release:
         raise StorageError(
             f"the group has activated Raftyard {release_name(release)}, and this member runs "
             f"{__version__}. An activation cannot be undone: start the member with the later "
-            "release of Raftyard, also if you roll back your program. Its data are intact"
+            "release of Raftyard, even if you roll back your program. Its data are intact"
         )
     return release
 

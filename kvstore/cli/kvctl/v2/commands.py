@@ -99,9 +99,9 @@ ttl_option = click.option(
 @click.command("set", short_help="Store a value")
 @click.argument("args", metavar="KEY [VALUE]", nargs=-1, type=Bytes())
 @ttl_option
-@click.option("--swap-with-value", type=Bytes(), help="Only if the value is this one.")
+@click.option("--swap-with-value", type=Bytes(), help="Only if the key currently has this value.")
 @click.option(
-    "--swap-with-index", type=INT64, default=0, help="Only if the key's modified index is this one."
+    "--swap-with-index", type=INT64, default=0, help="Only if the key has this modified index."
 )
 @click.pass_context
 def set_key(
@@ -193,9 +193,9 @@ def update(ctx: click.Context, args: tuple[bytes, ...], ttl: int) -> None:
 @click.argument("args", metavar="KEY", nargs=-1, type=Bytes())
 @click.option("-r", "--recursive", is_flag=True, help="Remove a directory and its contents.")
 @click.option("--dir", "directory", is_flag=True, help="Remove an empty directory or a key.")
-@click.option("--with-value", type=Bytes(), help="Only if the value is this one.")
+@click.option("--with-value", type=Bytes(), help="Only if the key currently has this value.")
 @click.option(
-    "--with-index", type=INT64, default=0, help="Only if the key's modified index is this one."
+    "--with-index", type=INT64, default=0, help="Only if the key has this modified index."
 )
 @click.pass_context
 def rm(

@@ -26,7 +26,7 @@ def mkdir(ctx: click.Context, args: tuple[bytes, ...], ttl: int) -> None:
     with_tree(ctx, lambda tree: tree.create(key, None, ttl))
 
 
-@click.command(short_help="Create a directory, or set its time to live")
+@click.command(short_help="Create a directory, or set its TTL")
 @click.argument("args", metavar="KEY", nargs=-1, type=Bytes())
 @ttl_option
 @click.pass_context
@@ -40,12 +40,12 @@ def setdir(ctx: click.Context, args: tuple[bytes, ...], ttl: int) -> None:
     with_tree(ctx, lambda tree: tree.set(key, None, ttl))
 
 
-@click.command(short_help="Set a directory's time to live")
+@click.command(short_help="Set a directory's TTL")
 @click.argument("args", metavar="KEY", nargs=-1, type=Bytes())
 @ttl_option
 @click.pass_context
 def updatedir(ctx: click.Context, args: tuple[bytes, ...], ttl: int) -> None:
-    """Change the time to live of the existing directory KEY."""
+    """Change the TTL of the existing directory KEY."""
     key = key_of(args)
     with_tree(ctx, lambda tree: tree.update_directory(key, ttl))
 

@@ -89,8 +89,8 @@ def _after(index: int) -> int:
 
 @click.command(short_help="Print changes")
 @click.argument("args", metavar="KEY", nargs=-1, type=Bytes())
-@click.option("-f", "--forever", is_flag=True, help="Until interrupted, not just one change.")
-@click.option("-r", "--recursive", is_flag=True, help="All keys below KEY too.")
+@click.option("-f", "--forever", is_flag=True, help="Keep watching until interrupted.")
+@click.option("-r", "--recursive", is_flag=True, help="Also watch all keys below KEY.")
 @click.option(
     "--after-index", type=INT64, default=0, help="Begin with the change after this index [now]."
 )
@@ -111,7 +111,7 @@ def watch(
 
 @click.command("exec-watch", cls=DashedCommand, short_help="Run a program at each change")
 @click.argument("args", metavar="KEY [--] PROGRAM ...", nargs=-1, type=Bytes())
-@click.option("-r", "--recursive", is_flag=True, help="All keys below KEY too.")
+@click.option("-r", "--recursive", is_flag=True, help="Also watch all keys below KEY.")
 @click.option(
     "--after-index", type=INT64, default=0, help="Begin with the change after this index [now]."
 )

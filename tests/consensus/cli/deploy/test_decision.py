@@ -265,5 +265,5 @@ def test_a_voter_that_cannot_start_is_announced_and_prevents_no_abort():
 )
 def test_the_releases_of_the_library_are_compared(active, warns, refuses):
     report = group("v1", "v1", "v1", active_release=active)
-    assert ("install the former program with Raftyard" in upgrade_warning(report)) == warns
+    assert ("install the previous program with Raftyard" in upgrade_warning(report)) == warns
     assert ("Install this program with Raftyard 99.0" in downgrade_refusal(report)) == refuses

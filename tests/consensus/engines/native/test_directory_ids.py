@@ -91,7 +91,7 @@ async def test_founder_that_lost_its_data_stops_for_good(tmp_path: Path) -> None
         async with founder(bootstrap=False) as bob:
             assert await bob.query(None, timeout_s=PATIENCE_S) == [b"kept"]
         shutil.rmtree(tmp_path / "bob")
-        with pytest.raises(StorageError, match="forbids this member to found a group"):
+        with pytest.raises(StorageError, match="forbids this member to bootstrap a group"):
             await founder(bootstrap=False).start()
         async with founder() as bob:
             assert LOST in await asyncio.wait_for(bob.wait_halted(), PATIENCE_S)

@@ -162,7 +162,7 @@ async def test_directory_of_other_founders_is_refused(tmp_path: Path) -> None:
     """The other two are a majority without the entries that it acknowledged alone."""
     await run_once(tmp_path)
     text = await refused(engine(tmp_path, members=3))
-    assert "is from a group founded by ann, but the configured founders are ann, bob" in text
+    assert "from a group founded by ann, but the configured initial members are ann, bob" in text
     node = engine(tmp_path, members=3, join=True)  # in the group that it is in
     await node.start(ListHost())
     await wait_until(lambda: node.status().leader == "ann", 5)

@@ -156,7 +156,7 @@ def test_a_member_that_has_lost_a_state_does_not_replay_its_log(members, machine
         damage(path)
     group.machines = [changed(machine)]
     group.start("a")  # discards the damaged files, which the next start does not find
-    assert "waits for that of an intact member" in " ".join(group["a"].status().problems)
+    assert "waits for a healthy member's copy" in " ".join(group["a"].status().problems)
     group.stop()
     group.start()
     group.proxies["a"].add("new")

@@ -78,7 +78,7 @@ def test_a_renewed_file_ends_each_problem_without_a_restart(tmp_path):
 
         group.authority.sign("member", left=DAY / 24)
         status = group.status()
-        assert "--cert-file expires at" in status and "Renew the file" in status
+        assert "--cert-file expires at" in status and "Renew the certificate" in status
         assert 'expiry_timestamp_seconds{flag="--peer-cert-file"}' in group.get("/metrics").text
         renew()
 
@@ -95,7 +95,7 @@ def test_a_renewed_file_ends_each_problem_without_a_restart(tmp_path):
         group.kill("ann", signal.SIGTERM)
         group.launch("ann")
         log = wait_for(group.log("ann").read_text, lambda text: "so new connections fail" in text)
-        assert "Renew the file" in log
+        assert "Renew the certificate" in log
         wait_for(lambda: group.get("/health").status_code, lambda code: code == 503)
         with pytest.raises(ConsensusError):
             group.read_notes(timeout_s=1)

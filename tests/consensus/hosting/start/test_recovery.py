@@ -141,7 +141,7 @@ def test_mistakes_in_joining_are_named(hosts, monkeypatch):
     hosts.start("a", first, secret=SECRET).add("one")
     hosts.start("b", second).add("alone")
     hosts.stop("b")
-    with pytest.raises(ConfigError, match="founded alone"):
+    with pytest.raises(ConfigError, match="bootstrapped alone"):
         hosts.start("b", second, join=first["a"], secret=SECRET)
     with pytest.raises(ConfigError, match="has a member 'a'"):
         hosts.directory /= "other"

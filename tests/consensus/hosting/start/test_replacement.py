@@ -18,7 +18,7 @@ def member(name, members, directory, **options):
 @pytest.mark.parametrize("force", [False, True])
 def test_a_refused_start_leaves_an_empty_directory_empty(tmp_path, force):
     replica = member("c", addresses("abc"), tmp_path, bootstrap=False, force_new_cluster=force)
-    with pytest.raises(StorageError, match="forbids this member to found"), replica:
+    with pytest.raises(StorageError, match="forbids this member to bootstrap"), replica:
         pass
     assert not [*tmp_path.iterdir()]
 

@@ -104,7 +104,7 @@ def test_no_call_fails_while_a_group_grows_and_changes_its_secret(hosts, tmp_pat
         restart_each(secret=FORMER, accepted_secret=NEW)
         restart_each(secret=NEW, accepted_secret=FORMER)
         text = wait_for(lambda: status(clients["a"], tmp_path), lambda it: "use it now" in it)
-        assert "restart each member with only that one" in text
+        assert "restart each member with only the new secret" in text
     with load(endpoints, NEW, acknowledged):
         wait_for(
             lambda: status(clients["a"], tmp_path),

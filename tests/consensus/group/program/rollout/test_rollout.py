@@ -222,7 +222,7 @@ def test_a_new_member_is_ready_with_a_label_that_a_voter_has_prepared(replica_gr
     roll(group, release(2), "a")
     wait_until_ready(group, "d")
     assert not group.replicas["d"].health().serving
-    advice(group, "not joined the group yet: .*takes its program. Continue the rollout", "d")
+    advice(group, "not joined the group yet: .*switches to its program. Continue the rollout", "d")
     roll(group, release(2), "b", "c")
     assert_recovered(group, [1, 2])
 
