@@ -4,70 +4,66 @@ from __future__ import annotations
 
 import tempfile
 import time
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
 from datetime import datetime
 from functools import partial
 from itertools import product
 from pathlib import Path
-from statistics import median
-from typing import Final
+from typing import Final, NamedTuple
 
 import click
 
 from benchmarks.common.counts import counts
 from benchmarks.common.interrupts import end_on_signals
-from benchmarks.common.machine import ROOT
-from benchmarks.common.releases import against_option
-from benchmarks.common.tables import NOTHING, Sheet
+from benchmarks.common.releases import RATIO_NOTE, against_option, with_ratio
+from benchmarks.common.tables import Sheet
 from benchmarks.library.switch.deployment import Case, deployed
 from benchmarks.library.switch.shop import ShopRelease
 from benchmarks.library.switch.states import State, provide_backup, version_of
 
 ROWS_MAX: Final = 10_000_000
 MEMBERS: Final = 3
+FIRST_RELEASE: Final = ShopRelease(auto_switch=True)
+COLUMNS: Final = ("orders", "change", "wait", "peak memory")
 TITLES: Final = {
     Case.CODE: "changed code",
     Case.FIELD: "a new field",
-    Case.MIGRATION: "a migration",
+    Case.ROWS: "a row migration",
+    Case.MIGRATION: "a general migration",
     Case.FAILING: "a failing early trial",
     Case.RESTART: "none; one member restarts",
 }
 
 
-def first_release(tree: Path) -> ShopRelease:
-    return ShopRelease(auto_switch=tree == ROOT)
+class Sample(NamedTuple):
+    wait_s: float
+    memory_mib: float
 
 
 def measure(
-    directory: Path, tree: Path, state: State, cases: Sequence[Case], leader_places: Sequence[int]
-) -> dict[Case, float]:
-    """Return the median of the longest waits in each case, with the packages in ``tree``."""
-    release = first_release(tree)
-    waits_s: dict[Case, list[float]] = {
-        case: [] for case in cases if release.auto_switch or case is not Case.FAILING
-    }
-    backup = provide_backup(directory, tree, release, state)
+    directory: Path, tree: Path, state: State, cases: Sequence[Case], leader_place: int
+) -> Iterator[tuple[Case, Sample]]:
+    """Deploy each case to one new group, which runs the packages in ``tree``."""
+    backup = provide_backup(directory, tree, FIRST_RELEASE, state)
     logs = Path(tempfile.mkdtemp(prefix="run-", dir=directory), backup.stem)
-    with deployed(logs, tree, release, backup) as deployment:
-        for place, case in product(leader_places, waits_s):
+    with deployed(logs, tree, FIRST_RELEASE, backup) as deployment:
+        for case in cases:
             began_s = time.monotonic()
-            call = deployment.measure(case, place)
-            waits_s[case].append(call.wait_s)
+            call = deployment.measure(case, leader_place)
             click.echo(
-                f"{version_of(tree)}, {state}, {case}, leader {place}: {call.wait_s:.2f} s "
+                f"{version_of(tree)}, {state}, {case}, leader {leader_place}: {call.wait_s:.2f} s "
                 f"from {datetime.fromtimestamp(call.began):%T.%f}; "
                 f"the case took {time.monotonic() - began_s:.0f} s",
                 err=True,
             )
-    return {case: median(each) for case, each in waits_s.items()}
+            yield case, Sample(call.wait_s, deployment.peak_memory_mib())
 
 
-def cells(wait_s: float, others_s: Sequence[float | None]) -> Iterator[str]:
-    yield f"{wait_s:.2f} s"
-    for other_s in others_s:
-        yield NOTHING if other_s is None else f"{other_s:.2f} s"
-        yield NOTHING if other_s is None else f"{wait_s / other_s:.2f}"
+def cells(by_tree: Sequence[Sequence[Sample]]) -> Iterator[str]:
+    yield with_ratio("{:.2f} s", *([it.wait_s for it in samples] for samples in by_tree))
+    yield with_ratio("{:,.0f} MiB", *([it.memory_mib for it in samples] for samples in by_tree))
 
 
 @click.command(context_settings={"help_option_names": ["-h", "--help"], "show_default": True})
@@ -110,32 +106,34 @@ def main(
 ) -> None:
     """Measure how long commands wait in a rolling restart with auto_switch=True.
 
-    Each restart waits for readiness. With --against, the other release begins a switch first.
+    Each restart waits for readiness. With --against, the rounds alternate with another release,
+    which must be 0.8 or later. It needs Linux.
     """
     if only_prepares and directory is None:
         raise click.UsageError("--prepare needs --directory")
     end_on_signals()
     states = [State(count, has_timers) for count in rows]
-    lines = []
+    chosen = [Case(case) for case in cases]
+    samples = defaultdict(list)
     with ExitStack() as cleanup:
         if directory is None:
             directory = Path(cleanup.enter_context(tempfile.TemporaryDirectory(prefix="raftyard-")))
         directory.mkdir(parents=True, exist_ok=True)
         for state, tree in product(states, trees):
-            provide_backup(directory, tree, first_release(tree), state)
+            provide_backup(directory, tree, FIRST_RELEASE, state)
         if only_prepares:
             return
-        chosen = [Case(case) for case in cases]
-        for state in states:
-            ours, *others = (measure(directory, it, state, chosen, leader_places) for it in trees)
-            for case, wait_s in ours.items():
-                others_s = [other.get(case) for other in others]
-                lines.append((str(state), TITLES[case], *cells(wait_s, others_s)))
-    columns = ["orders", "change", "rolling restart"]
-    for tree in trees[1:]:
-        columns += f"{version_of(tree)}, Begin first", "ratio"
+        for state, place, tree in product(states, leader_places, trees):
+            for case, sample in measure(directory, tree, state, chosen, place):
+                samples[state, case, tree].append(sample)
+    lines = tuple(
+        (str(state), TITLES[case], *cells([samples[state, case, tree] for tree in trees]))
+        for state, case in product(states, chosen)
+    )
     about = f"The longest wait of a command, with three members; rounds: {len(leader_places)}"
-    Sheet(tuple(columns), tuple(lines), 2).show(about, markdown=markdown)
+    if len(trees) > 1:
+        about += RATIO_NOTE
+    Sheet(COLUMNS, lines, 2).show(about, markdown=markdown)
 
 
 if __name__ == "__main__":

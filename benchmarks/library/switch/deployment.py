@@ -15,9 +15,10 @@ import attrs
 import click
 import httpx
 
+from benchmarks.library.soak.usage import usage_of
 from benchmarks.library.switch.callers import Call, Callers
-from benchmarks.library.switch.shop import Shop, ShopRelease, label_of
-from benchmarks.library.switch.states import TIMEOUT_S, program_of
+from benchmarks.library.switch.shop import Shop, ShopRelease
+from benchmarks.library.switch.states import TIMEOUT_S, program_of, version_of
 from consensus import SyncClient, proxy
 from consensus.launcher.cluster import Cluster, MemberProcess, healthy, tail
 
@@ -32,7 +33,10 @@ class Case(enum.StrEnum):
 
     CODE = "code"
     FIELD = "field"
+    ROWS = "rows"
+    """A new field and a row migration, as in the guide. Raftyard 0.8 runs the equivalent loop."""
     MIGRATION = "migration"
+    """The same change with a general migration."""
     FAILING = "failing"
     """The early trial fails at the first member, which then gets the former release again."""
     RESTART = "restart"
@@ -40,10 +44,7 @@ class Case(enum.StrEnum):
 
 
 class Deployment:
-    """A running group, and the release that its members have.
-
-    A release without ``auto_switch`` is deployed with Begin before the first restart.
-    """
+    """A running group, and the release that its members have."""
 
     def __init__(self, cluster: Cluster, tree: Path, release: ShopRelease) -> None:
         self._cluster = cluster
@@ -58,13 +59,9 @@ class Deployment:
         release = self._changed(case)
         environment = release.write(self._cluster.directory / f"release-{release.number}")
         is_switch = case not in (Case.FAILING, Case.RESTART)
-        label = label_of(environment, self._tree) if is_switch and not release.auto_switch else ""
         first_call = len(self._callers.calls)
         with self._callers.running():
             time.sleep(SETTLE_S)
-            if label:
-                with SyncClient(self._cluster.endpoints) as client:
-                    client.begin_switch(label, TIMEOUT_S)
             if is_switch:
                 self._release = release
                 self._cluster.program = program_of(self._tree, environment)
@@ -76,13 +73,22 @@ class Deployment:
         self._verify()
         return max(self._callers.calls[first_call:])
 
+    def peak_memory_mib(self) -> float:
+        """Return the most memory that any member has used since its last restart."""
+        return max(usage_of(member, 0).peak_memory_mib for member in self._cluster.members)
+
     def _changed(self, case: Case) -> ShopRelease:
         former = self._release
+        migrates = case in (Case.ROWS, Case.MIGRATION, Case.FAILING)
+        row_versions = former.row_versions
+        if case is Case.ROWS and not version_of(self._tree).startswith("0.8."):
+            row_versions += (former.version + 1,)
         return attrs.evolve(
             former,
             number=next(self._numbers),
-            further_fields=former.further_fields + (case is Case.FIELD),
-            version=former.version + (case in (Case.MIGRATION, Case.FAILING)),
+            further_fields=former.further_fields + (migrates or case is Case.FIELD),
+            version=former.version + migrates,
+            row_versions=row_versions,
             is_broken=case is Case.FAILING,
         )
 
@@ -117,6 +123,8 @@ class Deployment:
             check_bookings(shop.bookings(), self._callers.calls)
             if shop.fill(0, 0) != self._release.number:
                 raise click.ClickException("the group runs another release than its members have")
+            if shop.is_migrated() != (self._release.version % 2 == 0):
+                raise click.ClickException("the group has not migrated the orders")
 
 
 def check_bookings(applied: list[int], acknowledged: list[Call]) -> None:

@@ -68,8 +68,15 @@ _COMMANDS: Final = """
 _MIGRATION: Final = """
     @migration({version})
     def mark_paid_{version}(self) -> None:
-        for order_id in list(self.orders):
-            self.orders[order_id].paid = {value}
+        for order in self.orders.values():
+            order.paid = {value}
+"""
+_ROW_MIGRATION: Final = """
+    @staticmethod
+    @migration({version}, rows="orders")
+    def mark_paid_{version}(key: UUID, order: Order) -> Order:
+        order.paid = {value}
+        return order
 """
 _FUNCTIONS: Final = """
 
@@ -126,12 +133,14 @@ class ShopRelease:
     """One release. Each version above 1 has a migration that changes each order.
 
     Args:
+        row_versions: the versions that have a row migration instead of a general one.
         is_broken: the last migration raises an exception.
     """
 
     number: int = 0
     further_fields: int = 0
     version: int = 1
+    row_versions: tuple[int, ...] = ()
     is_broken: bool = False
     auto_switch: bool = False
 
@@ -154,7 +163,8 @@ class ShopRelease:
         for version in range(2, self.version + 1):
             fails = self.is_broken and version == self.version
             value = "1 / 0" if fails else version % 2 == 0
-            source += _MIGRATION.format(version=version, value=value)
+            migration = _ROW_MIGRATION if version in self.row_versions else _MIGRATION
+            source += migration.format(version=version, value=value)
         return f"{source}{_FUNCTIONS}\n\nRELEASE = {self.number}\n"
 
 
