@@ -457,9 +457,12 @@ class TransferControl:
         self._engine = engine
 
     def control_sending(
-        self, may_send: Callable[[NodeId], bool], commands_wait: Callable[[], bool]
+        self,
+        may_send: Callable[[NodeId], bool],
+        commands_wait: Callable[[], bool],
+        sufficient_index: Callable[[NodeId], int | None],
     ) -> None:
-        """Register two callbacks for outgoing snapshots. The default ignores them.
+        """Register the callbacks for outgoing snapshots. The default ignores them.
 
         Args:
             may_send: call it with the receiver before taking a snapshot for it, and postpone the
@@ -467,6 +470,9 @@ class TransferControl:
                 replace its log with a snapshot that is missing data.
             commands_wait: returns True while a switch pauses all commands. Throttling the transfer
                 would then only lengthen the pause.
+            sufficient_index: returns a command index if the receiver can use any saved snapshot
+                that includes this command. The engine can then send that snapshot instead of
+                serializing the state again. None means that the receiver needs the current state.
         """
 
     def control_learners(self, accepts: Callable[[Iterable[bytes]], bool]) -> None:

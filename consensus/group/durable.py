@@ -9,6 +9,7 @@ one line of JSON, the snapshot, and the SHA-256 of both.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import hashlib
 import json
 import sys
@@ -27,11 +28,12 @@ from consensus.group.machine import GroupMachine
 from consensus.machines.durable import durable_adapters
 from consensus.machines.outcomes.errors import UncertainFailure
 from consensus.machines.outcomes.results import load_result
-from consensus.machines.state.frames import used_machines
+from consensus.machines.state.frames import FramedSnapshot, read_sections, used_machines
 from consensus.runtime.concurrency.threadpool import ThreadPool
 from consensus.runtime.logs import get_logger
 from consensus.runtime.system.files import replace_file
 from consensus.statemachine import (
+    BytesSnapshot,
     StateSnapshot,
     Step,
     Steps,
@@ -91,6 +93,14 @@ def read_checkpoint(directory: Path) -> Checkpoint | None:
     return Checkpoint(Position(*position), required, [snapshot])
 
 
+async def _sections_of(chunks: Iterable[bytes]) -> dict[str, StateSnapshot]:
+    sections: dict[str, StateSnapshot] = {}
+    for section in read_sections(chunks):
+        frames = [await asyncio.sleep(0, frame) for frame in section.chunks]
+        sections[section.name] = BytesSnapshot(b"".join(frames))
+    return sections
+
+
 class DurableGroupMachine(GroupMachine):
     """Its ``position`` is the position of the last checkpoint that is on disk."""
 
@@ -111,6 +121,10 @@ class DurableGroupMachine(GroupMachine):
         self._checkpointing = asyncio.Lock()
         self._replacements = 0
         """Counts restores, so that no checkpoint of a replaced state is written."""
+        self._command_index = 0
+        """The last applied entry that was neither a step of a switch nor dropped by one."""
+        self._begun: tuple[object, dict[str, StateSnapshot]] | None = None
+        """The ``_revision`` and the sections of the checkpoint of Begin, which a handover sends."""
 
     def open_storage(self, directory: Path) -> None:
         """Open the machines, and continue from the checkpoint in the data ``directory``."""
@@ -170,6 +184,7 @@ class DurableGroupMachine(GroupMachine):
 
     def _apply_part(self, entries: Sequence[Entry]) -> Steps[list[Any]]:
         self._check_stored_positions(entries)
+        self._command_index = entries[-1].index
         results = yield from super()._apply_part(entries)
         self._advance_to(entries[-1])
         return results
@@ -226,7 +241,19 @@ class DurableGroupMachine(GroupMachine):
         self._gate.check_savable()
         if not self.is_consistent():
             raise StateUnavailable("the member has not applied its log again yet")
-        return super().snapshot()
+        if self._begun is None or self._begun[0] != self._revision():
+            return super().snapshot()
+        sections = self._begun[1].copy()
+        with contextlib.ExitStack() as on_error:
+            for name, adapter in sorted(self._router.adapters.items()):  # the router's order
+                sections[name] = adapter.snapshot() if adapter.is_durable else sections.pop(name)
+                on_error.callback(sections[name].release)
+            on_error.pop_all()
+        return FramedSnapshot(sections, self._router.used)
+
+    def _revision(self) -> object:
+        """Return a value that changes whenever the sections of a checkpoint may change."""
+        return self._replacements, self._command_index, self._gate.state.value, self.time.release
 
     def restore_steps(self, chunks: Iterable[bytes], position: Position) -> Iterator[Step]:
         self._waiting = None
@@ -274,9 +301,11 @@ class DurableGroupMachine(GroupMachine):
     ) -> None:
         replacements = self._replacements
         if self._waiting is None and self._applied != self._position:
-            position, required, snapshot = await between_batches(self._freeze_steps())
+            position, required, snapshot, revision = await between_batches(self._freeze_steps())
             with releasing(snapshot):
                 chunks = [await asyncio.sleep(0, chunk) for chunk in snapshot.chunks()]
+            is_begun = self._gate.state.value.next_label is not None
+            self._begun = (revision, await _sections_of(chunks)) if is_begun else None
             if replacements == self._replacements:
                 self._waiting = Checkpoint(position, required, chunks)
         if (checkpoint := self._waiting) is not None and self._is_complete(checkpoint):
@@ -289,12 +318,12 @@ class DurableGroupMachine(GroupMachine):
             for adapter in self._stores.values():
                 adapter.commands.checkpointed(checkpoint.position.index)
 
-    def _freeze_steps(self) -> Steps[tuple[Position, dict[str, int], StateSnapshot]]:
+    def _freeze_steps(self) -> Steps[tuple[Position, dict[str, int], StateSnapshot, object]]:
         self._gate.check_savable()
         for adapter in self._stores.values():
             yield from adapter.commands.sync_steps()
         snapshot = yield from freeze(self._snapshot_without(self._durable))
-        return self._applied, dict(self._required), snapshot
+        return self._applied, dict(self._required), snapshot, self._revision()
 
     def _stored_positions(self) -> dict[str, Position]:
         return {name: self._router.adapters[name].position() for name in self._durable}

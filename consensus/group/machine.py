@@ -6,7 +6,7 @@ import asyncio
 import bisect
 import sys
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from operator import itemgetter
 from time import monotonic
@@ -19,7 +19,7 @@ from consensus.group.checks.capture import StateCapture
 from consensus.group.events.history import EventHistory
 from consensus.group.failures.votes import NO_EFFECT, UNKNOWN_EFFECT, effect_of
 from consensus.group.runs import PLAIN_CODEC, Run, RunBuilder
-from consensus.group.service import Service
+from consensus.group.service import Service, ServiceState
 from consensus.group.time.schedule import TIME
 from consensus.machines.adapter import Adapter
 from consensus.machines.outcomes.errors import UncertainFailure
@@ -402,10 +402,21 @@ class GroupMachine(StateMachine):
         replace = yield from self._group.handover.read_steps(chunks, position.index, read)
         replace()
 
-    def _read_steps(self, position: Position, chunks: Iterable[bytes]) -> Steps[ReplaceState]:
-        """Read a snapshot, and return the function that replaces all states in one step."""
-        states: dict[Service, Any] = {service: service.new_state() for service in self._with_state}
-        readers = {service.section: state.load_steps for service, state in states.items()}
+    def _read_steps(
+        self, position: Position, chunks: Iterable[bytes], loaded: Mapping[str, ServiceState]
+    ) -> Steps[ReplaceState]:
+        """Read a snapshot, and return the function that replaces all states in one step.
+
+        ``loaded`` has the sections that a check has already read from this snapshot.
+        """
+        states: dict[Service, Any] = {
+            each: loaded.get(each.section, each.new_state()) for each in self._with_state
+        }
+        readers = {
+            service.section: state.load_steps
+            for service, state in states.items()
+            if service.section not in loaded
+        }
         stored_time = states[self._activation].time
         steps = self._router.prepare_restore(chunks, position, readers)
         replace_machines = yield from snapshot_reading_steps(stored_time, steps)

@@ -136,7 +136,9 @@ def _by_handover(release, path, directory):
             except StorageError:
                 return ERROR
             chunks, index = backup.chunks(), backup.info.index
-            if check_received(router, chunks, index, directory, refuses_doubts=is_automatic):
+            if check_received(
+                router, chunks, index, directory, refuses_doubts=is_automatic
+            ).refusal:
                 return verdict
     return PASSES
 

@@ -30,7 +30,7 @@ from consensus.engines.native.proposals.batches import (
 from consensus.engines.native.proposals.index_map import IndexMap
 from consensus.engines.native.proposals.pending import PendingProposals
 from consensus.engines.native.retention import Retention
-from consensus.engines.native.snapshots.file import SnapshotContents, SnapshotFile
+from consensus.engines.native.snapshots.file import SavedSnapshot, SnapshotContents, SnapshotFile
 from consensus.engines.native.snapshots.incoming import IncomingSnapshots
 from consensus.engines.native.snapshots.outgoing import KEPT_SHARE, OutgoingSnapshots
 from consensus.engines.native.snapshots.request import StateRequest
@@ -138,6 +138,7 @@ class Driver:
         self._confirmed_reads: list[tuple[int, ReadDone]] = []
         self._received: StoredMeta | None = None
         self._restore = start.restore and self._restore_steps(start.restore, start.position)
+        self._restores = 0
         self.restore_step: Step = None
         """What the last slice of the restore has yielded."""
         self._unapplied: list[LogEntry] = []
@@ -414,6 +415,7 @@ class Driver:
         if self.core.wants_state:  # the leader's snapshot will replace the log
             raise StateUnavailable("this member waits for the state of the leader")
         position, frozen = self._host.snapshot()
+        restores = self._restores
         try:
             if position.index <= self.command_index_at(self.core.log.snapshot.index):
                 return
@@ -433,6 +435,8 @@ class Driver:
         yield file.future
         file.future.result()
         self.snapshot_bytes = file.size
+        if restores == self._restores:  # otherwise the file has a state that was replaced
+            self.outgoing.saved = SavedSnapshot(self.snapshots, meta, file.checksum)
         base_index = self.core.log.snapshot.index
         self.log_writer.add_job(partial(self._retention.prune, base_index, meta.raft.index))
         self.compact_log(position.index)
@@ -572,6 +576,7 @@ class Driver:
 
     def _begin_restore(self, stored: StoredMeta) -> None:
         self.outgoing.release_kept()  # they are of the state that is being replaced
+        self._restores += 1
         position = Position(stored.command_index, stored.raft.term, stored.clock_ms)
         steps = self._host.restore_steps(position, SnapshotContents(self.snapshots, stored.raft))
         if self._is_replacing or self.state_request.is_wanted(stored):

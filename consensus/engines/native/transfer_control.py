@@ -30,11 +30,15 @@ class NativeTransferControl(TransferControl):
         self._compact = compact
 
     def control_sending(
-        self, may_send: Callable[[NodeId], bool], commands_wait: Callable[[], bool]
+        self,
+        may_send: Callable[[NodeId], bool],
+        commands_wait: Callable[[], bool],
+        sufficient_index: Callable[[NodeId], int | None],
     ) -> None:
         outgoing = self._member().driver.outgoing
         outgoing.may_send = may_send
         outgoing.commands_wait = commands_wait
+        outgoing.sufficient_index = sufficient_index
 
     def control_learners(self, accepts: Callable[[Iterable[bytes]], bool]) -> None:
         def accepts_batches(batches: Iterable[bytes]) -> bool:

@@ -84,6 +84,8 @@ class Findings:
         """What the program has raised in the check. Its message may quote stored values."""
         self.states: dict[MethodAdapter, Any] = {}
         """The states that the check has decoded. They are complete unless there are errors."""
+        self.sections: dict[str, Any] = {}
+        """The services' states that the check has loaded in a handover, by their section."""
 
     def add(
         self, change: Change, place: str = "", kind: FindingKind = FindingKind.CHANGED_DATA

@@ -216,6 +216,10 @@ class CompatibilityCheck:
         if findings.count:
             self._stored.verify()
         findings.has_data = True
+        if self._stored.receiver is not None:
+            # The member continues with these objects, so no check may change them. Only the check
+            # of the log does, and a handover has no log.
+            findings.sections = {CALLS: self._records, EVENTS: self._events, TIME: self._schedule}
         findings.changes_label = self.changes_label and self.is_deployment
         if findings.changes_label:
             is_same = partial(is_same_program, digests_of(self._program, self._label))
@@ -339,7 +343,8 @@ class CompatibilityCheck:
                 switch = read_section(section.chunks)
                 self._snapshot_label, self._next_label = switch.label, switch.next_label
             elif name in readers:
-                run_steps(readers[name](section.chunks))
+                with no_garbage_collection():
+                    run_steps(readers[name](section.chunks))
             elif name in self._adapters and self._adapters[name].has_json_state:
                 with reading_snapshot(active.time):
                     self._check_state(name, section.chunks)

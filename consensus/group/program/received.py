@@ -2,16 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from functools import partial
 from pathlib import Path
+from typing import NamedTuple
 
 from consensus.errors import IncompatibleProgram
 from consensus.group.descriptions.findings import Findings, first_few
 from consensus.group.program.compatibility import StoredData
 from consensus.group.program.verdict import judge
+from consensus.group.service import ServiceState
 from consensus.machines.router import Router
 from consensus.storage.program_record import all_programs
+
+
+class CheckedSnapshot(NamedTuple):
+    """Why the program must not load a snapshot, or the sections that the check has loaded."""
+
+    refusal: str = ""
+    sections: Mapping[str, ServiceState] = {}
 
 
 def check_received(
@@ -21,8 +30,8 @@ def check_received(
     directory: Path | None,
     *,
     refuses_doubts: bool,
-) -> str:
-    """Return why the program must not load the snapshot at ``index``, or "". It blocks.
+) -> CheckedSnapshot:
+    """Check whether the program may load the snapshot at ``index``. It blocks.
 
     Args:
         directory: the member's data directory.
@@ -33,13 +42,14 @@ def check_received(
     try:
         findings = judge(router, stored)
     except IncompatibleProgram as error:
-        return str(error)
+        return CheckedSnapshot(str(error))
     except ValueError as error:
-        return f"the snapshot cannot be read: {error}"
+        return CheckedSnapshot(f"the snapshot cannot be read: {error}")
     reasons = findings.errors() or (findings.blockers() if refuses_doubts else [])
-    if not reasons:
-        keep_states(findings, index)
-    return "; ".join(first_few(reasons))
+    if reasons:
+        return CheckedSnapshot("; ".join(first_few(reasons)))
+    keep_states(findings, index)
+    return CheckedSnapshot(sections=findings.sections)
 
 
 def keep_states(findings: Findings, index: int) -> None:

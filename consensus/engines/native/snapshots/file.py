@@ -1,4 +1,4 @@
-"""Writes a snapshot file in jobs, outside the event loop."""
+"""Writes a snapshot file in jobs, outside the event loop, and reads it back."""
 
 from __future__ import annotations
 
@@ -8,10 +8,14 @@ from concurrent.futures import Future
 from functools import partial
 from typing import Final
 
-from consensus.errors import StorageError
+import attrs
+
+from consensus.errors import ReadFailed, StorageError
 from consensus.raft.messages import SnapshotMeta
+from consensus.runtime.checksums import extend_crc32c
+from consensus.statemachine import StateSnapshot
 from consensus.storage.jobs import Job, RunJob
-from consensus.storage.snapshots import SnapshotStore, SnapshotWriter, StoredMeta
+from consensus.storage.snapshots import SnapshotStore, SnapshotWriter, StoredMeta, file_name
 
 JOB_BYTES: Final = 1024 * 1024
 """Bytes that are collected for one job, because a machine's chunks may be short."""
@@ -30,6 +34,8 @@ class SnapshotFile:
         self._chunks: list[bytes] = []
         self._submitted = 0
         self.size = 0
+        self.checksum = 0
+        """The CRC-32C of the data so far."""
         self.future = self.backlog = run(
             partial(self._after, None, partial(self._open, store, meta))
         )
@@ -37,6 +43,7 @@ class SnapshotFile:
     def write(self, chunk: bytes) -> None:
         self._chunks.append(chunk)
         self.size += len(chunk)
+        self.checksum = extend_crc32c(self.checksum, bytes(chunk))
         if self.size - self._submitted >= JOB_BYTES:
             self._submit(is_last=False)
 
@@ -91,3 +98,27 @@ class SnapshotContents:
 
     def __iter__(self) -> Iterator[bytes]:
         return self._store.contents(self._meta)
+
+
+@attrs.frozen(eq=False)
+class SavedSnapshot(StateSnapshot):
+    """A snapshot that this process has written, with the CRC-32C that its data had in memory.
+
+    A transfer's own checksum covers only the network, so it would not reveal a damaged file.
+    ``chunks`` raises ``ReadFailed`` before it ends, and the receiver then installs nothing.
+    """
+
+    _store: SnapshotStore
+    meta: StoredMeta
+    _checksum: int
+
+    def chunks(self) -> Iterator[bytes]:
+        checksum = 0
+        try:
+            for chunk in self._store.contents(self.meta.raft):
+                checksum = extend_crc32c(checksum, chunk)
+                yield chunk
+        except StorageError as error:
+            raise ReadFailed(str(error)) from error
+        if checksum != self._checksum:
+            raise ReadFailed(f"snapshot {file_name(self.meta.raft)} does not match its checksum")

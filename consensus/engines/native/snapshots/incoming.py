@@ -16,7 +16,6 @@ from consensus.engines.native.snapshots.file import SnapshotFile
 from consensus.errors import SnapshotRefused
 from consensus.raft.core import Core
 from consensus.raft.messages import InstallSnapshot, SnapshotMeta
-from consensus.runtime.checksums import extend_crc32c
 from consensus.storage.jobs import Job, RunJob
 from consensus.storage.snapshots import SnapshotStore, StoredMeta
 from consensus.types import NodeId
@@ -48,7 +47,6 @@ class SnapshotReceiver:
     header: SnapshotHeader
     file: SnapshotFile
     offset: int = 0
-    checksum: int = 0
     is_open: bool = True
 
     def write(self, chunk: bytes) -> None:
@@ -60,7 +58,6 @@ class SnapshotReceiver:
         self._snapshots.check_current(self)
         self.file.write(chunk)
         self.offset += len(chunk)
-        self.checksum = extend_crc32c(self.checksum, chunk)
 
     def finish(self, size: int, checksum: int) -> None:
         """Install the snapshot if all data have arrived undamaged; otherwise discard it.
@@ -69,11 +66,11 @@ class SnapshotReceiver:
             SnapshotRefused: see ``write``.
         """
         self._snapshots.check_current(self)
-        if (size, checksum) != (self.offset, self.checksum):
+        if (size, checksum) != (self.offset, self.file.checksum):
             self._snapshots.discard()
             raise SnapshotRefused(
                 f"the received data are damaged: {self.offset} bytes of {size}, checksum "
-                f"{self.checksum:08x} instead of {checksum:08x}"
+                f"{self.file.checksum:08x} instead of {checksum:08x}"
             )
         self._snapshots.finish(self)
 
@@ -165,7 +162,7 @@ class IncomingSnapshots:
         """Return the job that verifies a stored snapshot, which may be the last received one."""
         installed = self._installed
         if installed is not None and installed.header.meta.raft == snapshot:
-            return partial(self._store.verify_received, snapshot, installed.checksum)
+            return partial(self._store.verify_received, snapshot, installed.file.checksum)
         return partial(self._store.verify, snapshot)
 
     def discard(self) -> None:

@@ -5,6 +5,8 @@ interrupted, the member is offered the same data again and receives only the res
 uses memory or database pages, so it is released once the member has it, does not reconnect in time,
 or the log does not continue from it any more.
 
+In a handover, the leader has just saved the state that the receivers need, so it sends that file.
+
 Until the member has caught up, the log keeps the entries that it needs next. Under load it would
 otherwise need another snapshot each time.
 
@@ -18,6 +20,7 @@ from typing import Final
 
 import attrs
 
+from consensus.engines.native.snapshots.file import SavedSnapshot
 from consensus.errors import ReadFailed
 from consensus.raft.core import Core
 from consensus.statemachine import StateSnapshot, Step
@@ -64,7 +67,7 @@ class OutgoingSnapshots:
         freeze: freezes the state machine; may raise ``ReadFailed``.
         command_index_at: returns the index of the last command up to a log index.
         commands_within: returns the number of applied commands in a share of the log's byte limit.
-        may_send, commands_wait: see ``TransferControl.control_sending``.
+        may_send, commands_wait, sufficient_index: see ``TransferControl.control_sending``.
     """
 
     _core: Core
@@ -74,6 +77,10 @@ class OutgoingSnapshots:
     _commands_within: Callable[[float], int]
     may_send: Callable[[NodeId], bool] = lambda peer: True
     commands_wait: Callable[[], bool] = lambda: False
+    sufficient_index: Callable[[NodeId], int | None] = lambda peer: None
+    saved: SavedSnapshot | None = attrs.field(default=None, init=False)
+    """The last snapshot that this member has written, unless its state was replaced since."""
+    _offered: dict[NodeId, SavedSnapshot] = attrs.field(factory=dict, init=False)
     _number: int = attrs.field(default=0, init=False)
     _closed: bool = attrs.field(default=False, init=False)
     _snapshots: dict[NodeId, OutgoingSnapshot] = attrs.field(factory=dict, init=False)
@@ -125,11 +132,21 @@ class OutgoingSnapshots:
                 kept.ended = None
                 return kept
             self._forget(peer)
-        meta, frozen = self._freeze()
+        meta, frozen = self._state_for(peer)
         self._number += 1
         snapshot_id = f"{self._core.node_id}/{self._incarnation}/{self._number}".encode()
         self._snapshots[peer] = OutgoingSnapshot(snapshot_id, meta, frozen)
         return self._snapshots[peer]
+
+    def _state_for(self, peer: NodeId) -> tuple[StoredMeta, StateSnapshot]:
+        """Offer a saved file to each member once: if it did not suffice, it never will."""
+        saved, index = self.saved, self.sufficient_index(peer)
+        if saved is not None and index is not None and self._offered.get(peer) is not saved:
+            log_continues = saved.meta.raft.index >= self._core.log.snapshot.index
+            if log_continues and saved.meta.command_index >= index and not self._core.wants_state:
+                self._offered[peer] = saved
+                return saved.meta, saved
+        return self._freeze()
 
     def broke(self, peer: NodeId) -> None:
         """The transfer was interrupted: keep the snapshot for the next one."""
@@ -162,6 +179,7 @@ class OutgoingSnapshots:
 
     def release_kept(self) -> None:
         """Release all snapshots that are not being sent now."""
+        self.saved = None
         self._forget_ended(self._core.now_ticks)
 
     def close(self) -> None:

@@ -123,6 +123,8 @@ class SnapshotStreams:
             )
         except SnapshotRefused as error:
             log.warning("a snapshot was refused", peer=peer, reason=str(error))
+        except ReadFailed as error:  # the next attempt takes a new snapshot
+            log.warning("a saved snapshot cannot be sent", peer=peer, reason=str(error))
         except Exception as error:
             self._snapshot_failed(peer, error)
         finally:

@@ -15,7 +15,7 @@ from __future__ import annotations
 import contextlib
 import math
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
 from typing import Final, NamedTuple
 
@@ -26,7 +26,7 @@ from consensus.group.program.switch.gate import ProgramGate
 from consensus.group.program.switch.reports import SwitchReports
 from consensus.group.program.switch.rules import SwitchState, Trial
 from consensus.group.reports.exchange import Exchange
-from consensus.group.service import Service
+from consensus.group.service import Service, ServiceState
 from consensus.machines.outcomes.large import thread_steps
 from consensus.machines.storage import ReplaceState
 from consensus.node.parts import NodeParts
@@ -44,7 +44,8 @@ FRESH_TIMEOUTS: Final = 2
 
 _TAKE_STATE: Final = "take the state of the leader"
 
-ReadSnapshot = Callable[[Iterable[bytes]], Steps[ReplaceState]]
+ReadSnapshot = Callable[[Iterable[bytes], Mapping[str, ServiceState]], Steps[ReplaceState]]
+"""Reads a snapshot, apart from the given sections, which are loaded already."""
 
 
 class _Advance(NamedTuple):
@@ -72,7 +73,7 @@ class Handover(Service):
         tasks: TaskSupervisor,
         *,
         needs_log: Callable[[], bool],
-        check: Callable[..., str],
+        check: Callable[..., tuple[str, Mapping[str, ServiceState]]],
     ) -> None:
         self._parts = parts
         self._engine = parts.engine
@@ -96,7 +97,9 @@ class Handover(Service):
         if self._gate.is_enforced:
             self._has_started = True
             self._exchange.listeners.append(self._report)
-            self._transfers.control_sending(self._may_send, lambda: self._gate.state.value.is_open)
+            self._transfers.control_sending(
+                self._may_send, lambda: self._gate.state.value.is_open, self._sufficient_index
+            )
 
     # -- as the source -------------------------------------------------------------------------
 
@@ -110,6 +113,13 @@ class Handover(Service):
         # A member that needs a snapshot has often just restarted, perhaps with another program.
         age_max_s = FRESH_TIMEOUTS * self._engine.election_timeout_s if own.needs_log else math.inf
         return rules.may_send(own, self._exchange.table.told_label(receiver, age_max_s))
+
+    def _sufficient_index(self, receiver: str) -> int | None:
+        """Return the index of Begin for a receiver of its state. No later command has run."""
+        own = self._reports.own
+        label = self._exchange.table.told_label(receiver, math.inf)
+        is_receiver = label is not None and label == own.state.next_label
+        return own.state.step_index if is_receiver and own.is_source(own.state) else None
 
     def keeps_leadership(self) -> bool:
         """Return whether this leader is the source of a handover that has not ended."""
@@ -201,11 +211,11 @@ class Handover(Service):
         """
         gate = self._gate
         if not self._has_started:
-            return (yield from read(chunks))
+            return (yield from read(chunks, {}))
         state, chunks = peek_section(chunks)
         has_never_switched = state == SwitchState() and not gate.is_blocked
         if state.label == gate.label or has_never_switched:
-            return (yield from read(chunks))
+            return (yield from read(chunks, {}))
         if state != self._requested:
             return partial(gate.skip_snapshot, state)
         try:
@@ -223,11 +233,11 @@ class Handover(Service):
         self._read_bytes = 0
         check = partial(self._check, refuses_doubts=begun.is_automatic)
         directory = self._engine.data_directory
-        cause = yield from thread_steps(check, self._count(chunks), index, directory)
+        cause, sections = yield from thread_steps(check, self._count(chunks), index, directory)
         if cause:
             return partial(self._refuse, begun, cause)
         log.info("loading the state of the former program", label=begun.label, index=index)
-        return (yield from read(self._count(chunks)))
+        return (yield from read(self._count(chunks), sections))
 
     def _count(self, chunks: Iterable[bytes]) -> Iterator[bytes]:
         for chunk in chunks:

@@ -74,7 +74,7 @@ ENGINE_BUGS = (
     Mutant(
         "the checksum of a received snapshot is ignored",
         SnapshotReceiver.finish,
-        "(size, checksum) != (self.offset, self.checksum)",
+        "(size, checksum) != (self.offset, self.file.checksum)",
         "size != self.offset",
         test_snapshots.test_damaged_snapshot_data_are_discarded,
     ),

@@ -233,6 +233,23 @@ def test_interrupted_transfer_offers_the_same_snapshot(sending: OutgoingSnapshot
     assert sending.open("c").id != first.id
 
 
+@pytest.mark.parametrize(("sufficient", "sent"), [(1, 2), (2, 2), (3, 3), (None, 3)])
+def test_a_sufficient_saved_snapshot_is_offered_once(sufficient: int | None, sent: int) -> None:
+    member = leader()
+    for sequence in 1, 2, 3:
+        propose(member, sequence)
+        acknowledge(member)
+        if sequence == 2:
+            list(member.driver.take_snapshot())
+    sending = member.driver.outgoing
+    sending.sufficient_index = lambda peer: sufficient
+    for peer, index in ("a", sent), ("c", sent), ("c", 3):
+        snapshot = sending.open(peer)
+        assert snapshot.meta.command_index == index
+        assert json.loads(b"".join(snapshot.chunks())) == member.host.commands[:index]
+        sending.arrived(peer)
+
+
 def test_unused_snapshot_is_released(member: Member, sending: OutgoingSnapshots) -> None:
     sending.open("a")
     first = sending.open("c")

@@ -2,15 +2,21 @@
 
 import asyncio
 import dataclasses
+from collections import Counter
 
 import pytest
 
 from consensus import MethodMachine, command, query, with_options
 from consensus.group.attachment import Attachment
+from consensus.group.calls.records import CallRecords
+from consensus.group.events.history import EventHistory
+from consensus.group.machine import GroupMachine
 from consensus.group.program.switch import handover, rules
 from consensus.group.program.switch.handover import FRESH_TIMEOUTS, Handover
 from consensus.group.program.switch.rules import Action, SwitchProgress, SwitchState, Trial
+from consensus.group.time.schedule import Schedule
 from consensus.hosting.leader import transfer_before_stop
+from consensus.machines.state.attribute_state import AttributeState
 from tests.consensus.group.program.switch.groups import (
     WAIT_S,
     advice,
@@ -85,6 +91,69 @@ def test_the_former_program_continues_after_a_handover_and_an_abort(replica_grou
     assert_recovered(group, [1, 1, 1, 1])
     group.restart()
     assert progress_of(group, "b").state == aborted
+
+
+def count_calls(monkeypatch, *methods):
+    counts = Counter()
+    for kind, name in methods:
+        method = getattr(kind, name)
+
+        def counted(*args, key=(kind, name), method=method, **options):
+            counts[key] += 1
+            return method(*args, **options)
+
+        monkeypatch.setattr(kind, name, counted)
+    return counts
+
+
+@pytest.mark.slow
+@both_kinds
+def test_the_state_is_serialized_once_and_loaded_once_by_each(replica_group, monkeypatch, program):
+    group = restarted(replica_group, program("v1", 1), program("v2", 2))
+    with_options(shop_of(group, "a"), idempotency_key="sale").sell()
+    shop_of(group, "a").sell_later()
+    sections = CallRecords, EventHistory, Schedule
+    expected = {(kind, "load_steps"): 2 for kind in sections}
+    if program is in_memory:
+        expected[AttributeState, "prepare_load"] = 2
+    serialized = []
+    snapshot_without = GroupMachine._snapshot_without
+
+    def note_state(self, omitted):
+        serialized.append(self._gate.state.value)
+        return snapshot_without(self, omitted)
+
+    def timers(node):
+        return [[*each.pending.values()] for each in node.group.machine.schedule.timers.values()]
+
+    with monkeypatch.context() as patches:
+        # Migrate waits while a leads.
+        patches.setattr(Handover, "keeps_leadership", lambda self: self._engine.node_id == "a")
+        patches.setattr(GroupMachine, "_snapshot_without", note_state)
+        loads = count_calls(patches, *expected)
+        group.replicas["a"].begin_switch("v2")
+        wait_for_state(group, "b", "c")
+        assert serialized.count(progress_of(group, "a").state) == 1
+        assert loads == expected
+        assert in_node(group, "b", timers) == in_node(group, "a", timers) != []
+    assert with_options(shop_of(group, "b"), idempotency_key="sale", timeout_s=WAIT_S).sell() == 1
+    assert_complete(group, program("v2", 2), [1, 1, 1, 2])
+
+
+@pytest.mark.slow
+def test_a_source_with_a_damaged_file_serializes_again(replica_group, monkeypatch, caplog):
+    group = restarted(replica_group, in_memory("v1", 1), in_memory("v2", 2))
+    with monkeypatch.context() as patches:
+        patches.setattr(rules, "may_send", lambda *_: False)
+        group.replicas["a"]._run(
+            lambda node: node.group.coordinator.propose_step(Action.BEGIN, "v2")
+        )
+        wait_until_sync(lambda: progress_of(group, "a").is_saved, WAIT_S)
+        path = max(group.directory.glob("a/snap/*.snap"))
+        path.write_bytes(path.read_bytes().replace(b"[1,1]", b"[1,7]"))
+    assert shop_of(group, "b").sell() == 2
+    assert_complete(group, in_memory("v2", 2), [1, 1, 2, 2])
+    assert "a saved snapshot cannot be sent" in caplog.text
 
 
 def strict(label, limit):
