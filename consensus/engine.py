@@ -45,26 +45,26 @@ REBUILD_REQUESTED: Final = "A rebuild of this member was requested."
 
 
 class Fault(enum.Flag):
-    """Faults that an engine survives without the loss of an acknowledged command."""
+    """The kinds of faults that an engine may survive without losing an acknowledged command."""
 
     NONE = 0
     """The empty set of faults."""
     PROCESS_CRASH_MINORITY = enum.auto()
-    """Fewer than half of the members are killed at a time. Their written data remain."""
+    """Fewer than half of the members are killed at a time. Data that they wrote is kept."""
     PROCESS_CRASH_ALL = enum.auto()
-    """Any number of members are killed at once. Their written data remain."""
+    """Any number of members are killed at once. Data that they wrote is kept."""
     POWER_LOSS = enum.auto()
     """Members are killed, and lose the writes that they have not synced to disk."""
     PARTITION = enum.auto()
     """Some members cannot reach others, in one direction or in both."""
     PAUSE = enum.auto()
-    """A process or its disk stands still for some time, and then continues."""
+    """A process or its disk freezes for a while, and then resumes."""
     MESSAGE_LOSS = enum.auto()
-    """Single messages between members are lost."""
+    """Individual messages between members are lost."""
     MESSAGE_DUPLICATION = enum.auto()
     """Messages between members arrive more than once."""
     MESSAGE_REORDERING = enum.auto()
-    """Messages between members arrive in another order than they were sent."""
+    """Messages between members arrive out of order."""
     DISK_CORRUPTION = enum.auto()
     """A member's files are damaged or truncated, while the other members have the data."""
 
@@ -74,21 +74,22 @@ class Capabilities:
     """What an engine supports.
 
     Args:
-        survives: the faults that lose no acknowledged command, combined with ``|``.
+        survives: the faults under which no acknowledged command is lost, combined with ``|``.
         replicated: each member has its own copy of the log.
-        persistent: the log remains when all members stop.
+        persistent: the log survives a shutdown of all members.
         membership_change: ``change_membership`` can add, update and remove members.
         learners: members can replicate the log without a vote.
         joint_consensus: one call of ``change_membership`` can change several voters atomically.
         read_index: a linearizable read adds no entry to the log.
         leadership_transfer: ``transfer_leadership`` can hand leadership to a chosen member.
         notes: the engine's limitations, as sentences for an operator.
-        state_transfer: ``request_state`` and ``match_indexes`` work, which a switch of the program
-            needs. Without it, the labels of programs are ignored.
+        state_transfer: the engine implements ``request_state`` and ``match_indexes``, which are
+            needed to switch to a new program. Without this capability, program labels are ignored.
         peer_network: the engine connects its members through the options ``network``,
             ``tls_server`` and ``tls_client``, which kvstore needs for TLS, unix sockets and several
             peer URLs.
-        initial_state: ``write_initial_state`` works, with which kvstore restores a snapshot.
+        initial_state: the engine implements ``write_initial_state``, which kvstore needs to restore
+            a snapshot.
     """
 
     survives: Fault
@@ -106,23 +107,30 @@ class Capabilities:
 
 
 class EngineHost(Protocol):
-    """What an engine calls on its host, from the event loop, one method at a time."""
+    """The callbacks through which an engine talks to its host, the node that owns it.
+
+    The engine calls them from the event loop, one at a time.
+    """
 
     def position(self) -> Position:
         """Return the position of the state on disk (see ``StateMachine.position``)."""
 
     def damage(self, after_index: int) -> str:
-        """Return how a state on disk that may be later than ``after_index`` was lost, or "".
+        """Describe the loss of an on-disk state that may have been newer than ``after_index``.
 
-        An engine then takes the state of another member if it can, and does not deliver the
-        commands of the lost state again. A host may omit this method.
+        The result is "" if no such state was lost.
+
+        After such a loss, the engine fetches another member's state if it can, instead of
+        redelivering the commands that the lost state included. Hosts do not have to implement this
+        method.
         """
         return ""
 
     def can_lead(self, index: int) -> bool:
-        """Return whether the machine has applied ``index``, and nothing keeps it from going on.
+        """Return whether the state machine has applied ``index`` and is able to continue.
 
-        Only a member with a leader priority asks. The host of another one may omit this method.
+        The engine calls this method only if the member has a leader priority. Other hosts do not
+        have to implement it.
         """
         return True
 
@@ -130,18 +138,24 @@ class EngineHost(Protocol):
         """Discard the state on disk, because it belongs to another log."""
 
     def committed(self, batch: Sequence[Committed]) -> None:
-        """Apply at least one committed command. Never raises.
+        """Apply a batch of one or more committed commands. This method never raises.
 
-        Batches arrive in log order, without gaps or repetitions, beginning after the position that
-        ``Engine.start`` settled or the last ``restore_steps`` reached.
+        Batches arrive in log order, without gaps or duplicates. They start after the position that
+        ``Engine.start`` determined, or after the position of the last ``restore_steps``.
         """
 
     def dropped(self, proposal: ProposalId, error: ConsensusError) -> None:
-        """Fail a proposal that will not be committed (``ProposalDropped``), or perhaps not
-        (``OutcomeUnknown``)."""
+        """Report that a proposal has failed.
+
+        The error is ``ProposalDropped`` if the proposal will never be committed, and
+        ``OutcomeUnknown`` if it still might be.
+        """
 
     async def between_batches(self) -> None:
-        """Wait until ``snapshot`` does not block, which holds up to the caller's next await."""
+        """Wait until ``snapshot`` can be called without blocking.
+
+        This remains true until the caller's next await.
+        """
 
     def snapshot(self) -> tuple[Position, StateSnapshot]:
         """Return a snapshot of the machine and the position of the last entry in it."""
@@ -149,9 +163,10 @@ class EngineHost(Protocol):
     def restore_steps(self, position: Position, chunks: Iterable[bytes]) -> Iterator[Step]:
         """Replace the state with a snapshot, in steps. ``committed`` is not called meanwhile.
 
-        If a step yields a future, the engine takes the next step when that is done. After
-        ``Engine.request_state``, ``position`` may be one that the host has reached before; when the
-        steps end, nothing on disk may lead a restart back to the replaced state.
+        If a step yields a future, the engine waits for it before it runs the next step. After
+        ``Engine.request_state``, ``position`` may be a position that the host has already reached.
+        Once the steps have finished, nothing may remain on disk that would bring the replaced state
+        back after a restart.
         """
 
     async def answer(self, request: bytes) -> bytes:
@@ -164,22 +179,26 @@ class EngineHost(Protocol):
         """Stop, because a committed change removed this member from its group."""
 
     def is_halted(self) -> bool:
-        """Return whether the host has stopped. The engine must then leave the group at once."""
+        """Return whether the host has stopped, in which case the engine must stop immediately."""
 
 
 class Engine(abc.ABC):
-    """One member of a replicated log.
+    """Base class for replication engines. An instance runs one member of a replicated log.
 
-    For each proposal p, the host of this member receives exactly one of these: ``committed`` with
-    p, or ``dropped`` with its id. After ``dropped`` with ``OutcomeUnknown``, p may still be
-    committed, and the host ignores it then.
+    For every proposal, the engine reports exactly one outcome to this member's host: it calls
+    either ``committed`` with the proposal or ``dropped`` with the proposal's ID. A proposal that
+    was dropped with ``OutcomeUnknown`` may still be committed later, but the host does not report a
+    second outcome for it.
     """
 
     data_directory: Path | None = None
     """Directory of the log and the snapshots; None if the engine keeps them in memory."""
 
     forced_term: int = 0
-    """The first term after this member's last restore or forced new cluster; 0 if it had none."""
+    """The first term after this member was last restored or forced into a new cluster.
+
+    The value is 0 if neither has happened.
+    """
 
     @property
     @abc.abstractmethod
@@ -193,29 +212,29 @@ class Engine(abc.ABC):
 
     @property
     def command_bytes_max(self) -> int:
-        """Length of the longest command; ``Node.propose`` refuses longer ones."""
+        """The maximum size of a command. ``Node.propose`` rejects larger commands."""
         return COMMAND_BYTES_MAX
 
     @property
     def election_timeout_s(self) -> float:
-        """The shortest election timeout. A round trip between members takes less time."""
+        """The minimum election timeout, which is longer than a round trip between members."""
         return ELECTION_TIMEOUT_S
 
     def scaled_timeout_s(self, default_s: float) -> float:
-        """Return the timeout for an exchange with other members that has no caller's timeout.
+        """Return a timeout for a request to other members when no caller has supplied one.
 
         Args:
-            default_s: the timeout that suits the default election timeout. It grows in proportion
-                to a longer election timeout, and is never shortened.
+            default_s: the timeout to use with the default election timeout. It is scaled up in
+                proportion to a longer election timeout, and is never scaled down.
         """
         return default_s * max(1.0, self.election_timeout_s / ELECTION_TIMEOUT_S)
 
     @abc.abstractmethod
     async def start(self, host: EngineHost) -> None:
-        """Open the log, settle the position of the host's machine, and join the group.
+        """Open the log, determine where the host's state machine resumes, and join the group.
 
         If the log has an entry with the index and term of the host's position, delivery begins
-        after it. Otherwise, or if the position is of another group, the engine calls
+        after it. Otherwise, or if the position belongs to another group, the engine calls
         ``host.discard`` and delivers the whole snapshot and log.
 
         Raises:
@@ -225,14 +244,17 @@ class Engine(abc.ABC):
 
     @abc.abstractmethod
     async def stop(self) -> None:
-        """Leave the group. Safe to call twice, and after a failed start."""
+        """Stop participating in the group.
+
+        This must be safe to call twice, and after a failed startup.
+        """
 
     @abc.abstractmethod
     def propose(self, proposals: Sequence[Proposal]) -> None:
-        """Replicate proposals in order. Returns at once; the host receives the outcomes.
+        """Start replicating proposals in order, and return immediately.
 
-        Called at most once in each iteration of the event loop, so that the engine can write and
-        sync all proposals together.
+        Report the outcomes to the host later. The node calls this method at most once per event
+        loop iteration, so that the engine can write and sync all of the proposals together.
         """
 
     @abc.abstractmethod
@@ -245,7 +267,9 @@ class Engine(abc.ABC):
 
     @abc.abstractmethod
     async def ask_leader(self, request: bytes, timeout_s: float) -> bytes:
-        """Return the answer of the leader's host, given after it has confirmed its leadership.
+        """Send a request to the leader's host, and return its answer.
+
+        The leader confirms that it is still the leader before it answers.
 
         Raises:
             NotLeader: no leader is known, or the member that was asked no longer leads.
@@ -265,7 +289,7 @@ class Engine(abc.ABC):
         return True
 
     def peer_releases(self) -> Mapping[NodeId, str] | None:
-        """Return the Raftyard release of each peer at its latest connection to this member.
+        """Return the Raftyard release that each peer ran when it last connected to this member.
 
         Peers that have not connected since this member started are absent. Engines that cannot
         know the releases return None.
@@ -273,9 +297,10 @@ class Engine(abc.ABC):
         return None
 
     def require_release(self, release: str) -> None:
-        """Refuse the connections of members with an earlier release of Raftyard, such as "0.4".
+        """Reject connections from members whose Raftyard release is older than ``release``.
 
-        The node calls it when its group has activated that release. The default does nothing.
+        The node calls this method with a value such as "0.4" once the group has activated that
+        release. The default implementation does nothing.
         """
         return
 
@@ -295,40 +320,45 @@ class Engine(abc.ABC):
         return TransferControl(self)
 
     def match_indexes(self) -> Mapping[NodeId, int] | None:
-        """Return how far the log of each available member matches that of this leader.
+        """On the leader, return the index up to which each available member's log matches.
 
         A member is not available while it is disconnected or being rebuilt. The leader's own value
-        is its commit index. The result is empty if this member does not lead, and None if the
+        is its commit index. The result is empty if this member is not the leader, and None if the
         engine cannot know it. The indexes are comparable only with each other.
         """
         return None
 
     def expect_rebuild(self, member: NodeId) -> None:
-        """Tell this leader that a member will ``distrust`` its state, and so is not available."""
+        """Tell the leader that a member is about to ``distrust`` its state and be unavailable."""
 
     @property
     def has_state(self) -> bool:
-        """Whether the machine has a state of the group, however old.
+        """Whether the state machine holds the group's state, even if that state is out of date.
 
         It is False for a member that has not received anything from its group yet, and for one
-        whose state was discarded and has not been replaced. Such a member must answer no read.
+        whose state was discarded and has not been replaced. In both cases, the member must not
+        answer reads.
         """
         return True
 
     def stats(self) -> EngineStats:
-        """Return the engine's counters since its start."""
+        """Return the engine's statistics since startup."""
         return EngineStats()
 
     def compact(self) -> None:
-        """Request a snapshot and log compaction. Returns at once; the engine may ignore it."""
+        """Request a snapshot and log compaction, without waiting.
+
+        The engine may ignore the request.
+        """
 
     async def save_snapshot(self) -> None:
-        """Return when the next start will begin with the state that the host has applied so far.
+        """Save the state that the host has applied so far, so that the next startup begins there.
 
-        The log keeps the entries that a member needs which is slightly behind.
+        The call returns once the state is saved. The log retains enough entries for a slightly
+        lagging member to catch up.
 
         Raises:
-            SnapshotFailed: the machine or the disk failed, or the engine does not run.
+            SnapshotFailed: the machine or the disk failed, or the engine is not running.
         """
         raise SnapshotFailed(f"{type(self).__name__} cannot save a snapshot on request")
 
@@ -343,28 +373,33 @@ class Engine(abc.ABC):
     def members_since(self, index: int) -> set[NodeId]:
         """Return the members that may have applied a command that this member has not applied.
 
-        An engine that knows them includes the members that were removed after that command.
+        If the engine keeps track of removed members, it includes those that were removed after that
+        command.
         """
         return {member.id for member in self.status().members}
 
     def was_removed_unconnected(self, member: NodeId) -> bool:
-        """Return True only if a member was removed for good, and never connected to this member."""
+        """Return True only if a member was permanently removed and never connected to this one."""
         return False
 
     def set_machine_stalled(self, stalled: bool) -> None:
-        """Report whether the machine's own disk is stalled, so that another member should lead."""
+        """Tell the engine whether the state machine's disk is stalled.
+
+        While it is stalled, another member should be the leader.
+        """
 
     def elect_early(self) -> None:
-        """Wait for no election timeout after this start, because the other members restart too.
+        """Hint that this member can start an election without waiting for the election timeout.
 
-        This is a hint for a member that starts during a switch. It may be repeated or late.
+        The node gives this hint when it starts during a switch, because the other members are
+        restarting too. The hint may arrive late or more than once.
         """
 
     def distrust(self, reason: str) -> None:
         """Record on disk that the machine's state is damaged.
 
-        The next start discards the state, and obtains the leader's as ``request_state`` does. The
-        node must stop at once.
+        At the next startup, the engine discards the state and fetches the leader's, as
+        ``request_state`` does. The node must stop immediately after this call.
 
         Raises:
             Unsupported: the engine cannot rebuild the state, or no other member has it.
@@ -373,24 +408,27 @@ class Engine(abc.ABC):
         raise Unsupported(f"{type(self).__name__} cannot rebuild a machine from other members")
 
     def write_initial_state(self, chunks: Iterable[bytes]) -> None:
-        """Create the durable log of a new group that begins with a snapshot of the machine.
+        """Create the on-disk log for a new group that starts from a snapshot.
 
-        It is called for each founding member with the same chunks, on an engine that is never
-        started, and it may block. The data directory is empty, and is moved afterwards.
+        This method is called with the same chunks for each initial member, on an engine that is
+        never started, so it may block. The data directory is empty, and is moved into place
+        afterwards.
 
         Raises:
-            Unsupported: the engine has no ``initial_state``.
+            Unsupported: the engine does not have the ``initial_state`` capability.
         """
         raise Unsupported(f"{type(self).__name__} cannot begin with a snapshot")
 
     async def request_state(self, index: int) -> None:
         """Replace the machine's state with the leader's, and return when that is done.
 
-        The member keeps its log and its vote. If it leads, it first transfers the leadership. The
-        engine asks for a snapshot that includes the command ``index`` and all commands delivered
-        before the call, until it receives one or the call is cancelled. It delivers commands
-        meanwhile. It then stores the snapshot, calls ``host.restore_steps``, and delivers the
-        commands after the snapshot, also those that it has delivered before.
+        The member keeps its log and its vote. If it is the leader, it transfers leadership first.
+
+        The engine requests a snapshot that includes the command at ``index`` and every command
+        delivered before this call. It retries until a snapshot arrives or the call is cancelled,
+        and keeps delivering commands in the meantime. It then stores the snapshot, calls
+        ``host.restore_steps``, and delivers all commands that follow the snapshot, even if it has
+        delivered them before.
 
         Raises:
             Unsupported: the engine cannot do this, or the group has no other voter.
@@ -399,20 +437,20 @@ class Engine(abc.ABC):
         raise Unsupported(f"{type(self).__name__} cannot obtain the state of another member")
 
     async def change_membership(self, changes: Sequence[MemberChange], timeout_s: float) -> None:
-        """Change the members of the group, all changes or none; see ``Node.change_membership``.
+        """Apply membership changes atomically; see ``Node.change_membership``.
 
-        The leader applies ``changes`` in order to the configuration in force there. Changes of more
-        than one voter use joint consensus, so concurrent changes do not undo each other. The engine
-        retries a change that was certainly not made until ``timeout_s`` seconds have passed.
+        The leader applies ``changes`` in order to its current configuration. Changes that affect
+        more than one voter use joint consensus, so concurrent changes do not undo each other. The
+        engine retries a change that was certainly not made until ``timeout_s`` seconds have passed.
 
-        On return the new configuration is committed and everything up to it is applied here. One
-        exception: if a single voter adds a second one, the call returns before the second has
-        started, because the two can commit nothing without it.
+        When the call returns, the new configuration is committed, and this member has applied
+        everything up to it. There is one exception: when a single voter adds a second voter, the
+        call returns before the new voter has started, because nothing can be committed without it.
 
         A learner can be promoted when it has 90 % of the leader's log.
 
         Raises:
-            Unsupported: the engine has no ``membership_change``.
+            Unsupported: the engine does not have the ``membership_change`` capability.
             MemberExists, AddressTaken, UnknownMember, MemberWasRemoved, NotLearner,
             LearnerNotReady, TooManyLearners, NotEnoughStarted, GroupUnhealthy: the change is not
                 possible in the current configuration; nothing was changed.
@@ -426,11 +464,11 @@ class Engine(abc.ABC):
         raise Unsupported(f"{type(self).__name__} cannot change its members")
 
     async def transfer_leadership(self, target: NodeId, timeout_s: float) -> None:
-        """Transfer the leadership to ``target`` and return when it leads.
+        """Transfer leadership to ``target``, and return once it is the leader.
 
         Raises:
-            Unsupported: the engine has no ``leadership_transfer``.
-            NotLeader: this member does not lead.
+            Unsupported: the engine does not have the ``leadership_transfer`` capability.
+            NotLeader: this member is not the leader.
             BadTransferTarget: ``target`` is not another voter.
             ProposalDropped: ``target`` did not take over within ``timeout_s`` seconds, or another
                 member was elected.
@@ -438,7 +476,10 @@ class Engine(abc.ABC):
         raise Unsupported(f"{type(self).__name__} cannot transfer leadership")
 
     async def transfer_automatically(self, target: NodeId, timeout_s: float) -> None:
-        """Like ``transfer_leadership``, but no operator has asked, so priorities still apply."""
+        """Like ``transfer_leadership``, for a transfer that no operator requested.
+
+        Leader priorities therefore still apply.
+        """
         await self.transfer_leadership(target, timeout_s)
 
 

@@ -62,9 +62,11 @@ _NOT_OPTIONS: Final = ("name", "members", "join", "replace_lost", "restore", "bo
 
 
 class Replica(ThreadedMember):
-    """One member of a group, inside your program.
+    """A member of a Raft group that runs inside your application.
 
-    It runs in a thread of its own. Its proxies can be called from any thread and any event loop::
+    Add your state machines with ``replicate``, which returns a proxy for calling each of them, and
+    then start the replica. It runs in its own thread, so you can call the proxies from any thread
+    or event loop::
 
         replica = Replica("10.0.0.1:7001", ["10.0.0.2:7001", "10.0.0.3:7001"])
         counter = replica.replicate(Counter())
@@ -72,44 +74,57 @@ class Replica(ThreadedMember):
             counter.add(5)
             await counter.add.aio(5)
 
-    ``create`` and ``open`` keep the name and the addresses in the data directory instead.
+    To store the member's name and the addresses in the data directory instead of passing them every
+    time, use ``create`` and ``open``.
 
-    Its own blocking methods can be awaited in the same way: ``await replica.backup.aio(path)``.
-    The exceptions are ``start`` and ``stop``, which ``async with`` awaits, and the class methods.
+    You can await the replica's own blocking methods in the same way as a proxy's, for example
+    ``await replica.backup.aio(path)``. This does not apply to the class methods, or to ``start``
+    and ``stop``, for which you use ``async with``.
 
     Args:
-        name: this member's address, "host:port"; or its name if ``members`` is a dictionary.
-        members: the addresses of the founding members, with or without this one; or the address of
-            each by its name. Pass the same names at every start, also after members have
-            changed. A changed address tells the group that this member has moved.
+        name: this member's address as "host:port", or its name if ``members`` is a dictionary.
+        members: the addresses of the group's initial members, with or without this member, or a
+            dictionary that maps their names to their addresses. Pass the same names at every
+            startup, even after the membership has changed. If you change this member's address, the
+            group learns that it has moved.
         directory: the data directory; by default ``NAME.raftyard`` in the current directory.
-        join: the address of any member of a running group, to which this member adds itself. Or
-            True if ``add_member`` has added it; ``members`` is then the result of that call.
-        replace_lost: with an address in ``join``, replace a silent member that has this member's
-            address. The group replaces at most one member a day. New in 0.8.
+        join: to join a running group, pass the address of any of its members, and this member adds
+            itself. If you have already added it with ``add_member``, pass True, and pass the result
+            of that call as ``members``.
+        replace_lost: when joining through an address in ``join``, replace an unresponsive member
+            that has the same address as this member. The group replaces at most one member per day.
+            New in 0.8.
         timeout_s: how long a call may take, in seconds, including the wait for a leader.
-        skip_calls: names of commands and machines that were removed from the program.
-        pause_at: apply no command from this index on, to read the state before that command.
-        secret: authenticates and encrypts the connections of members and clients.
-        accepted_secret: a second secret that this member accepts while the group changes secrets.
+        skip_calls: the names of commands and state machines that you have removed from the program.
+            Logged calls to them are skipped.
+        pause_at: stop applying commands just before this index, so that you can inspect the state
+            as it was before that command.
+        secret: a shared secret that authenticates and encrypts connections from members and
+            clients.
+        accepted_secret: a second secret that this member also accepts while you rotate the group's
+            secret.
         client_address: "host:port" on which to serve clients.
-        client_tls: TLS of the client port, instead of the secret.
-        metrics_address: "host:port" on which to serve only health and metrics, in plain HTTP.
-        restore: a backup with which a new group begins. It is read only at the first start.
-        backup_directory: where this member saves backups by itself; by default it saves none.
-        backup_interval_s: the seconds between these backups; by default an hour.
-        backup_keep: how many of these backups stay; by default 24.
-        trial_timeout_s: how long the trial of the migrations may take during a switch. 0 omits the
-            trial. New in 0.6.
-        engine: "native", "pysyncobj", "local" for one member in memory, or a function that
-            creates an ``Engine`` from ``MemberSettings``.
-        checking: report commands and queries that break the rules of replication. For tests.
-        clock: the source of the commands' time. For tests.
+        client_tls: TLS settings that protect the client port instead of the secret.
+        metrics_address: "host:port" on which to serve only health checks and metrics, over plain
+            HTTP.
+        restore: a backup from which to bootstrap a new group. It is read only at the first startup.
+        backup_directory: the directory for this member's scheduled backups. By default, no backups
+            are scheduled.
+        backup_interval_s: the time between scheduled backups, in seconds. The default is one hour.
+        backup_keep: how many scheduled backups to keep. The default is 24.
+        trial_timeout_s: the time limit for the trial, which is the dry run of the migrations during
+            a switch to a new program. 0 skips the trial. New in 0.6.
+        engine: the replication engine: "native", "pysyncobj", "local" (a single member in memory),
+            or a function that creates an ``Engine`` from ``MemberSettings``.
+        checking: turn on checking mode, which reports commands and queries that break the rules for
+            replicated code, such as a query that changes the state. Intended for tests.
+        clock: the clock from which commands get their time. Intended for tests.
         switch_interval_s: passed to ``sys.setswitchinterval`` while the member runs.
-        engine_options: see ``EngineOptions``: ``listen``, ``leader_priority`` and others.
+        engine_options: further options such as ``listen`` and ``leader_priority``; see
+            ``EngineOptions``.
 
     Raises:
-        ConfigError: an argument is wrong.
+        ConfigError: an argument is invalid.
     """
 
     def __init__(
@@ -227,23 +242,27 @@ class Replica(ThreadedMember):
         replace_lost: bool = False,
         **options: Unpack[ReplicaOptions],
     ) -> Self:
-        """Store a new member with an unused name in a directory; return it as ``open`` does.
+        """Set up a data directory for a new member, and return the member as ``open`` does.
 
-        Only an installer calls it. After a failed ``open``, it could found a second group. The
-        member founds or joins its group when it first starts. Until it has done so, the call can be
-        repeated, for example with a corrected ``address`` or ``join``.
+        The member gets a name that has not been used before, and bootstraps or joins its group when
+        it first starts. Until it has done so, you can call ``create`` again, for example to correct
+        ``address`` or ``join``.
+
+        Call this method only from your installer. If you used it as a fallback when ``open`` fails,
+        it could bootstrap a second group.
 
         Args:
             directory: the data directory. It is created if it is missing.
             address: "host:port" at which the other members reach this member.
-            join: the address of any member of the group. Without it, the member founds a group.
-            restore: a backup with which the new group begins. This call copies its content.
+            join: the address of any member of an existing group. If you omit it, the member
+                bootstraps a new group.
+            restore: a backup from which to bootstrap the new group. This call copies its content.
             replace_lost: see ``Replica``.
             options: the other arguments of ``Replica``, such as ``secret``. They are not stored.
 
         Raises:
-            ConfigError: an argument is wrong.
-            StorageError: the directory has a member, or the backup cannot be read.
+            ConfigError: an argument is invalid.
+            StorageError: the directory already contains a member, or the backup cannot be read.
         """
         from consensus.hosting.start import joining, stored_member
 
@@ -275,20 +294,25 @@ class Replica(ThreadedMember):
         members: Mapping[str, str] | None = None,
         **options: Unpack[ReplicaOptions],
     ) -> Self:
-        """Return the member of a data directory. Add its machines, and start it.
+        """Return the member that is stored in a data directory.
 
-        It also opens the directories of the constructor and of ``raftyard serve``, with the native
-        engine. It founds no group, unless ``create`` has asked for that and no start has done it.
+        You then add its state machines and start it. The directory can come from ``create``, from
+        the constructor or from ``raftyard serve``, as long as it uses the native engine.
+
+        The member never bootstraps a group, unless ``create`` set it up to do so and that has not
+        happened yet.
 
         Args:
             directory: the data directory.
-            address: this member's new "host:port", if it has moved. The directory keeps it.
-            members: the new addresses by name, if no leader can store them.
+            address: this member's new "host:port", if it has moved. The new address is saved in the
+                directory.
+            members: the new addresses of the members, by name. Pass them if there is no leader that
+                could record the change.
             options: the other arguments of ``Replica``, such as ``secret``.
 
         Raises:
-            ConfigError: an argument is wrong.
-            StorageError: the directory has no member, for example because it is not mounted.
+            ConfigError: an argument is invalid.
+            StorageError: the directory contains no member, for example because it is not mounted.
         """
         from consensus.hosting.start.stored_member import read_member
 
@@ -327,17 +351,20 @@ class Replica(ThreadedMember):
     def replicate(self, machine: StateMachine, name: str | None = None) -> MachineCaller: ...
 
     def replicate(self, machine: StateMachine, name: str | None = None) -> Any:
-        """Add a machine, before ``start``, and return its proxy. All members add the same ones.
+        """Add a state machine to this member, and return a proxy for calling it.
 
-        For a ``StateMachine`` that is not a ``MethodMachine`` it returns a ``MachineCaller``.
-        Without a name, such a machine is the only one, as under ``raftyard serve``.
+        Call this method before ``start``, and add the same state machines on every member.
+
+        For a plain ``StateMachine``, which is not a ``MethodMachine``, the result is a
+        ``MachineCaller``. If you give a plain state machine no name, it must be the only one in the
+        group, as it is under ``raftyard serve``.
 
         Args:
-            machine: a new instance; from now on use only the proxy.
-            name: identifies the machine in the group; by default the name of its class.
+            machine: a new instance. After this call, access it only through the proxy.
+            name: identifies the state machine within the group. Defaults to its class name.
 
         Raises:
-            ConfigError: the name is in use, or the replica was started.
+            ConfigError: the name is in use, or the replica has already been started.
             TypeError: ``machine`` is not a state machine, or its state has an unsupported type.
         """
         from consensus.calls.proxies import member_proxy
@@ -371,13 +398,15 @@ class Replica(ThreadedMember):
     def start(self) -> None:
         """Open the data directory and connect to the other members, without waiting for them.
 
-        The replica runs until ``stop`` or the end of the program. It cannot be started again.
+        The replica runs until you call ``stop`` or the process exits. A stopped ``Replica`` object
+        cannot be started again.
 
         Raises:
             ConfigError: an address cannot be bound, the member in ``join`` does not answer, or
                 this member still runs at its old address.
-            Removed: the member has learned of its removal in an earlier run.
-            StorageError: the directory is in use, damaged, or of another group or other machines.
+            Removed: the member learned in an earlier run that it was removed from the group.
+            StorageError: the directory is in use, is damaged, or belongs to another group or to
+                other state machines.
         """
         with self._creating:
             if self._host is None:

@@ -61,7 +61,7 @@ def _activation(version: int) -> Any:
 
 
 class MethodMachine(StateMachine, adapter=_new_adapter):
-    """A state machine whose state is its attributes, and whose commands and queries are methods.
+    """Base class for state machines: attributes hold the state, methods are commands and queries.
 
     ::
 
@@ -78,39 +78,44 @@ class MethodMachine(StateMachine, adapter=_new_adapter):
             def read(self) -> int:
                 return self.value
 
-    All members run the same commands and must arrive at the same state, so commands take time and
-    random numbers from ``consensus.context``.
+    Every member runs the same commands and must reach the same state, so commands must be
+    deterministic. Get the time and random numbers from ``consensus.context``.
 
-    An exception in a command reaches its caller. What the command had changed before remains,
-    equally on all members. Two class arguments change this, as in
-    ``class Ledger(MethodMachine, atomic=True)``: ``atomic`` undoes the changes, and
-    ``halt_on_error`` halts the members at every exception except ``Refused``.
+    If a command raises an exception, its caller receives the exception. Changes that the command
+    made before raising are kept, identically on every member. You can adjust error handling with
+    class arguments, as in ``class Ledger(MethodMachine, atomic=True)``:
 
-    ``uncertain_errors`` lists the exceptions of libraries that one member may get alone, such as
-    those of a database. The members vote about them.
+    - ``atomic`` rolls back the changes of a command that raises.
+    - ``halt_on_error`` halts the members on any exception other than ``Refused``.
+    - ``uncertain_errors`` lists library exceptions that might occur on only one member, such as
+      database errors. When a command raises one of them, the members compare their outcomes in a
+      failure vote.
 
-    ``label`` names the program, usually with a ``source_label``. A member runs commands
-    only while its group has that label, and ``raftyard switch`` changes the group's label. So two
-    programs with different labels never apply the same command. In a program with several machines,
-    one machine declares the label.
+    The ``label`` class argument is the build ID of your program, usually computed by
+    ``source_label``. A member applies commands only while its label matches the group's label, so
+    two programs with different labels never apply the same command. The group's label changes in a
+    switch, which is a cutover at one log index; ``raftyard switch`` starts one manually. If your
+    program has several state machines, declare the label on one of them.
 
-    With ``auto_switch=True``, a rolling restart deploys a program with a new label. A restarted
-    member checks the program and tries its migrations on a copy of the data, while the other
-    members serve with the former program. When a majority of the voters has passed, the group
-    switches by itself. Restart the next member only when ``health().ready`` is true. A rolling
-    restart with an earlier program that has ``auto_switch`` is a rollback. One machine declares the
-    argument for the whole program, which needs a label. New in 0.8.
+    With ``auto_switch=True``, you deploy a new label by restarting the members one at a time, which
+    is called a rollout. Each restarted member checks the new program and tries its migrations on a
+    copy of the data, while the other members keep serving with the old program. Once a majority of
+    the voters has passed, the group switches automatically. Wait until ``health().ready`` is true
+    before you restart the next member.
 
-    A program that converts the stored state declares a higher ``version``; see ``migration``. A
-    switch activates that version. Without a new label, the group activates the version when all
-    members have it, or with ``auto_activate=False`` on an operator's command; see
-    ``context.version``. ``oldest_version`` is the oldest version whose commands and state the class
-    can still handle.
+    To roll back, deploy an earlier program that has ``auto_switch`` in the same way. The argument
+    requires a label, and one state machine declares it for the whole program. New in 0.8.
 
-    Commands, queries and attributes can have any name that does not begin with ``_raftyard``. Only
-    an undecorated method with the name and parameters of a ``MethodMachine`` method, such as
-    ``close(self)``, overrides it. Overrides are looked up when the class is defined. A method that
-    a class decorator or a mock adds later applies to the instances that are created from then on.
+    If a release has to convert the stored state, declare a higher schema ``version`` and add a
+    ``migration``. The switch activates the new version. Without a new label, the group activates
+    the version once every member has it or, with ``auto_activate=False``, when an operator asks for
+    it; see ``context.version``. ``oldest_version`` is the oldest version whose commands and state
+    the class can still handle.
+
+    You can give commands, queries and attributes any name that does not start with ``_raftyard``.
+    Your method overrides a ``MethodMachine`` method only if it is undecorated and has the same name
+    and parameters, such as ``close(self)``. Overrides are looked up when the class is defined. If a
+    class decorator or a mock adds a method later, it affects only the instances created after that.
 
     ``class Shop(Base, MethodMachine)`` raises ``TypeError: multiple bases have instance lay-out
     conflict`` if ``Base`` has slots, because ``MethodMachine`` has slots too. Derive ``Base`` from
@@ -173,9 +178,10 @@ class MethodMachine(StateMachine, adapter=_new_adapter):
 
     @classmethod
     def encode(cls, method: str, /, **arguments: Any) -> bytes:
-        """Return a call as bytes for ``Node.propose`` or ``Node.query``.
+        """Encode a method call as bytes for ``Node.propose`` or ``Node.query``.
 
-        If JSON can encode the arguments, they arrive as JSON: tuples as lists, keys as text.
+        If the arguments can be encoded as plain JSON, the method receives them as JSON values:
+        tuples become lists, and dictionary keys become strings.
 
         Example::
 
@@ -194,9 +200,10 @@ class MethodMachine(StateMachine, adapter=_new_adapter):
         return found.mark.kind if found else None
 
     def prepare_command(self, command: bytes) -> bytes:
-        """Check a call and return it with the names that all releases of the machine know.
+        """Validate a call, and return it with the original names, which every release knows.
 
-        If a subclass has its own ``apply``, other commands are returned as they are.
+        If a subclass overrides ``apply``, commands that are not method calls are returned
+        unchanged.
 
         Raises:
             InvalidCommand: the command is not a call, or does not match a command of this class.
@@ -216,19 +223,22 @@ class MethodMachine(StateMachine, adapter=_new_adapter):
         return _adapter(self).commands.apply_batch(entries)
 
     def apply_steps(self, entries: Sequence[Entry]) -> Steps[list[Any]]:
-        """Apply entries in order, for a few milliseconds in each step."""
+        """Apply entries in order, in steps that take a few milliseconds each."""
         return _adapter(self).commands.apply_steps(entries)
 
     def query(self, request: bytes) -> Any:
-        """Run the query in ``request``; the result of any other request is a refusal."""
+        """Run the query in ``request``. If the request is not a query, the result is a refusal."""
         return _adapter(self).queries.answer(request)
 
     def dump_state(self) -> Any:
-        """Return the state. Override it and ``load_state`` to convert or omit attributes."""
+        """Return the state to store in a snapshot.
+
+        Override this method and ``load_state`` to convert or omit attributes.
+        """
         return get_state(self)
 
     def load_state(self, state: Any) -> None:
-        """Replace the state with what ``dump_state`` returned, perhaps in an earlier release."""
+        """Replace the state with a result of ``dump_state``, possibly from an earlier release."""
         _adapter(self).state.set_attributes(state)
 
     def snapshot(self) -> StateSnapshot:
@@ -236,24 +246,29 @@ class MethodMachine(StateMachine, adapter=_new_adapter):
 
         Dictionaries keep their order, because all members must iterate over them in the same way.
 
-        A large state is frozen later, in steps, or at once when the next command is applied.
+        A large state is not captured during this call. It is captured step by step afterwards, or
+        all at once if another command has to be applied first.
 
         Raises:
-            TypeError: the state has an unsupported type. For a large state ``chunks`` raises
-                ``SnapshotFailed`` instead.
+            TypeError: the state contains an unsupported type. For a large state, the snapshot's
+                ``chunks`` method raises ``SnapshotFailed`` instead.
         """
         return _adapter(self).state.snapshot()
 
     def restore(self, data: bytes) -> None:
-        """Load a snapshot of this machine, or of a node that has no other."""
+        """Load a snapshot of this state machine, or of a node that runs only this state machine."""
         _adapter(self).state.restore(data)
 
     def restore_steps(self, chunks: Iterable[bytes], position: Position) -> Iterator[Step]:
-        """Load a snapshot in steps; the state changes in the last one."""
+        """Load a snapshot in steps. The state does not change until the last step."""
         return _adapter(self).state.restore_steps(chunks, position)
 
     def state_hash(self) -> bytes:
-        """Return a hash of the snapshot, in which an object in several places counts as copies."""
+        """Return a hash of the snapshot.
+
+        An object that is referenced from several places is hashed as if each place had its own
+        copy.
+        """
         return _adapter(self).state.state_hash()
 
     def hash_steps(self) -> Steps[Hashes]:

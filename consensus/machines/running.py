@@ -269,7 +269,7 @@ def running_command(user: str) -> RunningCommand:
 
 
 def timer_savepoint() -> Callable[[], None]:
-    """Return a function that undoes the changes of timers that the running command makes next."""
+    """Return a function that rolls the running command's timer changes back to this point."""
     running = RUNNING.get()
     if not isinstance(running, RunningCommand):
         return lambda: None

@@ -108,7 +108,7 @@ class Call:
 
 
 def encode_call(method: str, arguments: Mapping[str, Any], *, checked: bool = False) -> bytes:
-    """Return a call as JSON. Equal calls have equal bytes in every process.
+    """Encode a call as JSON. Equal calls produce identical bytes in every process.
 
     Raises:
         TypeError: an argument cannot be encoded as JSON.
