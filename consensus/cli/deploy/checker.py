@@ -143,9 +143,9 @@ def describe_durations(
         wait_s = load_s if migrate_s is None else load_s + seconds[COPYING] + 2 * migrate_s
         wait = f"commands wait for the restart of the members and about {wait_s:.1f} s more"
         if has_auto_switch:
-            wait = f"a rolling restart lets commands wait for the transfer and up to {wait_s:.1f} s"
+            wait = f"in a rollout, commands wait for the state transfer plus up to {wait_s:.1f} s"
     elif migrate_s is None:
-        wait = "each member needs that time at its start"
+        wait = "each member needs that time at startup"
     else:
         wait = f"commands wait about {migrate_s:.1f} s after the last member's restart"
     text = f"{took}. On hosts as fast as this one, {wait}"

@@ -250,13 +250,13 @@ class CompatibilityCheck:
             lost |= values.lost_fields
         if lost:
             yield (
-                f"this program drops {', '.join(sorted(lost))}. Once it has taken commands, a "
-                "switch back may not return these values, so keep a backup"
+                f"this program drops {', '.join(sorted(lost))}. Once it has applied commands, a "
+                "rollback may not restore these values, so keep a backup"
             )
         if required := sorted(field for field, was_required in lost.items() if was_required):
             yield (
-                f"the former program has no default for {', '.join(required)}, so it cannot read "
-                "new records. Its clients and a rollback need a default there"
+                f"the previous program has no default for {', '.join(required)}, so it cannot "
+                "read new records. Its clients and a rollback need a default there"
             )
 
     def check_code(self) -> None:

@@ -62,8 +62,13 @@ def without_part(name: str, group: Group) -> Problem | None:
     prepared = rules.prepared_voters(label, group)
     if not (prepared and rules.serving_voters(group)):
         return None
-    text = f"this member has kept {program(label)}, and serves once the group has returned to it"
-    return advised(Code.LABEL_DIFFERS, text, remedy=f"Follow the status of {prepared[0]}")
+    text = (
+        f"this member has kept {program(label)}, and will serve once the group has rolled back to "
+        "it"
+    )
+    return advised(
+        Code.LABEL_DIFFERS, text, remedy=f"Follow the advice in the status of {prepared[0]}"
+    )
 
 
 def _former(group: Group) -> str:
@@ -79,11 +84,11 @@ def _prepared(label: str, group: Group, wait: Wait | None) -> Problem:
     text = f"this member is prepared for {program(label)}"
     if wait is Wait.SILENT_VOTERS:
         members = group.silent_voters
-        text += f", and waits for an answer of {_names(members)}"
-        remedy = "Start or replace each member that is down, before you restart a further one"
+        text += f", and waits for an answer from {_names(members)}"
+        remedy = "Start or replace each member that is down before you restart another one"
     elif wait in (Wait.OTHERS_PREPARING, Wait.SOURCE_PREPARING):
         members = rules.preparing_voters(group)
-        text += f", and waits for the preparation of {_names(members)}"
+        text += f", and waits for {_names(members)} to finish preparing"
         remedy = _WAIT
     elif wait is Wait.LAST_SERVING:
         members = rules.idle_voters(label, group)
@@ -91,7 +96,7 @@ def _prepared(label: str, group: Group, wait: Wait | None) -> Problem:
         remedy = _restart_first(members[0], label, group)
     else:
         members = rules.idle_voters(label, group) or serving
-        text += ", which the group takes when a majority is prepared"
+        text += ", which the group switches to when a majority is prepared"
         if label in group.earlier_labels:
             text += ". That is a rollback"
         remedy = f"Restart {members[0]} with that program, or this member with {_former(group)}"
@@ -100,7 +105,7 @@ def _prepared(label: str, group: Group, wait: Wait | None) -> Problem:
 
 def _restart_first(name: str, label: str, group: Group) -> str:
     if group.rollouts[name].is_paused:
-        return f"Follow the status of {name}"
+        return f"Follow the advice in the status of {name}"
     if group.switches[name].label == group.state.label:
         return f"Wait until {name} has caught up"
     if group.switches[name].label == label:  # a further restart would not prepare it
@@ -114,13 +119,13 @@ def _failure(name: str, group: Group, wait: Wait, cause: str) -> Problem:
     if wait is Wait.FAILED:
         remedy = f"Start this member with a corrected program, or with {_former(group)}"
     elif wait is Wait.NO_RELEASE:
-        cause = "a rolling restart needs a group that has activated Raftyard 0.8"
+        cause = "a rollout needs a group that has activated Raftyard 0.8"
         remedy = f"Stop all members, and then start them together with that program. Or {go_back}"
     elif wait is Wait.OBSTACLE:
         members = rules.obstructed_voters(group)
         differs = group.rollouts[members[0]].problem_code == Code.STATE_DIFFERS
         cause = f"{members[0]} {'reports differing states' if differs else 'cannot save its state'}"
-        remedy = f"First {go_back}, and follow the status of {members[0]}"
+        remedy = f"First {go_back}, and follow the advice in the status of {members[0]}"
     elif wait is Wait.NEEDS_RESTORE:
         cause = has_migrated(group.switches, group.rollouts).cause
         remedy = after_migrate(group.switches, group.rollouts)
@@ -141,7 +146,7 @@ def aborted(cause: AbortCause, limit_s: float) -> str:
     """Return the words for the cause of an Abort."""
     return {
         AbortCause.TRIALS_FAILED: "all trials have failed",
-        AbortCause.NOT_SAVED: "the former program could not save its state",
+        AbortCause.NOT_SAVED: "the previous program could not save its state",
         AbortCause.NO_MAJORITY: "too few voters still had the new program",
         AbortCause.NO_ANSWER: f"too few voters with the new program answered for {limit_s:g} s",
         AbortCause.NO_PROGRESS: f"the handover has made no progress for {limit_s:g} s",

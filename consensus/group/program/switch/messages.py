@@ -54,7 +54,7 @@ def program(label: str) -> str:
 
 def outdated(label: str) -> str:
     """Return the words for a program that the group ran earlier."""
-    return f"{program(label)}, which the group has moved on from"
+    return f"{program(label)}, which the group no longer runs"
 
 
 def outage(cause: str, subjects: Collection[str] = (), *, remedy: str) -> Problem:
@@ -188,12 +188,14 @@ def _needs_migrated_state(down: str, way_back: str) -> Problem:
 
 def _hands_over(name: str, own: SwitchProgress) -> Problem:
     """Return the problem of a blocked leader. A member that needs a snapshot cannot take over."""
-    cause = "this member has won an election, and passes the leadership to a member with the state"
+    cause = (
+        "this member has won an election, and is transferring leadership to a member with the state"
+    )
     if own.has_other_levels:
-        remedy = f"Wait. If that lasts, start {_ANY_DOWN}"
+        remedy = f"Wait. If this persists, start {_ANY_DOWN}"
         return advised(Code.SWITCH_OPEN, cause, remedy=remedy)
     start = f"start {name} with {program(own.needed_label)}, and follow its status"
-    return advised(Code.LABEL_DIFFERS, cause, remedy=f"Wait. If that lasts, {start}")
+    return advised(Code.LABEL_DIFFERS, cause, remedy=f"Wait. If this persists, {start}")
 
 
 def _begun(state: SwitchState, members: Members, view: Standpoint) -> Problem:
@@ -203,7 +205,7 @@ def _begun(state: SwitchState, members: Members, view: Standpoint) -> Problem:
     failed = sorted(name for name in trials if trials[name] == Trial.FAILED)
     if failed and Trial.PASSED not in trials.values():
         text = f"commands wait, because the trial of {target} has failed on {', '.join(failed)}"
-        return advised(Code.SWITCH_OPEN, text, failed, remedy="Follow their status")
+        return advised(Code.SWITCH_OPEN, text, failed, remedy="See their status for the remedy")
     has_majority = leading_label(members, view.voters, running) == state.next_label
     if has_majority and Trial.RUNNING in trials.values():
         return Problem(Code.SWITCH_OPEN, f"commands wait for the trial of {target}")
@@ -270,7 +272,7 @@ def migration_failed(
 
 def migration_failed_here(cause: str, sources: Collection[str], down: Collection[str]) -> Problem:
     """Return the problem of a migration that the group has. ``sources`` have its state."""
-    remedy = "The group has run it before. Remove the cause on this host, and restart the member"
+    remedy = "The group has run it before. Fix the cause on this host, and restart the member"
     if sources:
         remedy = f"It has succeeded on {', '.join(sources)}, so this member takes that state. "
         remedy += f"Start or replace {', '.join(down)}" if down else "Wait"
@@ -297,7 +299,7 @@ def migration_ends_members(label: str, path: str) -> str:
 def has_migrated(members: Members, answering: Collection[str]) -> Problem:
     """Return why the group cannot simply return to its former program."""
     label = latest_state(members).label
-    cause = f"the group has taken {program(label)}, which may have changed stored values"
+    cause = f"the group has switched to {program(label)}, which may have changed stored values"
     return advised(Code.MIGRATION_FAILED, cause, remedy=after_migrate(members, answering))
 
 
@@ -324,7 +326,7 @@ def has_label(state: SwitchState) -> str:
     if state.next_label is not None:
         return f"{text}. To keep it, run `raftyard switch --abort`"
     if state.is_migrating:
-        text += ", and its migrations have not ended; see `raftyard status`"
+        text += ", and its migrations have not finished; see `raftyard status`"
     return f"{text}. Give a changed program another label"
 
 

@@ -43,7 +43,7 @@ MIGRATED = {LOADING: 2.0, COPYING: 1.0, MIGRATING: 3.0}
         (MIGRATED, True, "restart of the members and about 9.0 s"),
         ({LOADING: 2.0, COPYING: 1.0}, True, "restart of the members and about 2.0 s"),
         (MIGRATED, False, "commands wait about 3.0 s"),
-        ({LOADING: 2.0}, False, "at its start"),
+        ({LOADING: 2.0}, False, "at startup"),
     ],
 )
 def test_the_wait_follows_from_the_steps(seconds, is_switch, wait):

@@ -12,7 +12,7 @@ MIGRATION_FAILED = "the migration has failed on this host"
 AGAIN = rf"{PROGRAM} was not deployed.*To try again, restart this member"
 CONTINUE = rf"prepared for {PROGRAM}.*Restart (?P<name>\w) with that program"
 ADVICE = (
-    rf"(?<!If that lasts, )[Ss]tart (?P<name>\w) with {PROGRAM}, and follow its status",
+    rf"(?<!If this persists, )[Ss]tart (?P<name>\w) with {PROGRAM}, and follow its status",
     MIGRATION_FAILED,
     "[Rr]emove the cause of the failed migration",
     AGAIN,
@@ -24,7 +24,7 @@ ADVICE = (
     CONTINUE,
     rf"or this member with {PROGRAM}",
     r"\. Start (?P<name>\w)\b(?! with)",
-    r"an answer of (?P<name>\w).*Start or replace",
+    r"an answer from (?P<name>\w).*Start or replace",
 )
 """The first pattern that any status matches decides. Advice to wait matches none, because the
 operator reads the status only when the members have nothing left to do."""

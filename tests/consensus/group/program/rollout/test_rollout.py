@@ -97,7 +97,7 @@ def test_a_rolling_restart_is_a_rollback_but_a_stale_member_does_not_count(repli
     advice(group, "Start it with the program 'v2', which the group runs", "c")
     redeploy(group, release(1), "a")
     advice(group, "That is a rollback. Restart b with that program", "a")
-    advice(group, "has kept the program 'v1'.*Follow the status of a$", "c")
+    advice(group, "has kept the program 'v1'.*Follow the advice in the status of a$", "c")
     wait_until_ready(group, "a")
     assert shop_of(group, "b").sell() == 2
     roll(group, release(1), "b")
@@ -108,7 +108,7 @@ def test_a_prepared_member_is_not_ready_while_a_voter_is_down(replica_group):
     group = started(replica_group)
     roll(group, release(2), "a")
     group.stop("c")
-    advice(group, "waits for an answer of c", "a")
+    advice(group, "waits for an answer from c", "a")
     group.replicas["a"].wait_ready()
     assert not group.replicas["a"].health().ready
     group.start("c")
@@ -232,7 +232,7 @@ def test_a_replacement_with_an_old_image_is_told_to_upgrade(replica_group, monke
     group = started(replica_group, ports=True)
     roll(group, release(2))
     group.join("d", machines=[release(1)], wait=False)
-    advice(group, "has moved on from. Start this member with the program 'v2'", "d")
+    advice(group, "no longer runs. Start this member with the program 'v2'", "d")
     roll(group, release(2), "d")
     assert_recovered(group, [1, 2])
 

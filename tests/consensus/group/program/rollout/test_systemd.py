@@ -76,7 +76,7 @@ def test_a_restart_waits_for_readiness_and_fails_with_the_trial(units):
 
         units.stop("b")
         units.restart("a", "v2", "self.total *= 100")
-        units.wait_for("a", "waits for an answer of b")
+        units.wait_for("a", "waits for an answer from b")
         units.restart("b", "v2", "self.total *= 100")
         for name in "ba":
             units.wait_for(name, "READY=1")

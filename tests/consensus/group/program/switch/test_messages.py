@@ -14,7 +14,7 @@ NOBODY = "no member that answers"
 def test_a_blocked_leader_knows_that_another_member_can_apply_the_log():
     view = Standpoint("a", "abc", answering="abc", leads=True)
     for members in PAUSED, {"a": BLOCKED}:  # the others have not reported yet
-        assert "passes the leadership" in problem(members, view)
+        assert "transferring leadership" in problem(members, view)
         assert needed_label(members, "abc") is None
 
 

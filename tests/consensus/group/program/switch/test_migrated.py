@@ -278,7 +278,7 @@ def test_a_state_that_was_not_saved_is_migrated_again(replica_group, monkeypatch
         shop_of(group).sell()
         group.stop(crash=True)
     deploy(group, in_memory, {"a": None})
-    advice(group, "Remove the cause on this host, and restart the member")
+    advice(group, "Fix the cause on this host, and restart the member")
     deploy(group, in_memory, {"a": 100})
     assert_recovered(group, [100, 2, 2])
 

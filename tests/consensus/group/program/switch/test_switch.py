@@ -318,7 +318,7 @@ def test_a_failed_migration_waits_for_a_corrected_label(replica_group, program):
     assert replica.report().next_label == "v2"
     with pytest.raises(SwitchRefused, match="corrected program"):
         replica.abort_switch()
-    with pytest.raises(SwitchRefused, match="migrations have not ended"):
+    with pytest.raises(SwitchRefused, match="migrations have not finished"):
         replica.begin_switch("v2")
     group.switch(program("v3", 3, convert="100"))
     shop_of(group).sell()
