@@ -255,7 +255,7 @@ _indexes: Final = itertools.count(1)
 def running_call(user: str) -> RunningCall:
     """Return the running call; raise ``RuntimeError``, which names ``user``, if there is none."""
     running = RUNNING.get()
-    if running is None:
+    if not isinstance(running, RunningCall):  # a row migration has no context either
         raise RuntimeError(f"{user} works only in methods with @command or @query")
     return running
 
