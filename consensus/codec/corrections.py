@@ -26,14 +26,20 @@ def release_of_values() -> Release:
     return _RELEASE.get() or active_release()
 
 
-@contextlib.contextmanager
-def as_release(release: Release) -> Iterator[None]:
-    """Encode and decode values in the block as a command of ``release`` does."""
-    token = _RELEASE.set(release)
-    try:
-        yield
-    finally:
-        _RELEASE.reset(token)
+class as_release:
+    """Encode and decode values in the block as a command of ``release`` does.
+
+    It is a class because most commands enter it, and ``contextmanager`` is several times slower.
+    """
+
+    def __init__(self, release: Release) -> None:
+        self._release = release
+
+    def __enter__(self) -> None:
+        self._token = _RELEASE.set(self._release)
+
+    def __exit__(self, *error: object) -> None:
+        _RELEASE.reset(self._token)
 
 
 def are_models_completed() -> bool:

@@ -14,6 +14,7 @@ from array import array
 from collections.abc import Callable, Iterator
 from itertools import accumulate, islice
 from typing import Any, Final
+from uuid import UUID
 
 from consensus.runtime import fast_paths
 from consensus.runtime.system.forksafety import call_in_children
@@ -24,7 +25,7 @@ LARGE_BYTES: Final = fast_paths.limit(512 * 1024, off=fast_paths.NEVER, large=20
 """Decoding a call of this size takes up to 50 ms."""
 
 _PIECES: Final = fast_paths.limit(64, large=6)
-_LEAVES: Final = frozenset({bool, int, float, str, bytes, type(None)})
+_LEAVES: Final = frozenset({bool, int, float, str, bytes, UUID, type(None)})
 _SIZED: Final = frozenset({list, tuple, dict, set, frozenset})
 _CODE: Final = (type, types.ModuleType, types.FunctionType, types.GeneratorType)
 _NO_STRUCTURE: Final = bytes(set(range(256)) - set(b'"[]{}'))

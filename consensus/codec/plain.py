@@ -12,12 +12,14 @@ from consensus.codec.pieces import is_large, joined_text, no_garbage_collection
 from consensus.runtime import fast_paths
 
 SCALARS: Final = frozenset({bool, int, float, str, type(None)})
+JSON_BASES: Final = (dict, list, str, int, float, type(None))
 LARGE_CHARACTERS: Final = fast_paths.limit(64 * 1024, off=fast_paths.NEVER, large=100)
 """From this length on, a text is worth preparations that make its parsing faster."""
 
 ENCODER: Final = json.JSONEncoder(separators=(",", ":"))
 dumps_json: Final = ENCODER.encode
 
+_DECODER: Final = json.JSONDecoder()
 _WORDS: Final = {None: "null", True: "true", False: "false"}
 
 
@@ -27,6 +29,17 @@ def dumps_scalar(value: Any) -> str:
     if kind is int or (kind is float and math.isfinite(value)):
         return repr(value)
     return _WORDS[value] if kind is bool or value is None else dumps_json(value)
+
+
+def loads_json(text: str, decoder: json.JSONDecoder = _DECODER) -> Any:
+    """Return the same as ``decoder.decode``, which searches each text for whitespace twice."""
+    try:
+        value, end = decoder.scan_once(text, 0)  # type: ignore[attr-defined]
+        if end == len(text) or not text[end:].strip(" \t\n\r"):
+            return value
+    except StopIteration:
+        pass
+    return decoder.decode(text)  # skips leading whitespace, or raises the error
 
 
 def plain_text(value: Any, exact: bool = True) -> str | None:
@@ -57,7 +70,8 @@ def _plain_piece(value: Any, exact: bool) -> str:
 def _is_small_json(value: Any, depth: int) -> bool:
     """Return whether a value is a short list or object of JSON's types, as most arguments are."""
     kind = type(value)
-    if kind is tuple:  # such as a row of SQL; the caller need not try to encode it
+    if not issubclass(kind, JSON_BASES) and (kind is tuple or not issubclass(kind, tuple)):
+        # The caller need not try to encode it. A subclass of tuple could equal the decoded list.
         raise TypeError("JSON changes the value")
     if (kind is not list and kind is not dict) or len(value) > 16:
         return False

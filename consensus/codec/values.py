@@ -39,7 +39,14 @@ from consensus.codec.kinds.conversions import (
 from consensus.codec.kinds.forms import BY_TAG, Form, standard_form
 from consensus.codec.kinds.levels import TAG, TRAILERS, Level, unescaped
 from consensus.codec.pieces import no_garbage_collection
-from consensus.codec.plain import LARGE_CHARACTERS, SCALARS, dumps_scalar, plain_text
+from consensus.codec.plain import (
+    JSON_BASES,
+    LARGE_CHARACTERS,
+    SCALARS,
+    dumps_scalar,
+    loads_json,
+    plain_text,
+)
 from consensus.codec.reading import decoding
 from consensus.codec.reading.readers import Reader
 from consensus.codec.references import ReadObjects, References
@@ -168,7 +175,7 @@ class ValueCodec:
         """
         if type(value) in SCALARS:
             return self.text(value)
-        may_be_plain = fast_paths.ENABLED and isinstance(value, list | dict | str | int | float)
+        may_be_plain = fast_paths.ENABLED and isinstance(value, JSON_BASES)
         return (may_be_plain and plain_text(value, self.exact)) or self.tagged_text(value)
 
     def row_texts(self, row: Any) -> tuple[str, str, Sequence[str] | None]:
@@ -204,9 +211,9 @@ class ValueCodec:
                 state, *_ = map(decode, text.split("\n")[:-1])
                 return state
             if len(text) < LARGE_CHARACTERS:
-                return self._decoder.decode(text)
+                return loads_json(text, self._decoder)
             with no_garbage_collection():
-                return self._decoder.decode(text)
+                return loads_json(text, self._decoder)
         except RecursionError:
             raise InvalidValue("a value cannot be decoded: it nests too deep") from None
 
@@ -252,7 +259,7 @@ class ValueCodec:
 
     def are_names(self, keys: Any) -> bool:
         """Return whether all keys are text, as in a JSON object."""
-        return all(self.stored_type(kind) is str for kind in set(map(type, keys)))
+        return set(map(self.stored_type, set(map(type, keys)))) <= {str}
 
     def form_of(self, kind: type) -> Form | None:
         """Return the form of a stored type; None if it is unsupported, a scalar or ``list``."""

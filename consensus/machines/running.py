@@ -182,7 +182,7 @@ class RunningCommand(RunningCall):
             )
         try:
             arguments = found.name_arguments(args, named)
-            logged = table.prepare(found.oldest_names(arguments).encode(table.codec))
+            logged = table.prepare_arguments(found, arguments)
         except InvalidCommand as error:
             raise TypeError(str(error)) from None
         if warning := found.annotated.contradiction(arguments):

@@ -2,6 +2,7 @@
 
 from functools import partial
 from random import Random
+from uuid import UUID
 
 from consensus.group.descriptions.programs import describe_program
 from consensus.group.program.compatibility import CompatibilityCheck, StoredData
@@ -89,6 +90,8 @@ def history(seed):
     program = Program(rng)
     member = Member(program, 1)
     yield "import", store(member, rng, rng.choice([3, 30, 60]))
+    for value in seed, "é", UUID(int=seed):
+        yield "timer", member.call("set_timer", Random(seed), value=value)
     snapshots = []
     for _ in range(2):
         yield from calls(member, rng)

@@ -30,6 +30,7 @@ FAST_PATHS = WITH_INTERNALS | {
     "readers.py:_enum_reader",
     "readers.py:_record_reader",
     "rows.py:RowGroup.of_texts",
+    "signatures.py:MethodTable._prepare_unread",
     "standard.py:conversion_writer",
     "standard.py:enum_writer",
     "standard.py:write_datetime",

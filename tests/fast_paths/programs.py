@@ -60,7 +60,8 @@ from dataclasses import dataclass
 from random import Random
 from typing import Any, NamedTuple
 import attrs, msgspec, pydantic
-from consensus import MethodMachine, Table, command, migration, query, register_type
+from consensus.machines.running import RUNNING
+from consensus import context, MethodMachine, Table, command, migration, query, register_type
 from tests.fast_paths import operations
 
 def pickled_empty(kind):
@@ -121,6 +122,11 @@ class $Machine(MethodMachine, version=$version, label="$version"):
     def fail(self, seed):
         operations.change(self, self.$rows, VOCABULARY, Random(seed))
         raise Ausverkauft("tea")
+
+    @command
+    def set_timer(self, value):
+        context.schedule(self.set_timer, value, after=1)
+        return RUNNING.get().events
 
     @query
     def $find(self, seed):

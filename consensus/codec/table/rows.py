@@ -14,10 +14,12 @@ with the row's own ``references``, so that the text means the same in any snapsh
 
 from __future__ import annotations
 
+import functools
 import hashlib
 import json
 import operator
 from collections.abc import (
+    Callable,
     Iterator,
     Mapping,
     Sequence,
@@ -103,6 +105,14 @@ def _check_pair(text: str, unproven: Sequence[str], codec: RowCodec) -> None:
             raise TypeError(f"a row of a Table could not be read back: {error}") from None
 
 
+@functools.cache
+def _index_updater() -> Callable[..., Indexes]:
+    """Return ``index.changed``. A client does not need it, and an import for each row is slow."""
+    from consensus.codec.table import index
+
+    return index.changed
+
+
 @attrs.define(eq=False, weakref_slot=False, on_setattr=attrs.setters.NO_OP)
 class Rows:
     """The content of a table at one time."""
@@ -121,9 +131,7 @@ class Rows:
         tree = rowtree.with_text(self.tree, order, new)
         indexes = self.indexes
         if indexes and (old or new):
-            from consensus.codec.table import index  # a client does not need it
-
-            indexes = index.changed(indexes, codec.fields, order, old, new, row)
+            indexes = _index_updater()(indexes, codec.fields, order, old, new, row)
         return Rows(tree, size, self.digest + digest_of(new) - digest_of(old), indexes)
 
     def groups(self) -> Iterator[str]:

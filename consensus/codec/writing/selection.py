@@ -23,6 +23,7 @@ from consensus.runtime import fast_paths
 
 _BY_EXACT_TYPE: Final[dict[type, Writer]] = {
     str: lambda value, walk: quote(value),
+    bool: lambda value, walk: "true" if value else "false",
     int: standard.write_int,
     NoneType: standard.write_none,
 }

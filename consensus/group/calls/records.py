@@ -19,6 +19,7 @@ from typing import Any, Final
 import attrs
 
 from consensus.codec import SCALARS, ValueCodec, dumps_scalar
+from consensus.codec.plain import loads_json
 from consensus.errors import InvalidCommand
 from consensus.group.calls import headers
 from consensus.group.names import former_name
@@ -44,6 +45,8 @@ RESULT_BYTES_MAX: Final = 64 * 1024 * 1024
 _NEVER: Final = -(2**62)
 _FIRST_ATTEMPT: Final = 2**62
 _quote: Final = json.encoder.encode_basestring_ascii
+_dumps_sorted: Final = json.JSONEncoder(sort_keys=True, check_circular=False).encode
+_SORTED_PAIRS: Final = json.JSONDecoder(object_pairs_hook=partial(sorted, key=itemgetter(0)))
 
 
 @attrs.define
@@ -256,7 +259,7 @@ def _forgotten() -> ErrorResult:
 def _sorted_json(machine: str, method: str, arguments: dict[str, Any]) -> str:
     """Return the JSON of a list of the three values, with sorted keys."""
     if not SCALARS.issuperset(map(type, arguments.values())):
-        return json.dumps([machine, method, arguments], sort_keys=True)
+        return _dumps_sorted([machine, method, arguments])
     items = [f"{_quote(name)}: {dumps_scalar(arguments[name])}" for name in sorted(arguments)]
     return f"[{_quote(machine)}, {_quote(method)}, {{{', '.join(items)}}}]"
 
@@ -274,5 +277,5 @@ def _checksums(machine: str, command: bytes) -> tuple[int, int]:
     if not call.tagged_text:
         return plain, 0
     # A tagged value has the key "$" twice, so a dictionary would lose the tag.
-    pairs = json.loads(call.tagged_text, object_pairs_hook=partial(sorted, key=itemgetter(0)))
-    return plain, 1 + zlib.crc32(json.dumps(dict(pairs)["values"]).encode())
+    pairs = loads_json(call.tagged_text, _SORTED_PAIRS)
+    return plain, 1 + zlib.crc32(_dumps_sorted(dict(pairs)["values"]).encode())

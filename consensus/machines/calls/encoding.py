@@ -63,7 +63,7 @@ class Call:
     defaults: dict[str, str] | None = None
     atomic: bool = False
     arguments_text: str = ""
-    """The key and the value of a large call's arguments as received. ``encode`` uses it."""
+    """The encoded arguments with their key, for ``encode``. Decoding sets it for a large call."""
 
     def encode(self, codec: ValueCodec | None) -> bytes:
         """Return the call with the exact types of its arguments; without ``codec`` as JSON.
@@ -71,20 +71,7 @@ class Call:
         Raises:
             TypeError: an argument has an unsupported type.
         """
-        if self.arguments_text:
-            text = self.arguments_text
-        elif SCALARS.issuperset(map(type, self.arguments.values())):
-            try:
-                items = [f"{_quote(k)}:{dumps_scalar(each)}" for k, each in self.arguments.items()]
-                text = f'"args":{{{",".join(items)}}}'
-            except ValueError:  # an integer with too many digits for JSON
-                text = f'"values":{(codec or ValueCodec()).tagged_text(self.arguments)}'
-        elif codec is None:
-            text = f'"args":{dumps_in_pieces(self.arguments, ENCODER)}'
-        elif plain := plain_text(self.arguments, codec.exact):
-            text = f'"args":{plain}'
-        else:
-            text = f'"values":{codec.tagged_text(self.arguments)}'
+        text = self.arguments_text or self.encode_arguments(codec)
         if self.checked:
             text += ',"checked":true'
         if self.encode_result:
@@ -95,6 +82,20 @@ class Call:
         if self.atomic:
             text += ',"atomic":true'
         return f'{{{text},"method":{_quote(self.method)}}}'.encode()
+
+    def encode_arguments(self, codec: ValueCodec | None) -> str:
+        """Return the value for ``arguments_text``; see ``encode``."""
+        if SCALARS.issuperset(map(type, self.arguments.values())):
+            try:
+                items = [f"{_quote(k)}:{dumps_scalar(each)}" for k, each in self.arguments.items()]
+                return f'"args":{{{",".join(items)}}}'
+            except ValueError:  # an integer with too many digits for JSON
+                return f'"values":{(codec or ValueCodec()).tagged_text(self.arguments)}'
+        if codec is None:
+            return f'"args":{dumps_in_pieces(self.arguments, ENCODER)}'
+        if plain := plain_text(self.arguments, codec.exact):
+            return f'"args":{plain}'
+        return f'"values":{codec.tagged_text(self.arguments)}'
 
     def decode_values(self, codec: ValueCodec) -> dict[str, Any]:
         """Return the arguments in ``tagged_text``; raise ``InvalidCommand`` if that fails."""

@@ -11,16 +11,18 @@ import inspect
 import typing
 from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Any, Final
+from uuid import UUID
 
 import attrs
 
-from consensus.codec import ClassTable, InvalidValue, Level, ValueCodec
+from consensus.codec import SCALARS, ClassTable, InvalidValue, Level, ValueCodec
 from consensus.codec.corrections import release_of_values
 from consensus.codec.state.sharing import is_mutable
 from consensus.errors import InvalidCommand
 from consensus.machines.calls.contradictions import AnnotatedArguments
 from consensus.machines.calls.encoding import Call, decode_call, encode_call
 from consensus.machines.overrides import MARK, is_method
+from consensus.runtime import fast_paths
 from consensus.runtime.annotations import (
     alternatives_of,
     complete_hints_of,
@@ -37,6 +39,7 @@ _NOT_JSON: Final = (
     "arguments must be JSON: text, numbers of up to 4,300 digits, lists, and dictionaries with "
     "text as keys"
 )
+_READ_AS_WRITTEN: Final = SCALARS | {UUID}
 _ANY_TYPE: Final = (object,)
 _BY_NAME: Final = (inspect.Parameter.POSITIONAL_OR_KEYWORD, inspect.Parameter.KEYWORD_ONLY)
 _VARIADIC: Final = (inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD)
@@ -334,11 +337,35 @@ class MethodTable:
         if call.arguments_text or not received.tagged_text:
             return call.encode(None)
         try:
-            logged = call.encode(self.codec)
+            call.arguments_text = received.arguments_text = call.encode_arguments(self.codec)
         except TypeError as error:
             raise InvalidCommand(f"{self._machine}.{method.name}: {error}") from None
-        self.resolve(decode_call(logged))  # encoding again may have changed the values
+        logged = call.encode(None)
+        if call.defaults or received.encode(None) != command:
+            self.resolve(decode_call(logged))  # these are not the values that were checked above
         return logged
+
+    def prepare_arguments(self, method: Method, arguments: dict[str, Any]) -> bytes:
+        """Like ``prepare``, for a command whose arguments are not encoded yet.
+
+        The log has the arguments as a member would write them after reading them. Reading can
+        change or reject a record, so it is skipped only for types that it is known to preserve.
+
+        Raises:
+            TypeError: an argument has an unsupported type.
+        """
+        if (
+            fast_paths.ENABLED
+            and _READ_AS_WRITTEN.issuperset(map(type, (*arguments, *arguments.values())))
+            and method.by_name.issuperset(arguments)
+            and not self._json_only
+        ):
+            return self._prepare_unread(method, arguments)
+        return self.prepare(method.oldest_names(arguments).encode(self.codec))
+
+    def _prepare_unread(self, method: Method, arguments: dict[str, Any]) -> bytes:
+        _, arguments = self.resolve(Call(method.name, arguments), "command")
+        return method.logged_call(arguments).encode(self.codec)
 
     def resolve(self, call: Call, kind: str | None = None) -> tuple[Method, dict[str, Any]]:
         """Return the method that a call names, and the arguments by their current names.

@@ -251,19 +251,26 @@ def copy_state(machine: Any, receiver: Any = None, *, strict: bool = False) -> S
     kind, own = type(machine), _own_attributes(machine)
     in_class = {name: getattr(kind, name) for name in changed_class_attributes(machine)}
     copier = SnapshotCopier(kind._raftyard_methods.codec)
-    keeper, deep_copier = Copier(lambda other, _: other), Copier(_copy_if_possible)
-    keeper.copies = deep_copier.copies = copier.copies
+    keeper = Copier(lambda other, _: other)
+    keeper.copies = copier.copies
     copier.copies[id(machine)] = machine if receiver is None else receiver
     # The objects in unchanged class attributes are kept, or the attributes would count as changed.
     inherited = _places_of(kind).copied
-    unchanged = keeper.copy({name: getattr(machine, name) for name in inherited if name not in own})
-    for value in *own.values(), *in_class.values():
-        try:
-            copier.copy_completely(value)
-        except Exception as error:
-            if strict or isinstance(error, MemoryError):
-                raise
+    unchanged = {name: keeper.copy(getattr(machine, name)) for name in inherited if name not in own}
+    saved = StateCopy({}, {})
+    for originals, copies in (own, saved.attributes), (in_class, saved.in_class):
+        for name, value in originals.items():
+            try:
+                copies[name] = copier.copy_completely(value)
+            except Exception as error:
+                if strict or isinstance(error, MemoryError):
+                    raise
+    if len(saved.attributes) == len(own) and len(saved.in_class) == len(in_class):
+        saved.attributes.update(unchanged)
+        return saved
     # The other copiers return the existing copies, and copy only what has failed above.
+    deep_copier = Copier(_copy_if_possible)
+    deep_copier.copies = copier.copies
     keeper.copy([own[name] for name in inherited if name in own])
     return StateCopy(deep_copier.copy(own) | unchanged, keeper.copy(in_class))
 

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import enum
 import functools
-import json
 import sys
 from collections.abc import Iterator
 from datetime import UTC, date, datetime
@@ -18,6 +17,7 @@ from typing import Final
 from uuid import UUID
 
 from consensus.codec.kinds.classes import ClassTable
+from consensus.codec.plain import dumps_scalar
 
 _UNREACHABLE: Final = ".?"
 """Ends the name of a class that its module does not have, such as a local one."""
@@ -30,7 +30,7 @@ def key_text(key: Key) -> str:
     if isinstance(key, enum.Enum):
         return key_text(key.value)
     if isinstance(key, str | int):
-        return json.dumps(key)
+        return dumps_scalar(key)
     if isinstance(key, tuple):
         return f"({','.join(map(key_text, key))})"
     if isinstance(key, bytes):
@@ -52,7 +52,7 @@ def enumerations_of(key: Key, classes: ClassTable) -> str:
 
     A member that equals its value, like one of an ``IntEnum``, counts as that value.
     """
-    return ",".join(f"{place}={_name(kind, classes)}" for place, kind in _enumerations(key, ""))
+    return ",".join(_enumerations(key, "", classes))
 
 
 def same_enumerations(stored: str | None, new: str | None, classes: ClassTable) -> bool:
@@ -70,12 +70,12 @@ def same_enumerations(stored: str | None, new: str | None, classes: ClassTable) 
     return True
 
 
-def _enumerations(key: Key, place: str) -> Iterator[tuple[str, type]]:
+def _enumerations(key: Key, place: str, classes: ClassTable) -> Iterator[str]:
     if isinstance(key, enum.Enum) and key != key.value:
-        yield place, type(key)
+        yield f"{place}={_name(type(key), classes)}"
     elif isinstance(key, tuple):
         for number, item in enumerate(key):
-            yield from _enumerations(item, f"{place}/{number}")
+            yield from _enumerations(item, f"{place}/{number}", classes)
 
 
 def _by_place(enumerations: str) -> dict[str, str]:

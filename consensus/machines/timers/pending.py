@@ -22,7 +22,6 @@ from __future__ import annotations
 
 import hashlib
 import heapq
-import json
 import math
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
@@ -33,6 +32,7 @@ from zoneinfo import ZoneInfoNotFoundError
 import attrs
 
 from consensus.codec.kinds.classes import ClassTable
+from consensus.codec.plain import dumps_json, loads_json
 from consensus.machines.timers.keys import same_enumerations
 from consensus.machines.timers.local_times import LocalTime
 
@@ -42,6 +42,8 @@ EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 DURATION_MAX: Final = timedelta(days=1000 * 365)
 
 _MILLISECOND: Final = timedelta(milliseconds=1)
+_DURATION_MAX_S: Final = DURATION_MAX.total_seconds()
+_NUMBERS: Final = (int, float)
 _STALE_MAX: Final = 64
 _LOGGED_KEY_CHARACTERS_MAX: Final = 200
 _FIELDS_OF_0_3: Final = 6
@@ -97,11 +99,7 @@ class Timer(NamedTuple):
 def change_text(*fields: object, unless_pending: bool = False) -> str:
     """Return the change that sets a timer with these fields, or cancels one with this key."""
     prefix = UNLESS_PENDING if unless_pending else CHANGE
-    return prefix + json.dumps(fields, separators=(",", ":"))
-
-
-def _parse(text: str) -> list[Any]:
-    return list(json.loads(text.lstrip(UNLESS_PENDING)))
+    return prefix + dumps_json(fields)
 
 
 def _logged_key(key: str) -> str:
@@ -117,7 +115,7 @@ def _name_timers(index: int, changes: list[list[Any]]) -> None:
     also sets timers for other commands.
     """
     counts = Counter[str]()
-    unnamed = [(Timer(*fields), fields) for fields in changes if not fields[0]]
+    unnamed = [(Timer(*fields), fields) for fields in changes]
     for timer, fields in sorted(unnamed, key=lambda each: (each[0].is_date, each[0].due_ms)):
         if timer.enumerations is not None:
             counts[timer.method] += 1
@@ -137,9 +135,9 @@ def duration_ms(name: str, duration: Duration) -> int:
     """Return seconds or a ``timedelta`` in milliseconds, rounded up."""
     if isinstance(duration, timedelta):
         duration = duration.total_seconds()
-    if isinstance(duration, bool) or not isinstance(duration, int | float):
+    if isinstance(duration, bool) or not isinstance(duration, _NUMBERS):
         raise TypeError(f"{name} is a timedelta or seconds, not {type(duration).__name__}")
-    if not abs(duration) <= DURATION_MAX.total_seconds():
+    if not abs(duration) <= _DURATION_MAX_S:
         raise ValueError(f"{name} must be at most {DURATION_MAX.days} days")
     return math.ceil(round(duration * 1000, 3))
 
@@ -193,8 +191,9 @@ class Timers:
 
     def apply_changes(self, index: int, texts: Sequence[str]) -> None:
         """Apply the results of ``change_text`` of the command at ``index``."""
-        changes = [_parse(text) for text in texts]
-        _name_timers(index, changes)
+        changes = [loads_json(text.lstrip(UNLESS_PENDING)) for text in texts]
+        if unnamed := [fields for fields in changes if not fields[0]]:
+            _name_timers(index, unnamed)
         for text, fields in zip(texts, changes, strict=True):
             self._change(fields, unless_pending=text.startswith(UNLESS_PENDING))
 

@@ -1,0 +1,128 @@
+"""Prints what seeded calls become: logged bytes, deduplication records, timers and errors.
+
+Usage: ``python -m tests.upgrade.calls_program FIRST END``, in the directory of a release.
+"""
+
+import random
+import sys
+from contextvars import copy_context
+from datetime import date, timedelta
+from uuid import UUID
+from warnings import catch_warnings
+
+from consensus import command, context, register_type
+from consensus.codec.corrections import as_release
+from consensus.group.calls import headers
+from consensus.group.calls.records import CallRecords
+from consensus.machines.calls.encoding import Call
+from consensus.machines.running import RunningCommand
+from consensus.machines.timers.pending import Timers
+from consensus.types import Entry
+from tests.upgrade import texts_program as values
+
+
+class Countdown:
+    """Changes whenever it is read, until it is unreadable. So the number of readings shows."""
+
+    def __init__(self, left):
+        self.left = left
+
+
+register_type(Countdown, lambda it: it.left, lambda left: Countdown(range(left)[-1]))
+
+
+class Calls(values.Machine):
+    @command
+    def anything(self, value, other): ...
+
+    @command(atomic=True)
+    def typed(self, value: float, other: str = "x"): ...
+
+    @command(renamed_from="old", renamed_arguments={"former": "value"})
+    def renamed(self, value: UUID, other=(1, 2)): ...
+
+    @command
+    def variadic(self, **named): ...
+
+    @command
+    def list(self, value: "list[int]", other=None):
+        """Its name hides the type of its argument."""
+
+
+class JsonCalls(Calls):
+    _raftyard_json_only = True
+
+
+SIMPLE = [
+    *(*values.SCALARS, UUID(int=7), UUID(int=2**127), 10**5000, float("nan"), 1e16),
+    *("\ud83d\ude00", ',"checked":true', "x" * 70_000, Countdown(1), Countdown(2), Countdown(9)),
+]
+KEYS = [
+    *(None, None, 1, True, "é", "k" * 300, b"k", UUID(int=5), date.min, 1.5, values.Number.zero),
+    *(values.Color.pair, (1, (values.Color.one, values.Color.text))),
+]
+DURATIONS = [0, 1, 900, 0.0001, 1.1, timedelta(days=1)] * 3 + [True, 1e20, "1"]
+NAMES = [("value", "other"), ("other", "value"), ("value",)] * 3 + [
+    *((), ("former",), ("former", "value"), ("value", "$"), (values.Word.z,)),
+]
+SPELLINGS = [
+    *[lambda text: text] * 6,
+    lambda text: f" {text}\n",
+    lambda text: f"{text} \n",
+    lambda text: f"{text}\f",
+    lambda text: text.replace(":", ": "),
+    lambda text: text[:-1],
+    lambda text: text.replace("null", ""),
+    lambda text: text[:-1] + ',"values":{"value":{"$":"type Countdown","$":1},"other":1}}',
+]
+
+
+def draw_argument(prng):
+    return prng.choice(SIMPLE) if prng.random() < 0.6 else values.draw_value(prng, 2, [])
+
+
+def as_command(prng, machine, call):
+    table, records = machine._raftyard_methods, CallRecords()
+    logged = table.prepare(prng.choice(SPELLINGS)(call.encode(table.codec).decode()).encode())
+    records.admit(headers.keyed("key", b""), 1, 0, "Calls", logged)
+    return logged, b"".join(records.snapshot().chunks())
+
+
+def as_text(prng, machine, call):
+    codec = machine._raftyard_methods.codec
+    return codec.dumps(codec.loads(prng.choice(SPELLINGS)(codec.dumps(call.arguments))))
+
+
+def as_timer(prng, machine, call):
+    def set_timers():
+        method, timers = getattr(machine, call.method), Timers()
+        for _ in range(2):
+            when = {"after": prng.choice(DURATIONS), "key": prng.choice(KEYS)}
+            context.schedule(method, **when, **call.arguments)
+        context.cancel(prng.choice(KEYS[2:]))
+        timers.apply_changes(7, running.events)
+        return running.events, timers.pending
+
+    running = RunningCommand(machine, Entry(1, 7, 1000, b""), machine._raftyard_adapter.time)
+    return copy_context().run(running.run, set_timers)
+
+
+def main(first, end):
+    for seed in range(int(first), int(end)):
+        prng = random.Random(seed)
+        machine = JsonCalls() if prng.random() < 0.1 else Calls()
+        method = prng.choice(["anything", "typed", "renamed", "variadic", "list"])
+        arguments = {name: draw_argument(prng) for name in prng.choice(NAMES)}
+        call = Call(method, arguments, encode_result=prng.random() < 0.5)
+        for use in as_command, as_text, as_timer:
+            with as_release(prng.choice([(0, 7), (0, 8)])), catch_warnings(record=True) as warned:
+                try:
+                    outcome = use(prng, machine, call)
+                except Exception as error:
+                    outcome = error
+            text = ascii([outcome, *(each.message for each in warned)])
+            print(seed, use.__name__, text.replace("x" * 1000, "X"))
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])
