@@ -110,11 +110,11 @@ class Servers(abc.ABC):
     def restore_leader(self) -> None:
         """Make the first server the leader again, if the system has elections."""
 
-    def _serve(self, *arguments: str) -> None:
-        self._spawn(*sync_delay_prefix(self._sync_delay_ms), self.program, *arguments)
+    def _serve(self, *arguments: str, **variables: str) -> None:
+        self._spawn(*sync_delay_prefix(self._sync_delay_ms), self.program, *arguments, **variables)
 
-    def _spawn(self, *command: str) -> subprocess.Popen[bytes]:
-        environment = {**os.environ, "PATH": SEARCH_PATH, "PYTHONPATH": str(ROOT)}
+    def _spawn(self, *command: str, **variables: str) -> subprocess.Popen[bytes]:
+        environment = {**os.environ, "PATH": SEARCH_PATH, "PYTHONPATH": str(ROOT), **variables}
         environment["HOME"] = str(self.directory)  # libpq looks for certificates there
         with held_back(), self._log.open("ab") as log:
             try:
@@ -133,8 +133,8 @@ class Servers(abc.ABC):
             self._processes.append(process)
         return process
 
-    def _run(self, *command: str) -> None:
-        process = self._spawn(*command)
+    def _run(self, *command: str, **variables: str) -> None:
+        process = self._spawn(*command, **variables)
         if process.wait():
             raise GroupFailed(f"{command[0]} failed: {log_tail(self._log)}")
         self._processes.remove(process)

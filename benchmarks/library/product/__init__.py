@@ -1,0 +1,1 @@
+"""The product example, a member inside a web server, next to the same API on PostgreSQL."""
