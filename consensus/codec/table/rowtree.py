@@ -48,30 +48,30 @@ def texts_of(tree: Tree, known: Iterable[tuple[Order, str]]) -> list[str]:
 
 def with_text(tree: Tree, key: Order, text: str | None) -> Tree:
     """Return the tree in which a key has this text, or is missing if it is None."""
-    tree = of_nodes(_changed(tree, key, text))
+    path = []
+    while tree[0]:
+        at = bisect_left(tree[1], key, 0, len(tree[1]) - 1)  # the last child takes a higher key
+        path.append((tree, at, at + 1))
+        tree = tree[2][at]
+    at = bisect_left(tree[1], key)
+    path.append((tree, at, at + (tree[1][at : at + 1] == (key,))))
+    new: list[Any] = [] if text is None else [text]
+    new_keys: tuple[Order, ...] = (key,) if new else ()
+    # From the leaf upwards, ``new`` replaces the children from ``at`` to before ``end``.
+    for (height, keys, children), at, end in reversed(path):
+        if new_keys != keys[at:end]:
+            keys = _replaced(keys, at, end, new_keys)
+        children = _replaced(children, at, end, new)
+        if len(keys) <= CHILDREN_MAX:
+            new, new_keys = [(height, keys, children)] if keys else [], keys[-1:]
+        else:
+            half = len(keys) // 2
+            new = [(height, keys[:half], children[:half]), (height, keys[half:], children[half:])]
+            new_keys = keys[half - 1], keys[-1]
+    tree = of_nodes(new)
     while tree[0] and len(tree[2]) == 1:
         tree = tree[2][0]
     return tree
-
-
-def _changed(tree: Tree, key: Order, text: str | None) -> list[Tree]:
-    height, keys, children = tree
-    at = bisect_left(keys, key)
-    new: Sequence[Any]
-    if height:
-        at = min(at, len(keys) - 1)
-        end, new = at + 1, _changed(children[at], key, text)
-        new_keys = tuple([node[1][-1] for node in new])
-    else:
-        end = at + (keys[at : at + 1] == (key,))
-        new_keys, new = ((), ()) if text is None else ((key,), (text,))
-    if new_keys != keys[at:end]:
-        keys = _replaced(keys, at, end, new_keys)
-    children = _replaced(children, at, end, new)
-    if len(keys) <= CHILDREN_MAX:
-        return [(height, keys, children)] if keys else []
-    half = len(keys) // 2
-    return [(height, keys[:half], children[:half]), (height, keys[half:], children[half:])]
 
 
 def _replaced(items: tuple[Any, ...], start: int, end: int, new: Sequence[Any]) -> tuple[Any, ...]:
