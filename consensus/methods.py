@@ -2,7 +2,7 @@
 
 from consensus.errors import Refused
 from consensus.machines.calls.encoding import encode_call
-from consensus.machines.commands.versions import migration
+from consensus.machines.commands.migrations import migration
 from consensus.machines.decorators import command, query
 from consensus.machines.method_machine import MethodMachine
 

@@ -12,7 +12,7 @@ import gc
 import json
 import shutil
 import tempfile
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -20,6 +20,7 @@ from typing import Final, NamedTuple
 from consensus.backup.file import BackupReader, open_backup, storage_errors
 from consensus.backup.history import StoredState
 from consensus.backup.replay_node import ReplayNode
+from consensus.backup.row_trial import RowVariables, general_migrations, migrates_only_rows
 from consensus.codec.pieces import no_garbage_collection
 from consensus.codec.table.mapping import Table, open_row_count
 from consensus.errors import Halted, SnapshotFailed, Stopped
@@ -52,11 +53,15 @@ class MigrationTrial(NamedTuple):
         problems: what members would report.
         is_complete: whether all migrations have succeeded.
         difference: how a second run differs from the first one; "" if it does not.
+        general: the names of the general migrations that were pending.
+        has_only_rows: whether members can convert everything before commands pause.
     """
 
     problems: list[str]
     is_complete: bool
     difference: str = ""
+    general: Sequence[str] = ()
+    has_only_rows: bool = False
 
 
 class SavedState(NamedTuple):
@@ -117,15 +122,15 @@ def try_migrations(
     second.repeat(first)
     with no_garbage_collection():  # no estimate uses the duration of this run
         repeated = second.run_to_end()
-    return trial._replace(difference=difference_of(first.hashes, second.hashes, repeated))
+    return trial._replace(difference=difference_of(first, second, repeated))
 
 
-def difference_of(
-    first: Mapping[str, bytes], second: Mapping[str, bytes], run: MigrationTrial
-) -> str:
+def difference_of(first: HashedRun, second: HashedRun, run: MigrationTrial) -> str:
     if not run.is_complete:
         return f"fails: {'; '.join(map(cause_of, run.problems))}"
-    names = sorted({name for name, _ in first.items() ^ second.items()})
+    if first.changed_variable:
+        return f"can differ, because {first.changed_variable}"
+    names = sorted({name for name, _ in first.hashes.items() ^ second.hashes.items()})
     return f"gives another value to {', '.join(names)}" if names else ""
 
 
@@ -299,9 +304,11 @@ class HashedRun(TrialRun):
     Attributes:
         hashes: of each attribute or table of the machines that a ``@migration`` has changed. They
             are taken at once, because a later run can change objects that both copies have.
+        changed_variable: describes a module variable that a row migration has changed, or is "".
     """
 
     hashes: Mapping[str, bytes] = {}
+    changed_variable = ""
 
     def repeat(self, first: HashedRun) -> None:
         """Make this the second run, at the time of the first one."""
@@ -323,14 +330,18 @@ class HashedRun(TrialRun):
         return self.result()
 
     async def _migrate(self, node: ReplayNode) -> MigrationTrial:
+        router = node.group.router
+        general, has_only_rows = general_migrations(router), migrates_only_rows(router)
+        variables = RowVariables(router)
         trial = await super()._migrate(node)
+        self.changed_variable = variables.change()
         self.hashes = {
             f"{name}{part and '.'}{part}": digest
-            for name, adapter in node.group.router.with_methods.items()
+            for name, adapter in router.with_methods.items()
             if trial.is_complete and adapter.versions.has_migrated
             for part, digest in (hashes_of(adapter) or {}).items()
         }
-        return trial
+        return trial._replace(general=general, has_only_rows=has_only_rows)
 
 
 def _has_migrations(machine: StateMachine) -> bool:

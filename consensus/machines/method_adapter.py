@@ -145,6 +145,11 @@ class MethodAdapter(Adapter):
         """False for a class with its own ``apply``, which may have other commands."""
         return not self.own.apply or is_done_by_adapter(self.owners["apply"], "apply")
 
+    @property
+    def stores_attributes(self) -> bool:
+        """Whether the attributes are stored as they are, without any method of the class."""
+        return self.has_json_state and not (self.is_durable or self.own.dump_state)
+
     def identity(self) -> MachineIdentity:
         commands = {
             name: method.all_arguments

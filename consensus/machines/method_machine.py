@@ -11,7 +11,8 @@ import attrs
 from consensus.machines.adapter import adapter_of
 from consensus.machines.calls.encoding import Call
 from consensus.machines.calls.signatures import Method, MethodTable
-from consensus.machines.commands.versions import PREFIX, migrations_of
+from consensus.machines.commands.migrations import migrations_of
+from consensus.machines.commands.versions import PREFIX
 from consensus.machines.decorators import command
 from consensus.machines.labels import check_label
 from consensus.machines.overrides import resolve_overrides

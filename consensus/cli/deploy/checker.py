@@ -125,13 +125,20 @@ def _result_of(
     else:
         verdict = CheckOutcome.FITS_RESTART
     durations = describe_durations(
-        seconds, is_switch=findings.changes_label, has_auto_switch=has_auto_switch
+        seconds,
+        is_switch=findings.changes_label,
+        has_auto_switch=has_auto_switch,
+        has_only_rows=findings.has(FindingKind.SHORT_PAUSE),
     )
     return CheckResult(verdict, "", warnings, findings.notes(), durations, blocker)
 
 
 def describe_durations(
-    seconds: Mapping[str, float], *, is_switch: bool, has_auto_switch: bool = False
+    seconds: Mapping[str, float],
+    *,
+    is_switch: bool,
+    has_auto_switch: bool = False,
+    has_only_rows: bool = False,
 ) -> str:
     """Return the durations of a check's steps, and the wait on members that are as fast."""
     load_s, migrate_s = seconds.get(LOADING, 0.0), seconds.get(MIGRATING)
@@ -142,7 +149,9 @@ def describe_durations(
         # A member runs each migration twice: in its trial on a copy, and then on its state.
         wait_s = load_s if migrate_s is None else load_s + seconds[COPYING] + 2 * migrate_s
         wait = f"commands wait for the restart of the members and about {wait_s:.1f} s more"
-        if has_auto_switch:
+        if has_auto_switch and has_only_rows:
+            wait = f"a rollout pauses commands for the handover and about {load_s:.1f} s more"
+        elif has_auto_switch:
             wait = f"in a rollout, commands wait for the state transfer plus up to {wait_s:.1f} s"
     elif migrate_s is None:
         wait = "each member needs that time at startup"
@@ -151,6 +160,8 @@ def describe_durations(
     text = f"{took}. On hosts as fast as this one, {wait}"
     if is_switch and migrate_s is not None:
         trial_limit_s = TRIAL_MARGIN * (seconds[COPYING] + migrate_s)
+        if has_only_rows:  # one trial converts each row twice
+            trial_limit_s += TRIAL_MARGIN * migrate_s
         if trial_limit_s > TRIAL_TIMEOUT_S:
             text += f". Give the members --trial-timeout {math.ceil(trial_limit_s)}"
     return text

@@ -133,6 +133,29 @@ def differing_keys(one: Tree, other: Tree, nodes_max: int) -> set[Order] | None:
     return {texts[n][at] for n in (0, 1) for at in texts[n].keys() - texts[1 - n].keys()}
 
 
+def changes(old: Tree, new: Tree) -> tuple[dict[Order, str], list[Order]]:
+    """Return the added or changed items in ascending order, and the deleted keys.
+
+    Unlike ``differing_keys``, it compares all texts, so the trees need not share any node.
+    """
+    changed, deleted = dict[Order, str](), list[Order]()
+    if old is new:
+        return changed, deleted
+    remaining = items(old)
+    before = next(remaining, None)
+    for item in items(new):
+        while before and before[0] < item[0]:
+            deleted.append(before[0])
+            before = next(remaining, None)
+        if before != item:
+            changed[item[0]] = item[1]
+        if before and before[0] == item[0]:
+            before = next(remaining, None)
+    if before:
+        deleted += [before[0], *map(itemgetter(0), remaining)]
+    return changed, deleted
+
+
 def count(tree: Tree, start: Order, stop: Order) -> int:
     """Return the number of keys from ``start`` to before ``stop``. It adds up whole leaves."""
     height, keys, children = tree

@@ -56,6 +56,8 @@ class FindingKind(enum.Enum):
     COMPATIBLE_SCRIPTS = _WARNING, _WARNING, "the SQL scripts differ, but the program can run"
     UNUSED_MIGRATION = _WARNING, _WARNING, "a migration never runs"
     TRIAL_PROBLEM = _WARNING, _WARNING, "the members would report a problem"
+    LONG_PAUSE = _NOTE, _NOTE, "commands wait while a general migration runs"
+    SHORT_PAUSE = _NOTE, _NOTE, "a rollout converts the rows before commands wait"
 
     # -- Commands that only the previous release can apply again
     UNSAVED_ALONE = _ERROR, _NOTE, "the only member has not saved its last commands"

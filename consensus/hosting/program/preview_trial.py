@@ -61,10 +61,20 @@ def run_trial(
             text = f"in a copy of the data, {cause_of(problem)}"
             change = Change(text, "The members would report that error")
             findings.add(change, kind=FindingKind.TRIAL_PROBLEM)
+    if findings.changes_label and trial.general:
+        findings.note(
+            f"the long pause applies: commands wait while members try and then run "
+            f"{', '.join(trial.general)}. Only a migration with rows= can run before the pause",
+            FindingKind.LONG_PAUSE,
+        )
+    elif findings.changes_label and trial.has_only_rows:
+        text = "only row migrations are pending, so a rollout converts the rows before its pause"
+        findings.note(text, FindingKind.SHORT_PAUSE)
     if trial.difference:
         change = Change(
             f"a second run of the migrations on the same data {trial.difference}",
             "Each member runs them twice. Do not modify module-level variables, copy shared "
-            "templates with copy.deepcopy, and take the time and random values from context",
+            "templates with copy.deepcopy, and take the time and random values from context. "
+            "A row migration may use only its key and its row",
         )
         findings.add(change, kind=FindingKind.UNSTABLE_TRIAL)

@@ -6,6 +6,8 @@ disk, so each start tries again.
 
 A member with ``auto_switch`` also runs an *early trial*, before Begin and on an earlier state. That
 trial stands for the check of ``raftyard switch``, so it migrates twice, and it keeps no backup.
+
+Both trials begin with a ``RowTrial``. If only row migrations are pending, they need no copy.
 """
 
 from __future__ import annotations
@@ -23,9 +25,17 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from consensus.backup.row_trial import RowTrial, early_migrations, migrates_only_rows
 from consensus.backup.saving import on_disk, save_backup
 from consensus.backup.stored_state import BackupSource, backup_source, earlier_source
-from consensus.errors import ConfigError, ConsensusError, ReadFailed, StateUnavailable, StorageError
+from consensus.errors import (
+    ConfigError,
+    ConsensusError,
+    ReadFailed,
+    SnapshotFailed,
+    StateUnavailable,
+    StorageError,
+)
 from consensus.group.durable import CHECKPOINT_FILE, MACHINES_DIRECTORY
 from consensus.group.node import Node
 from consensus.group.program.rollout import messages as rollout_messages
@@ -43,6 +53,7 @@ from consensus.machines.router import Router
 from consensus.machines.state.attributes import shared_class_attributes
 from consensus.problems import cause_of
 from consensus.runtime.concurrency.starvation import own_jobs
+from consensus.runtime.concurrency.threads import in_thread
 from consensus.runtime.logs import get_logger
 from consensus.runtime.system.files import replace_file
 from consensus.statemachine import StateSnapshot, Steps, freeze, releasing
@@ -167,16 +178,51 @@ class TrialRunner:
         report(trial, cause)
 
     async def _try(self, begun: SwitchState) -> Outcome:
-        from consensus.backup.migrations import TrialRun  # most members never need a replay
-
+        # The rows come first, so that a member without space for a backup still compares them.
+        if self._timeout_s and (cause := await self._try_rows(begun)):
+            return Trial.FAILED, cause
         self._directory.mkdir(0o700, exist_ok=True)
         backup = await self._provide_backup(begun)
         if not self._timeout_s:
             return Trial.OMITTED, ""
+        if migrates_only_rows(self._router):
+            return Trial.PASSED, ""
+
+        from consensus.backup.migrations import TrialRun  # most members never need a replay
+
         skip_calls = self._group.context.skipped_calls
         snapshots = await self._snapshots(begun) if backup else {}
         run = TrialRun(self._node.machine, backup, skip_calls, self._directory, snapshots=snapshots)
         return await self._first_outcome(run, begun)
+
+    async def _try_rows(self, state: SwitchState) -> str:
+        """Convert the rows that have changed since the last trial; return why that fails, or ""."""
+        if not any(early_migrations(self._router)):
+            return ""
+        await on_disk(NOTE.write, self._data, self._note(state))
+        log.info("converting the rows for the row migrations", label=self._gate.label)
+        trial = RowTrial(self._router, self._group.time.release)
+        own_jobs.add(trial)
+        try:
+            async with asyncio.timeout(self._timeout_s):
+                cause = await self._read_state(trial) or await in_thread(trial.run)
+        except TimeoutError:
+            return self._timed_out()
+        finally:
+            own_jobs.discard(trial)
+            trial.abandoned.set()
+        if not cause and state.next_label == self._gate.label:
+            self._gate.trials.note_tables(state, trial.digests)
+        return cause
+
+    async def _read_state(self, trial: RowTrial) -> str:
+        while True:
+            with contextlib.suppress(SnapshotFailed, StateUnavailable):  # a snapshot is arriving
+                return await self._group.parts.applier.run_between_batches(trial.read_state())
+            await asyncio.sleep(POLL_S)
+
+    def _timed_out(self) -> str:
+        return messages.lacks_resources(f"it has not ended within {self._timeout_s:g} s")
 
     async def _first_outcome(self, run: TrialRun, state: SwitchState) -> Outcome:
         if obstacle := self._obstacle(run):
@@ -222,6 +268,10 @@ class TrialRunner:
 
         self._directory.mkdir(0o700, exist_ok=True)
         self._check_backup_space()
+        if cause := await self._try_rows(state):
+            return Trial.FAILED, rollout_messages.failed_for_earlier_rows(cause)
+        if migrates_only_rows(self._router):
+            return Trial.PASSED, ""
         backup = None
         if (source := await earlier_source(self._node)) is not None:
             backup = self._directory / BACKUP
@@ -237,7 +287,7 @@ class TrialRunner:
         trial, cause = await self._outcome_of(second)
         if trial is not Trial.PASSED:
             return trial, f"in a second run, {cause}"
-        if difference := difference_of(first.hashes, second.hashes, second.result()):
+        if difference := difference_of(first, second, second.result()):
             return Trial.FAILED, f"a second run of the migrations on the same data {difference}"
         return Trial.PASSED, ""
 
@@ -267,8 +317,7 @@ class TrialRunner:
         own_jobs.add(run)
         try:
             if not await run.ended.wait_async(self._timeout_s):
-                cause = f"it has not ended within {self._timeout_s:g} s"
-                return Trial.FAILED, messages.lacks_resources(cause)
+                return Trial.FAILED, self._timed_out()
         finally:
             own_jobs.discard(run)
             run.abandon()

@@ -13,16 +13,23 @@ import re
 import time
 from collections.abc import Callable, Iterator
 from functools import partial
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 from consensus.codec.state.idle_rows import IdleRows
 from consensus.errors import InvalidCommand, Refused, SnapshotFailed, StorageError, UncertainError
 from consensus.machines.adapter import adapter_of
 from consensus.machines.calls.encoding import Call, decode_call
+from consensus.machines.commands.migrations import Migration, migrations_of
 from consensus.machines.commands.prepared import PreparedCommand, needs_thread, prepare_steps
+from consensus.machines.commands.row_migrations import (
+    RowMigration,
+    RowMigrationError,
+    failed_table,
+    fingerprint_of_rows,
+    migrate_tables,
+)
 from consensus.machines.outcomes.exceptions import Origin, origin_of
 from consensus.machines.outcomes.tracebacks import announce_failure, last_own_line
-from consensus.machines.overrides import is_method
 from consensus.machines.running import RUNNING
 from consensus.machines.source.code import calls_id
 from consensus.machines.source.fingerprints import fingerprint, has_changed
@@ -35,65 +42,11 @@ from consensus.types import Entry, MachineVersion
 
 log = get_logger("consensus.methods")
 
-F = TypeVar("F", bound=Callable[..., Any])
-
 PREFIX: Final = "activate_version_"
 _NEW: Final = "new"
 """Replaces the fingerprint of a migration in the first command of a new machine."""
 _NO_MIGRATION: Final = "source:none"
-_MIGRATION: Final = "_raftyard_migration"
 _ACTIVATION: Final = re.compile(rb'"method":"activate_version_\d+"\}\Z')
-
-
-def migration(version: int) -> Callable[[F], F]:
-    """Mark the method that changes the state of the version before into that of ``version``.
-
-    It runs once, at the same index on all members, like an atomic command. If it raises, nothing
-    changes, and the version before stays active. A new group runs no migration.
-
-    Example::
-
-        class Shop(MethodMachine, version=2):
-            @migration(2)
-            def count_orders(self) -> None:
-                self.sold = len(self.orders)
-    """
-    if type(version) is not int or version < 2:
-        raise TypeError("write @migration(2), with the version that the migration leads to")
-
-    def decorate(function: F) -> F:
-        setattr(function, _MIGRATION, version)
-        return function
-
-    return decorate
-
-
-def migrations_of(kind: Any) -> dict[int, str]:
-    """Return the name of the migration to each version.
-
-    Raises:
-        TypeError: the class arguments and the migrations do not fit together.
-    """
-    options, found = kind._raftyard_options, dict[int, str]()
-    numbers = (options.oldest_version, options.version)
-    if (
-        any(type(each) is not int for each in numbers)
-        or not 1 <= numbers[0] <= numbers[1] <= 10_000
-    ):
-        raise TypeError(
-            f"{kind.__name__} needs whole numbers with 1 <= oldest_version <= version <= 10000"
-        )
-    members = {name: each for base in reversed(kind.__mro__) for name, each in vars(base).items()}
-    for name, member in members.items():
-        if is_method(member) and (version := getattr(member, _MIGRATION, 0)):
-            if version > options.version:
-                raise TypeError(
-                    f"{name} migrates to version {version}: declare that version, as in "
-                    f"class {kind.__name__}(MethodMachine, version={version})"
-                )
-            if found.setdefault(version, name) != name:
-                raise TypeError(f"{found[version]} and {name} both migrate to version {version}")
-    return found
 
 
 def is_activation(command: bytes) -> bool:
@@ -133,7 +86,7 @@ def logged_migration(machine: str, version: int) -> Iterator[None]:
         )
 
 
-def _run_atomically(machine: Any, name: str) -> None:
+def _run_atomically(machine: Any, migration: Migration) -> None:
     """Run a migration, and undo it if it raises or leaves a state without a snapshot.
 
     The command is not logged as atomic, so that a state that cannot be copied is a failure of the
@@ -141,17 +94,22 @@ def _run_atomically(machine: Any, name: str) -> None:
     """
     adapter: Any = adapter_of(machine)
     if adapter.always_atomic:
-        _run(machine, name)
+        _run(machine, migration)
     else:
-        adapter.state.change_atomically(machine, _run, {"name": name})
+        adapter.state.change_atomically(machine, _run, {"migration": migration})
 
 
-def _run(machine: Any, name: str) -> None:
+def _run(machine: Any, migration: Migration) -> None:
     """Run a migration; raise ``_Unstorable`` if it leaves a state without a snapshot."""
     adapter: Any = adapter_of(machine)
-    with adapter.versions.closing_idle_rows():
-        getattr(machine, name)()
+    if isinstance(migration, str):
+        with adapter.versions.closing_idle_rows():
+            getattr(machine, migration)()
+    else:
+        migrate_tables(machine, migration)
     adapter.state.close_rows()
+    if not isinstance(migration, str) and adapter.stores_attributes:
+        return  # only rows have changed, and their conversion has checked them
     try:
         adapter.storage.check_completely()
     except (SnapshotFailed, TypeError) as error:  # the latter at the beginning of a state
@@ -159,10 +117,14 @@ def _run(machine: Any, name: str) -> None:
         raise _Unstorable(f"a state that cannot be stored ({reason})") from None
 
 
-def _describe(error: BaseException, machine: type) -> str:
-    if isinstance(error, _Unstorable):
-        return str(error)
-    return f"{type(error).__name__} at {last_own_line(error, machine)}"
+def describe_failure(error: BaseException, machine: type, version: int) -> str:
+    """Return why the migration to a version has failed, without quoting any data."""
+    if isinstance(error, _Unstorable | RowMigrationError):
+        cause = str(error)
+    else:
+        cause = f"{type(error).__name__} at {last_own_line(error, machine)}"
+    subject = failed_table(error) or machine.__name__
+    return f"the migration of {subject} to version {version} has failed with {cause}"
 
 
 class Versions:
@@ -181,7 +143,7 @@ class Versions:
         """Whether a migration has changed the state with which the member has started."""
         self._first_index = 0
         self._failure = 0, ""
-        """The version whose migration has failed since this start, and where."""
+        """The version whose migration has failed since this start, and why."""
         self.attempted: Callable[[], None] = lambda: None
         """Called after each attempt to activate a version, in the thread of the commands."""
         self.may_leave_loop = False
@@ -193,7 +155,20 @@ class Versions:
     def closed_rows(self) -> int:
         """The number of rows that the running migration has closed. Any thread can read it."""
         idle_rows = self._idle_rows
-        return idle_rows.closed if idle_rows else 0
+        return idle_rows.closed if idle_rows else sum(it.converted for it in self._row_migrations())
+
+    def pending(self) -> list[Migration]:
+        """Return the migrations after the active version, in their order."""
+        return [each for version, each in sorted(self._migrations.items()) if version > self.active]
+
+    def forget_prepared_rows(self) -> None:
+        """Free the rows that were converted for versions which a received state already has."""
+        for migration in self._row_migrations():
+            if migration.version <= self.active:
+                migration.forget()
+
+    def _row_migrations(self) -> list[RowMigration]:
+        return [it for each in self._migrations.values() if isinstance(each, list) for it in each]
 
     @contextlib.contextmanager
     def closing_idle_rows(self) -> Iterator[None]:
@@ -226,8 +201,10 @@ class Versions:
 
     def code(self, version: int) -> str:
         """Return the fingerprint of the migration to ``version``."""
-        name = self._migrations.get(version)
-        return fingerprint(self._kind, name) if name else _NO_MIGRATION
+        migration = self._migrations.get(version)
+        if isinstance(migration, list):
+            return fingerprint_of_rows(migration)
+        return fingerprint(self._kind, migration) if migration else _NO_MIGRATION
 
     def begin(self, first: Entry) -> None:
         """Note the first command of the machine; raise ``StorageError`` if it is too old."""
@@ -307,7 +284,9 @@ class Versions:
 
     def _is_wrapped(self, version: int) -> bool:
         name = self._migrations.get(version)
-        return name is not None and not inspect.isfunction(inspect.getattr_static(self._kind, name))
+        if not isinstance(name, str):
+            return False
+        return not inspect.isfunction(inspect.getattr_static(self._kind, name))
 
     def _migrate(self, machine: Any, version: int, prepared: PreparedCommand | None) -> None:
         self.active, self.is_migrating = version, True
@@ -315,20 +294,21 @@ class Versions:
             if prepared:
                 prepared.complete(machine)
                 self.has_migrated = True
-            elif name := self._migrations.get(version):
+            elif migration := self._migrations.get(version):
                 with logged_migration(self._kind.__name__, version):
-                    _run_atomically(machine, name)
+                    _run_atomically(machine, migration)
                 self.has_migrated = True
         except BaseException as error:
             self.active = version - 1
-            self._failure = version, _describe(error, self._kind)
+            self._failure = version, describe_failure(error, self._kind, version)
             log.error("a migration has failed", version=version, exc_info=error)
             ordinary = cast(Any, adapter_of(machine)).ordinary_errors
             if (
                 isinstance(error, Exception)
                 and origin_of(error, self._kind, ordinary) is Origin.COMMAND
             ):
-                announce_failure(error)
+                details = error.__cause__ if isinstance(error, RowMigrationError) else None
+                announce_failure(details or error)
                 raise Refused(self.problem()) from None  # also with halt_on_error
             raise
         finally:
@@ -337,12 +317,12 @@ class Versions:
 
     def problem(self) -> Problem | None:
         """Return why the next version cannot be activated."""
-        version, place = self._failure
+        version, cause = self._failure
         if version != self.active + 1:
             return None
         return advised(
             Code.MIGRATION_FAILED,
-            f"the migration of {self._kind.__name__} to version {version} has failed with {place}",
+            cause,
             remedy=f"It has changed nothing, and version {self.active} stays active. Correct the "
             "migration and deploy it, or correct the data and run `raftyard activate`",
         )

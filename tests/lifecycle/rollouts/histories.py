@@ -42,3 +42,14 @@ ROLLBACK_PAST_SCRIPT = History(
     ],
 )
 """A majority restarts with a program that is missing a SQL script, which has converted prices."""
+
+ROWS_CHANGE_IN_PAUSE = History(
+    Setup(("Till",), snapshot_entries=3),
+    [
+        Step("publish", change="migration", shapes="rows"),
+        Step("roll", count=1),
+        Step("outlast"),
+        Step("roll"),
+    ],
+)
+"""Commands change rows that the first member has converted, and a snapshot replaces its log."""

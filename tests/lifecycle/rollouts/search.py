@@ -104,7 +104,8 @@ class Rollouts(Lifecycle):
         for word in story.split():
             if word in RELEASES:
                 release = draw_step("publish", choices, 0)
-                release.arguments.update(change=str(random.choice(RELEASES[word])), shapes="")
+                shapes = "rows" if "rows" in release.arguments["shapes"] else ""
+                release.arguments.update(change=str(random.choice(RELEASES[word])), shapes=shapes)
                 yield release
                 continue
             for name in random.choices(CALLS, k=random.randrange(3)):

@@ -17,8 +17,15 @@ from tests.lifecycle.rollouts.search import Rollouts
         (histories.THREE_LABELS, "rollout paused"),
         (histories.CRASH_IN_PAUSE, "former program started"),
         (histories.ROLLBACK_PAST_SCRIPT, "rollout ended"),
+        (histories.ROWS_CHANGE_IN_PAUSE, "history with a row migration"),
     ],
-    ids=["source needs its log", "three labels", "crash in a pause", "rollback past a script"],
+    ids=[
+        "source needs its log",
+        "three labels",
+        "crash in a pause",
+        "rollback past a script",
+        "rows change in a pause",
+    ],
 )
 def test_the_rules_prevent_a_loss_and_an_outage(history: History, event: str) -> None:
     result = Rollouts().replay(history)

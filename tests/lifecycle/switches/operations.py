@@ -38,7 +38,11 @@ CHANGES = [
     *DEFECTS,
     *(defect for defect in DEFECTS if defect not in UNNOTICED),
 ]
-SHAPES = ["", "field", "class", "field and class"]
+SHAPES = [
+    f"{it} {form}".strip()
+    for it in ("", "field", "class", "field and class")
+    for form in ("", "rows")
+]
 BEGIN_ELECTIONS = 6
 """The default timeout of Begin, in election timeouts. These grow with the load of the host."""
 WAY_BACK = re.compile(r"without loss, copy (\S+) from \w+, and restore all members")

@@ -9,7 +9,16 @@ from array import array
 from collections.abc import Collection
 from typing import Any, NamedTuple
 
-from consensus import ConfigError, MethodMachine, command, context, migration, query, source_label
+from consensus import (
+    ConfigError,
+    MethodMachine,
+    Table,
+    command,
+    context,
+    migration,
+    query,
+    source_label,
+)
 from consensus.machines.calls.encoding import decode_call
 from consensus.testing.lifecycle.run import Run
 from consensus.types import Entry
@@ -49,6 +58,8 @@ HOST_DEFECTS = (Defect.HOST, Defect.LATE_HOST)
 LATE_DEFECTS = (Defect.LATE, Defect.LATE_KILL, *HOST_DEFECTS)
 """A group can pass Migrate with them."""
 KILLING_DEFECTS = (Defect.KILLS, Defect.LATE_KILL)
+ROW_DEFECTS = (Defect.NONE, Defect.RAISES, Defect.HANGS, Defect.KILLS)
+"""A row migration can have them. After Migrate, it does not call its function again."""
 DIVERGING_FLAWS = (Defect.CLOCK, Defect.CLASS_ATTRIBUTE)
 FLAWS = (*DIVERGING_FLAWS, Defect.UNSTORABLE, Defect.HALTS)
 """The machine in memory has them. They pass the check, and appear when a command runs."""
@@ -72,6 +83,8 @@ class Program(NamedTuple):
     """A rolling restart deploys it. Its machine in memory also has a periodic timer."""
     changes_type: bool = False
     """The stored credits of the customers have a former type, and no migration converts them."""
+    row_migrations: tuple[int, ...] = ()
+    """The numbers of the migrations that convert the table of the machine in memory, row by row."""
 
     @property
     def label(self) -> str:
@@ -166,7 +179,26 @@ class Host:
         return bool(host and leader) and (host == leader) == (hosts == "leader")
 
 
+def _row_conversion(program: Program, number: int, host: str) -> Any:
+    def convert(key: int, row: dict[str, Any]) -> dict[str, Any]:
+        if key % 4 != 1:
+            row["price"] += 100 + key % 2
+            row["earlier"] = row["later"] = [number, row.get("earlier")]
+        return row
+
+    def fail(key: int, row: dict[str, Any]) -> dict[str, Any]:
+        if key == 0 and not Host.current.passes(program, host):
+            raise ValueError("a mistake in the migration")
+        return convert(key, row)
+
+    function = fail if program.fails_at(number) else convert
+    return migration(number + 1, rows="latest")(staticmethod(function))
+
+
 def _conversion(program: Program, number: int, host: str) -> Any:
+    if number in program.row_migrations:
+        return _row_conversion(program, number, host)
+
     def convert(self: Any) -> None:
         self.sales = [(item, price + 100) for item, price in self.sales]
 
@@ -254,6 +286,7 @@ def _in_memory(program: Program, host: str) -> type[MethodMachine]:
             self.sales: list[tuple[int, int]] = []
             self.customers = []
             self.notes = []
+            self.latest = Table(indexes=["price"])
             if program.adds_class:  # an assignment would declare the attribute in all programs
                 vars(self).update(settings=Settings())
 
@@ -262,6 +295,7 @@ def _in_memory(program: Program, host: str) -> type[MethodMachine]:
             self.notes.append(self.note(item))
             self.sales.append((item, price))
             self.customers.append(customer(item, 250))
+            self.book(item)
             context.emit(price)
             return price
 
@@ -272,6 +306,19 @@ def _in_memory(program: Program, host: str) -> type[MethodMachine]:
         @command
         def deliver(self, item: int) -> None:
             self.sales.append((item, price))
+            self.book(item)
+
+        def book(self, item: int) -> None:
+            """Add, change and delete rows. What the index finds becomes a part of the state."""
+            counts = sorted(self.latest.count_by("price").items())
+            self.latest[item % 8] = {"price": price, "counts": counts}
+            self.latest.pop(1 + len(self.sales) % 16, None)
+
+        def convert_in_loop(self) -> None:
+            """Do what the row migration of the version must do. Only the model runs this."""
+            convert = getattr(self, f"convert_{context.version() - 1}")
+            for key, row in self.latest.items():
+                self.latest[key] = convert(key, row)
 
         @query
         def read(self) -> list[tuple[int, int]]:

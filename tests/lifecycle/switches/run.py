@@ -11,6 +11,7 @@ from consensus import Node, StateMachine
 from consensus.group.failures.notes import skip_entry
 from consensus.machines.adapter import adapter_of
 from consensus.machines.calls.encoding import decode_call
+from consensus.machines.commands.versions import Versions
 from consensus.problems import Code, Problem
 from consensus.testing.lifecycle import calls
 from consensus.testing.lifecycle.history import Violation
@@ -28,6 +29,7 @@ from tests.lifecycle.switches.programs import (
     KILLING_DEFECTS,
     LATE_DEFECTS,
     PROGRAMS,
+    ROW_DEFECTS,
     SHOPS,
     Defect,
     Host,
@@ -100,12 +102,14 @@ class SwitchRun(Run):
         Args:
             change: "constant", "migration", "command", "former", or a ``Defect``.
             shapes: with a bad migration, "field" removes a field and "class" adds a class.
+                "rows" makes a new migration a row migration, if its defect allows that.
             hosts: for ``HOST_DEFECTS``, the places of the members, "leader" or "followers".
         """
         last = self.programs[-1]
         pinned = None if self.has_labels else ""
         price = len(self.programs) + 1
         program = Program(price, last.migrations, pinned=pinned, auto_switch=self.auto_switch)
+        program = program._replace(row_migrations=last.row_migrations)
         if change == "migration":
             program = program._replace(migrations=last.migrations + 1)
         elif change == "command":
@@ -124,6 +128,9 @@ class SwitchRun(Run):
                 removes_field="field" in shapes,
                 adds_class="class" in shapes,
             )
+        is_new = program.migrations > last.migrations
+        if "rows" in shapes and is_new and program.defect in ROW_DEFECTS:
+            program = program._replace(row_migrations=(*last.row_migrations, program.migrations))
         names = hosts if isinstance(hosts, str) else {self.member(place).name for place in hosts}
         self.host.lacking[program] = names
         return self._add(program)
@@ -347,6 +354,7 @@ class ProgramModel(Model):
         kind = machine_class(self.subject.name, working)
         if not isinstance(self.machine, kind):
             self.continue_with(kind)
+            self._replace_row_migrations()
         if not MEMBERS_COMMANDS.fullmatch(method) and self._lacks_migration():
             raise Violation(1, "command before a migration", f"{method} at index {entry.index}")
         answer = super().apply(entry, release)
@@ -354,6 +362,14 @@ class ProgramModel(Model):
             notes = self.machine.notes
             notes[-1] = self._notes[min(len(notes), len(self._notes)) - 1]
         return answer
+
+    def _replace_row_migrations(self) -> None:
+        """Run the equivalent loops, so that the members' rows must equal their results."""
+        versions = adapter_of(self.machine).versions
+        versions.code = Versions(type(self.machine)).code
+        for version, migration in versions._migrations.items():
+            if isinstance(migration, list):
+                versions._migrations[version] = "convert_in_loop"
 
     def _lacks_migration(self) -> bool:
         adapter = adapter_of(self.machine)
@@ -368,6 +384,8 @@ def one_requested_program_applies_each_entry(run: Run, replay: ModelReplay) -> N
         return
     used = {PROGRAMS.get(classes[0]) for classes in run.records.classes.copy().values()}
     run.counts["event history with entries of several programs"] = int(len(used - {None}) > 1)
+    has_rows = "Till" in run.subjects and any(it.row_migrations for it in used - {None})
+    run.counts["event history with a row migration"] = int(has_rows)
     for index, classes in run.records.classes.copy().items():
         programs = {PROGRAMS[kind] for kind in classes if kind in PROGRAMS}
         details = f"index {index} was applied by {sorted(map(str, programs))}"

@@ -204,6 +204,14 @@ def trial_failed(cause: str) -> str:
     return f"its trial has failed, and has changed no data: {cause}"
 
 
+def failed_for_earlier_rows(cause: str) -> str:
+    """Return the cause of a failed early trial, whose rows are as old as the member's restart."""
+    return (
+        f"{cause}. If you correct the data instead of the program, let this member catch up with "
+        "the previous release before you retry"
+    )
+
+
 def doubted(doubts: Collection[str]) -> str:
     """Return the cause of a preparation whose check has doubts."""
     return f"{'; '.join(doubts)}. Only `raftyard switch --force` accepts that"

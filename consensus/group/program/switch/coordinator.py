@@ -4,6 +4,7 @@
 |---|---|
 | is current, and has applied Begin | saves its state |
 | is blocked, or lacks a migration that the leader has | requests the state; see ``handover`` |
+| has converted rows differently than another member | fails its trial |
 | has applied a migration after Migrate | saves its state |
 | leads, and voters with the next label take its state | keeps the leadership |
 | leads, and another voter is more suitable or has migrated further | transfers the leadership |
@@ -218,6 +219,7 @@ class Coordinator(Service):
         lacks_leaders_migration = bool(further) and self._engine.status().leader in further
         self._handover.follow(lacks_migration=lacks_leaders_migration)
         self._check_source()
+        self._compare_tables()
         index = self._parts.applier.applied.index
         if self._reports.has_unsaved_levels:
             self._tasks.run_once("save the migrated state", self._save_levels)
@@ -225,6 +227,23 @@ class Coordinator(Service):
             self._exchange.request()
         if progress.must_save:
             self._tasks.run_once("save the state of Begin", partial(self._save, progress.state))
+
+    def _compare_tables(self) -> None:
+        """Fail the trial if another member's row migrations differ (invariant 17)."""
+        gate = self._gate
+        if gate.trial not in (Trial.PASSED, Trial.OMITTED):
+            return
+        if differing := rules.differing_tables(self._engine.node_id, self._reports.answering()):
+            cause = messages.table_differs(*differing[0])
+            log.error("the trial has failed", cause=cause)
+            gate.trials.note(gate.state.value, Trial.FAILED, cause)
+
+    def _have_equal_tables(self, begun: SwitchState) -> bool:
+        name, members = self._engine.node_id, self._reports.members()
+        matches = self._engine.match_indexes() or {}
+        reporting = self._reports.reporting(self._engine.scaled_timeout_s(STALL_S))
+        with_begin = [each for each in reporting if matches.get(each, 0) >= begun.step_index]
+        return rules.have_equal_tables(name, {each: members[each] for each in (name, *with_begin)})
 
     def _check_source(self) -> None:
         """Run the migrations despite a failed trial, if no other member can supply their state."""
@@ -300,7 +319,8 @@ class Coordinator(Service):
         if target := next(filter(reachable.__contains__, better), None):
             await self._transfer_leadership(target)
         elif can_commit and rules.may_migrate(name, members, voters, reporting):
-            await self.propose_step(Action.MIGRATE, self._gate.label)
+            if self._have_equal_tables(state):
+                await self.propose_step(Action.MIGRATE, self._gate.label)
         elif self._gate.is_current and state.awaits_finish:
             await self._migrate(state, has_reports=reachable.keys() <= members.keys())
 

@@ -256,6 +256,14 @@ def lacks_resources(cause: str) -> str:
     return f"{cause}. --trial-timeout 0 (trial_timeout_s=0) omits the trial"
 
 
+def table_differs(member: str, table: str) -> str:
+    """Return the cause of a trial whose row migration has another result on another member."""
+    return (
+        f"the row migration of {table} gives different rows here and on {member}. Its result must "
+        "depend only on the key and the row"
+    )
+
+
 def trial_omitted(cause: str) -> Problem:
     """Return the warning of a member whose trial cannot begin."""
     return Problem(Code.SWITCH_OPEN, f"the migrations are not tried, because {cause}")

@@ -58,6 +58,7 @@ class SwitchReports:
             is_saved=self._saved_begin == state.step_index or not gate.is_current,
             error=self._save_error,
             trial=gate.trial,
+            tables=gate.trials.tables_for(state),
             has_loaded_begin=gate.label == state.next_label and gate.loaded.next_label is not None,
         )
 

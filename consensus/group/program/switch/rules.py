@@ -218,6 +218,10 @@ class Trial(enum.StrEnum):
     OMITTED = "omitted"
 
 
+TableDigests = tuple[str, str, str]
+"""The name of a table, and its digests before and after a row migration."""
+
+
 class SwitchProgress(NamedTuple):
     """What a member tells the others.
 
@@ -260,6 +264,8 @@ class SwitchProgress(NamedTuple):
             exceed ``state_index``. None means unknown, and forbids dropping commands.
         promise: the step after which it has promised to wait for a decision (invariant 8). The
             promise is on disk first, so that a restart cannot invalidate ``applied_max``.
+        tables: the results of the row migrations in ``trial``. They stay in the report if a
+            difference fails that trial, so that the other member notices the difference too.
     """
 
     label: str = ""
@@ -285,6 +291,7 @@ class SwitchProgress(NamedTuple):
     state_index: int = 0
     applied_max: int | None = None
     promise: int | None = None
+    tables: Sequence[TableDigests] = ()
 
     @property
     def awaits_trial(self) -> bool:
@@ -365,6 +372,38 @@ def may_migrate(
     has_majority = leading_label(members, voters, answering) == state.next_label
     is_prepared = own.label == state.next_label and own.has_reached(state)
     return has_majority and is_prepared and not own.awaits_trial
+
+
+def differing_tables(name: str, answering: Members) -> list[tuple[str, str]]:
+    """Return the members that have converted a table differently, each with that table.
+
+    A difference fails the trial of ``name`` (invariant 17). Tables that differed before the
+    migration do not count, because the new release may be the one that repairs them.
+    """
+    own = answering[name]
+    results = {(table, before): after for table, before, after in own.tables}
+    return sorted(
+        (other, table)
+        for other, progress in answering.items()
+        if progress.state == own.state
+        for table, before, after in progress.tables
+        if results.get((table, before), after) != after
+    )
+
+
+def have_equal_tables(leader: str, answering: Members) -> bool:
+    """Return whether the results of the row migrations allow Migrate (invariant 17).
+
+    ``answering`` must omit members whose log is missing Begin. Like blocked members, they may need
+    a snapshot, which this leader can send only after Migrate.
+    """
+    own = answering[leader]
+    is_awaited = any(
+        progress.state != own.state or progress.trial == Trial.RUNNING
+        for progress in answering.values()
+        if progress.label == own.label and not progress.is_blocked
+    )
+    return not own.tables or not (is_awaited or differing_tables(leader, answering))
 
 
 def _migrating_voters(state: SwitchState, members: Members, voters: Collection[str]) -> Members:

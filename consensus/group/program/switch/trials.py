@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final
 
-from consensus.group.program.switch.rules import SwitchState, Trial
+from consensus.group.program.switch.rules import SwitchState, TableDigests, Trial
 from consensus.storage.json_file import JsonFile
 
 NOTE: Final = JsonFile("trial.json")
@@ -23,6 +23,7 @@ class LastTrial:
         self._begun = SwitchState()
         """The Begin of the last trial, whose outcome counts for no other Begin."""
         self._outcome = Trial.NONE
+        self._tables: dict[SwitchState, Sequence[TableDigests]] = {}
         self.cause = ""
         """Why the last trial has failed or was omitted; empty otherwise."""
         self.rejection = ""
@@ -56,6 +57,14 @@ class LastTrial:
         if outcome is not Trial.OMITTED:
             self.avoids_migrations = outcome is Trial.FAILED
         self._on_change()
+
+    def note_tables(self, begun: SwitchState, tables: Sequence[TableDigests]) -> None:
+        """Take the results of a trial's row migrations. Call it before ``note``."""
+        self._tables = {begun: tuple(tables)}
+
+    def tables_for(self, begun: SwitchState) -> Sequence[TableDigests]:
+        """Return the results of the row migrations for a Begin."""
+        return self._tables.get(begun, ())
 
     def outcome_for(self, begun: SwitchState) -> Trial:
         """Return the trial for a Begin. It counts as running until it has an outcome."""

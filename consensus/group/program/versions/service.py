@@ -111,6 +111,7 @@ class VersionService(Service):
             active = state.loaded.get(name, 1)
             versions.has_migrated |= self._has_started and active > versions.active
             versions.active = active
+            versions.forget_prepared_rows()
             if name in self._router.used:
                 versions.check(versions.active)
 

@@ -11,7 +11,7 @@ import pytest
 from consensus import IncompatibleProgram, ReadFailed, check_release, source_label
 from consensus.group.program.rollout import rules
 from consensus.hosting.program.compatibility import check_against, program_label
-from consensus.machines.commands import versions
+from consensus.machines.commands import migrations
 from consensus.machines.source import sources
 from consensus.testing import ReplicaGroup
 from statemachines.sqlite.store.scripts import Scripts
@@ -269,7 +269,7 @@ def test_a_replay_omits_the_wrapped_migration_that_release_0_8_has_overlooked(re
     with ReplicaGroup(first := release().Shop, size=1, **OPTIONS) as group:
         group.proxy(first).keep(1)
         with monkeypatch.context() as patch:
-            patch.setattr(versions, "is_method", inspect.isfunction)
+            patch.setattr(migrations, "is_method", inspect.isfunction)
             group.restart(machines=[second := release(*edits).Shop])
             group.proxy(second).keep(2)
             assert group.replicas["a"].status().versions["Shop"].active == 2

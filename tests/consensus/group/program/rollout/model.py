@@ -2,6 +2,7 @@
 
 Voters and a learner stop, crash, go silent, lose their disks and start with any of three programs,
 between any two steps of their work. Their shutdowns overlap, and migrations fail on some hosts.
+Row migrations can give other rows on some hosts.
 When the faults have ended, commands must resume, or the status must name the next step. An operator
 follows these steps, and the group must then work, with all acknowledged commands.
 There are too many states to search them all, as the model of a switch does.
@@ -16,7 +17,7 @@ from random import Random
 
 from consensus.group.program.rollout import rules as rollouts
 from consensus.group.program.rollout.rules import Preparation
-from consensus.group.program.switch.rules import Action, SwitchStep
+from consensus.group.program.switch.rules import Action, SwitchStep, Trial
 from tests.consensus.group.program.rollout.model_group import ModelGroup
 from tests.consensus.group.program.rollout.model_member import FIRST_LABEL, Command
 from tests.consensus.group.program.rollout.model_operator import next_restart, statuses
@@ -39,6 +40,10 @@ class Walk:
         if random.random() < 0.3:
             for member in self.group.members.values():
                 member.has_bad_host = random.random() < 0.6
+        rows = Random(f"rows {seed}")
+        self.group.has_row_migrations = rows.random() < 0.3
+        for member in self.group.members.values():
+            member.has_odd_host = rows.random() < 0.2
         self.counts = counts
         self.events = [f"seed {seed}", str(self.group.failing)]
         self.acknowledged = ()
@@ -276,10 +281,28 @@ class Walk:
             self.require_majority(running, "Migrate without a running majority")
             if leader.state.label == FIRST_LABEL and group.fails_check(step.label, leader.memory):
                 self.fail("Migrate despite a failed check")
+            if leader.state in leader.tables:
+                self.check_rows(leader)
         elif step.action is Action.FINISH:
             voters = [group.members[name] for name in group.voters]
             saved = [it for it in voters if it.disk.version >= leader.memory.version]
             self.require_majority(saved, "Finish before a majority has saved the migration")
+
+    def check_rows(self, leader):
+        """Every running member that is about to migrate must get the leader's rows."""
+        self.counts["rows compared"] += 1
+        for member in self.group.running():
+            migrates = member.label == leader.label and member.needs_migration
+            if (
+                migrates
+                and not member.is_blocked
+                and member.converted_rows != leader.converted_rows
+            ):
+                has_failed_before = (
+                    member.progress().trial is Trial.FAILED and not member.progress().tables
+                )
+                if not has_failed_before:
+                    self.fail(f"Migrate although {member.name} gets other rows")
 
     def require_majority(self, voters, violation):
         if 2 * len(voters) <= len(self.group.voters):
@@ -384,7 +407,7 @@ class Walk:
             self.check_startups()
             self.counts["former program"] += not view.has_state
             member, label = self.remedy()
-            member.has_bad_host = False
+            member.has_bad_host = member.has_odd_host = False
             self.start(member, label)
         return self.fail("the remedies do not end")
 

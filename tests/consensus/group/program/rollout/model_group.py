@@ -42,6 +42,7 @@ class ModelGroup:
         self.leader = names[0]
         self.proposals = []
         self.failing = failing
+        self.has_row_migrations = False
         self.is_stalled = False
         """Whether the time limits have passed for the members that are silent."""
         self._reports = {}
@@ -265,10 +266,17 @@ class ModelGroup:
         return True
 
     def run_trial(self, member):
-        if self._view.switches[member.name].trial is not Trial.RUNNING:
+        answering = {name: self._view.switches[name] for name in self._view.rollouts}
+        trial = answering[member.name].trial
+        if trial is Trial.PASSED and rules.differing_tables(member.name, answering):
+            member.trials[member.state] = Trial.FAILED
+            return True
+        if trial is not Trial.RUNNING:
             return False
         has_failed = self.failing.get(member.label, "check") != "check"
         member.trials[member.state] = Trial.FAILED if has_failed else Trial.PASSED
+        if self.has_row_migrations and not has_failed:
+            member.tables[member.state] = [("table", "stored", member.converted_rows)]
         return True
 
     def promise(self, member):
@@ -343,7 +351,8 @@ class ModelGroup:
             self.leader = target
             return True
         if rules.may_migrate(leader.name, members, self.voters, answering):
-            return self._propose_step(Action.MIGRATE, leader)
+            is_equal = rules.have_equal_tables(leader.name, answering)
+            return is_equal and self._propose_step(Action.MIGRATE, leader)
         is_due = leader.is_current and state.awaits_finish and leader.memory.index == len(self.log)
         return is_due and self._migrate(leader, members, answering)
 

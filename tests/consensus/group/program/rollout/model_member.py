@@ -113,6 +113,8 @@ class Member:
         self.note = None
         self.has_bad_host = False
         """Whether the migrations of its next run fail after Migrate, despite their trial."""
+        self.has_odd_host = False
+        """Whether the row migrations of its next run give other rows than on other hosts."""
         self.start(FIRST_LABEL)
 
     def start(self, label):
@@ -123,6 +125,9 @@ class Member:
         self.is_stopping = False
         """Whether it has saved its state for a clean shutdown. It still votes, and may lead."""
         self.can_migrate = not self.has_bad_host
+        self.converted_rows = "odd" if self.has_odd_host else "usual"
+        self.tables = {}
+        """The results of the row migrations for each Begin."""
         self.has_proposed_migration = False
         self.is_rejected = False
         self.tried_index = 0
@@ -275,6 +280,7 @@ class Member:
             state_index=self.memory.index if is_blocked and self.has_machines else 0,
             applied_max=self.applied_max if is_blocked else None,
             promise=max(promises, default=None),
+            tables=self.tables.get(state, ()),
         )
 
     def rollout_progress(self):

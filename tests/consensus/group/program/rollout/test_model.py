@@ -11,6 +11,7 @@ pytestmark = pytest.mark.slow
 def test_no_walk_breaks_an_invariant():
     counts = walk(range(150))
     assert all(counts[event] for event in (*rules.Action, "drop", "ready", "former program"))
+    assert counts["rows compared"]
 
 
 @pytest.mark.parametrize(
@@ -25,6 +26,7 @@ def test_no_walk_breaks_an_invariant():
         (rules, "may_adopt", False, "stuck", 12),
         (rules, "accepts_learner_commands", True, "need the former program", 0),
         (rules, "fails_trial", False, "despite a failed check", 1406),
+        (rules, "differing_tables", [], "gets other rows", 0),
         (rollout_rules, "idle_voters", [], "ready too early", 3),
         (rollout_rules, "has_new_label", True, "without a majority of new programs", 1013),
         (rollout_rules, "needs_restart", False, "hangs", 0),
@@ -80,6 +82,13 @@ def test_a_walk_finds_a_missing_rule(monkeypatch, module, rule, result, violatio
                 "",
             ),
             "need the former program",
+            0,
+        ),
+        (
+            Mutant(
+                "Migrate does not wait for the rows", rules.have_equal_tables, "is_awaited or", ""
+            ),
+            "gets other rows",
             0,
         ),
     ],

@@ -1,0 +1,252 @@
+"""Migrations that convert each row of a table independently, so that they can run in advance.
+
+A row function gets neither the machine nor ``context``. Its result therefore depends only on the
+stored text of the row, and a later run needs to convert only the rows whose texts have changed.
+Reusing a result is correct only for such a pure function, so ``prepare`` keeps a result only if a
+second conversion of every row confirms it.
+
+There is no lock, because a function that hangs would hold it forever. Threads share only immutable
+values, and each ``_Prepared`` is valid whichever thread has stored it last.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import inspect
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextvars import Context
+from functools import partial
+from typing import Any, Final, NamedTuple
+
+from consensus.codec.corrections import release_of_values
+from consensus.codec.current import CURRENT, TableUser
+from consensus.codec.kinds.records import with_stored_names
+from consensus.codec.table import rowtree
+from consensus.codec.table.keys import LOWEST
+from consensus.codec.table.mapping import Table, encoded_rows
+from consensus.codec.table.rows import SEPARATOR, RowCodec, Rows, _check_pair, _pair_text
+from consensus.codec.table.rowtree import Order
+from consensus.machines.source.fingerprints import fingerprint
+from consensus.runtime.behaviours import ROW_MIGRATIONS
+from consensus.runtime.releases import Release
+from consensus.statemachine import GroupTime, run_steps
+
+_FAILED_TABLE: Final = "_raftyard_failed_table"
+
+
+class RowMigrationError(Exception):
+    """A row migration has broken a rule. The message follows "failed with", and quotes no data."""
+
+    is_loggable = True
+
+
+class _Prepared(NamedTuple):
+    release: Release
+    before: Rows
+    after: Rows
+
+
+class RowMigration:
+    """The function ``name`` of a machine's class, which converts the table in ``attribute``."""
+
+    def __init__(self, kind: Any, name: str, version: int, attribute: str) -> None:
+        self.kind = kind
+        self.name = name
+        self.version = version
+        # An old migration may still use the name that the attribute had in its release.
+        self.attribute: str = getattr(kind, "__renamed_fields__", {}).get(attribute, attribute)
+        self.converted = 0
+        """The number of rows that the running conversion has done."""
+        self._prepared: _Prepared | None = None
+
+    @property
+    def table_name(self) -> str:
+        return f"{self.kind.__name__}.{self.attribute}"
+
+    @property
+    def codec(self) -> RowCodec:
+        codec: RowCodec = self.kind._raftyard_methods.codec.for_rows()
+        return codec
+
+    def prepare(self, rows: Rows, release: Release, before_row: Callable[[], None]) -> Rows:
+        """Convert each new or changed row twice, and keep the result for the next run.
+
+        It blocks, and changes no table. ``before_row`` can raise to end the work.
+        """
+        self._prepared = prepared = Context().run(self._convert_table, rows, release, before_row, 2)
+        return prepared.after
+
+    def complete(self, rows: Rows, release: Release) -> Rows:
+        """Return the migrated rows. Only those that ``prepare`` has not seen are converted."""
+        try:
+            return Context().run(self._convert_table, rows, release, lambda: None, 1).after
+        finally:
+            self.forget()
+
+    def forget(self) -> None:
+        """Free the prepared rows, which are a second copy of the table."""
+        self._prepared = None
+
+    def _convert_table(
+        self, rows: Rows, release: Release, before_row: Callable[[], None], runs: int
+    ) -> _Prepared:
+        release = max(release, ROW_MIGRATIONS.since)
+        last = self._prepared
+        if last is None or last.release != release:
+            last = _Prepared(release, Rows(), Rows())
+        changed, deleted = rowtree.changes(last.before.tree, rows.tree)
+        convert = partial(self._convert_rows, changed.values(), release, before_row)
+        with self._naming_table():
+            texts = list(convert())
+            for _ in range(1, runs):
+                if any(map(str.__ne__, texts, convert())):
+                    raise RowMigrationError("two different results for the same row")
+            if len(changed) == rows.size:
+                after = self._with_indexes_of(rows, Rows.of_texts(list(changed), texts))
+            else:
+                updates = [*zip(changed, texts, strict=True), *dict.fromkeys(deleted).items()]
+                after = self._updated(last.after, updates)
+        return _Prepared(release, rows, after)
+
+    def _with_indexes_of(self, original: Rows, rows: Rows) -> Rows:
+        from consensus.codec.table.index import build_steps  # a client does not need it
+
+        if original.indexes:
+            rows.indexes = run_steps(build_steps(rows.tree, original.indexes, self.codec.fields))
+        return rows
+
+    def _updated(self, rows: Rows, updates: Iterable[tuple[Order, str | None]]) -> Rows:
+        for order, text in updates:
+            rows = rows.with_text(order, rowtree.find(rows.tree, order), text, self.codec)
+        return rows
+
+    def _convert_rows(
+        self, texts: Iterable[str], release: Release, before_row: Callable[[], None]
+    ) -> Iterator[str]:
+        call = _RowCall(self, release)
+        for text in texts:
+            before_row()
+            # A setting that one call changes, such as the decimal precision, reaches no other row.
+            yield Context().run(call.convert, text)
+            self.converted += 1
+        self.converted = 0
+
+    @contextlib.contextmanager
+    def _naming_table(self) -> Iterator[None]:
+        """Mark an error instead of wrapping it, because its class decides whether members vote."""
+        try:
+            yield
+        except BaseException as error:
+            vars(error)[_FAILED_TABLE] = self.table_name
+            raise
+
+
+class _RowCall(TableUser):
+    """Calls a row function. Tables inside the row behave as in a command, but without a machine."""
+
+    machine = None
+    may_change = True
+
+    def __init__(self, migration: RowMigration, release: Release) -> None:
+        self.time = GroupTime(release=release)
+        self._function = getattr(migration.kind, migration.name)
+        self._codec = migration.codec
+        self._version = migration.version
+
+    def convert(self, text: str) -> str:
+        """Return the new text of a key and its row. Pass this method to ``Context.run``."""
+        CURRENT.set(self)
+        self.tables = None
+        codec = self._codec
+        key_text, _, row_text = text.partition(SEPARATOR)
+        row = self._function(codec.loads(key_text), codec.loads(row_text))
+        if row is None:
+            raise RowMigrationError("the return value None instead of a row")
+        try:
+            new_text, unproven = _pair_text(key_text, row, codec, True)
+            if new_text == text:
+                return text  # both copies of the table share this string
+            _check_pair(new_text, unproven, codec)
+        except TypeError as error:  # its message may quote the row
+            raise RowMigrationError("a row that cannot be stored") from error
+        return new_text
+
+    def row_codec(self) -> RowCodec:
+        return self._codec
+
+    def version(self) -> int:
+        return self._version
+
+    def is_replicated(self) -> bool:
+        return False
+
+    def name_of(self, table: Any) -> str:
+        return ""
+
+    def row_type_of(self, table: Any) -> None:
+        """Only the tables in attributes have a declared row type."""
+
+    def note_index_build(self, table: Any, fields: Any, cpu_s: float) -> None:
+        """A table inside a row cannot keep an index, so there is no advice to give."""
+
+    def note_doubtful_name(self, table: Any, path: Any, error: str) -> None:
+        """The warning would be repeated for each row."""
+
+
+def failed_table(error: BaseException) -> str:
+    """Return the name of the table whose row migration has raised an error, or ""."""
+    return str(vars(error).get(_FAILED_TABLE, ""))
+
+
+def check_row_function(name: str, member: Any) -> None:
+    """Raise ``TypeError`` unless a class attribute is a static method of a key and a row."""
+    if isinstance(member, staticmethod):
+        function = member.__func__
+        parameters = inspect.signature(function).parameters
+        positional = [it for it in parameters.values() if it.kind <= it.POSITIONAL_OR_KEYWORD]
+        is_deferred = (
+            inspect.iscoroutinefunction(function)
+            or inspect.isgeneratorfunction(function)
+            or inspect.isasyncgenfunction(function)
+        )
+        if len(parameters) == len(positional) == 2 and not ("self" in parameters or is_deferred):
+            return
+    raise TypeError(
+        f"{name} is a row migration, so it must be a @staticmethod of the form "
+        f"def {name}(key, row), which returns the converted row"
+    )
+
+
+def fingerprint_of_rows(migrations: Sequence[RowMigration]) -> str:
+    """Return the ``fingerprint`` of a version's row migrations. It is logged, and must not change.
+
+    It has the stored names of the tables, which stay the same when an attribute is renamed.
+    """
+    kind = migrations[0].kind
+    codes = with_stored_names(kind, {it.attribute: fingerprint(kind, it.name) for it in migrations})
+    prefix = "+".join(sorted({code.partition(":")[0] for code in codes.values()}))
+    return f"{prefix}:{hashlib.sha256(ascii(sorted(codes.items())).encode()).hexdigest()[:16]}"
+
+
+def tables_of(machine: Any, migrations: Sequence[RowMigration]) -> list[Table[Any, Any]]:
+    """Return the table for each row migration of one version."""
+    tables: list[Table[Any, Any]] = []
+    for migration in migrations:
+        table = getattr(machine, migration.attribute, None)
+        if type(table) is not Table:
+            raise RowMigrationError(f"{migration.table_name}, which is not a Table")
+        if any(table is other for other in tables):
+            raise RowMigrationError(
+                f"{migration.table_name}, which another function converts under another name"
+            )
+        tables.append(table)
+    return tables
+
+
+def migrate_tables(machine: Any, migrations: Sequence[RowMigration]) -> None:
+    """Apply the row migrations of one version, in the atomic command that activates it."""
+    for migration, table in zip(migrations, tables_of(machine, migrations), strict=True):
+        # The table stays the same object, because other attributes may refer to it.
+        table._use_to_change(LOWEST)
+        table._rows = migration.complete(encoded_rows(table, migration.codec), release_of_values())
