@@ -30,10 +30,11 @@ PROBE_INTERVAL_S = 0.3
 ORDER_INTERVAL_S = 0.25
 """The pause of the load, unless the test waits for orders."""
 THIRD_MIGRATION = """
-    @migration(3)
-    def charge_delivery(self) -> None:
-        for order in self.orders.values():
-            order.postage += 5 * order.has_delivery
+    @staticmethod
+    @migration(3, rows="orders")
+    def charge_delivery(key: UUID, order: Order) -> Order:
+        order.postage += 5 * order.has_delivery
+        return order
 
 """
 
