@@ -61,7 +61,8 @@ from consensus.group.program.versions.activation import RELEASE, ActiveRelease
 from consensus.group.snapshots import CALLS, EVENTS, VERSIONS, read_lines
 from consensus.group.time.schedule import TIME, Schedule
 from consensus.machines.calls.encoding import decode_call
-from consensus.machines.commands.versions import PREFIX, migrations_of, missing_version
+from consensus.machines.commands.migrations import migrations_of
+from consensus.machines.commands.versions import PREFIX, missing_version
 from consensus.machines.labels import label_of
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.router import PROGRAM, Router, SectionReader, missing_machine_parts

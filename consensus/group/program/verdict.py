@@ -22,7 +22,7 @@ from consensus.group.program.compatibility import CompatibilityCheck, StoredData
 from consensus.group.program.label_coverage import label_gaps
 from consensus.group.program.stored_scripts import ScriptCheck
 from consensus.machines.adapter import adapter_of
-from consensus.machines.commands.versions import migrations_of
+from consensus.machines.commands.migrations import migrations_of
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.router import Router
 from consensus.machines.state.attributes import attributes_of

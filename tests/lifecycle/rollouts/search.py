@@ -104,7 +104,7 @@ class Rollouts(Lifecycle):
         for word in story.split():
             if word in RELEASES:
                 release = draw_step("publish", choices, 0)
-                shapes = "rows" if "rows" in release.arguments["shapes"] else ""
+                shapes = "rows" if "rows" in release.arguments.get("shapes", "") else ""
                 release.arguments.update(change=str(random.choice(RELEASES[word])), shapes=shapes)
                 yield release
                 continue
