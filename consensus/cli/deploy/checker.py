@@ -150,7 +150,7 @@ def describe_durations(
         wait_s = load_s if migrate_s is None else load_s + seconds[COPYING] + 2 * migrate_s
         wait = f"commands wait for the restart of the members and about {wait_s:.1f} s more"
         if has_auto_switch and has_only_rows:
-            wait = f"a rollout pauses commands for the handover and about {load_s:.1f} s more"
+            wait = f"in a rollout, commands wait for the state transfer plus about {load_s:.1f} s"
         elif has_auto_switch:
             wait = f"in a rollout, commands wait for the state transfer plus up to {wait_s:.1f} s"
     elif migrate_s is None:
