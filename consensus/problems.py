@@ -50,14 +50,14 @@ class Code(enum.StrEnum):
         "no-leader",
         _ERROR,
         "Start a majority of the voters, and check the network between them. If their data is "
-        'lost, see "Recover from a lost majority" in the manual.',
+        'lost, see "Recover from quorum loss" in the manual.',
     )
     """The member that you asked cannot reach a quorum (a majority of the voting members), so calls
     to it fail. Each member's log names the peers that it cannot reach, and why. If the member
     detects a closed port or a changed address, it reports a more specific remedy.
 
     For a permanent quorum loss, see
-    [Recover from a lost majority](MEMBERS.md#recover-from-a-lost-majority).
+    [Recover from quorum loss](MEMBERS.md#recover-from-quorum-loss).
     """
     NOT_READY = "not-ready", _ERROR, "Wait, or resolve the member's other problems."
     """The member knows who the leader is, but could not complete a linearizable read in time. It is
@@ -106,14 +106,14 @@ class Code(enum.StrEnum):
     client's endpoints belong to different groups. If the other group is merely trying to connect to
     this member, the problem is only a warning.
 
-    See [Two groups](MEMBERS.md#two-groups).
+    See [Two groups](MEMBERS.md#two-groups-created-by-accident).
     """
     MEMBER_HALTED = "member-halted", _ERROR, "Fix the cause, and restart the member."
     """The member has stopped applying commands, and the message says why. See
     [Commands that stop members](FAILURES.md).
 
     If a bug in a command halts all members, you must
-    [deploy the fix](PRODUCTION.md#fix-a-release-that-has-started) under the group's current label
+    [deploy the fix](PRODUCTION.md#fix-a-release-that-cannot-be-rolled-back) under the group's current label
     (build ID), because only code with that label may replay the log. The message includes the
     label.
     """
@@ -164,7 +164,7 @@ class Code(enum.StrEnum):
     is waiting for a copy from a healthy member. The message gives the cause, and lists the
     directories where the member's old files are kept.
 
-    If you make the member [continue alone](MEMBERS.md#recover-from-a-lost-majority) with
+    If you make the member [continue alone](MEMBERS.md#recover-from-quorum-loss) with
     `--force-new-cluster`, it rebuilds the state from its own snapshot and log. If those are
     incomplete, you have to restore a backup.
     """
@@ -197,7 +197,7 @@ class Code(enum.StrEnum):
     not been revoked yet. The message says how many connections use the second secret or credentials
     derived from it, or when the last such connection closed.
 
-    See [Change the secret](SECRETS.md#change-the-secret).
+    See [Change the secret](SECRETS.md#rotate-the-secret).
     """
     CERTIFICATE_EXPIRING = (
         "certificate-expiring",
@@ -335,7 +335,7 @@ class Code(enum.StrEnum):
        and fix it. See the [rules for commands](WRITING.md#rules-for-commands).
     2. Save each member's state:
        `raftyard backup save a.backup --serializable --endpoints ADDRESS_OF_A`.
-    3. Deploy the fix with [`raftyard switch`](DEPLOYMENTS.md#raftyard-switch), because the group
+    3. Deploy the fix with [`raftyard switch`](DEPLOYMENTS.md#manual-switch-with-raftyard-switch), because the group
        does not switch to new code automatically while the states differ. The command warns about
        the difference, but does not repair it.
     4. Transfer leadership to a member with the correct state, and
@@ -409,7 +409,7 @@ class Code(enum.StrEnum):
     results. See also [`replay-differs`](#replay-differs).
 
     If the member had halted or could not store its state, the
-    [fixed release](PRODUCTION.md#fix-a-release-that-has-started) has no choice but to replay those
+    [fixed release](PRODUCTION.md#fix-a-release-that-cannot-be-rolled-back) has no choice but to replay those
     calls. In that case the member only logs a warning.
     """
     ENVIRONMENT_DIFFERS = (
@@ -417,7 +417,7 @@ class Code(enum.StrEnum):
         _ERROR,
         "Give all members the same libraries and settings.",
     )
-    """The members have different [SQLite versions](SQLITE.md#versions-of-sqlite), database settings
+    """The members have different [SQLite versions](SQLITE.md#sqlite-versions-and-upgrades), database settings
     or SQL functions, so the same command could give different results. The message shows both
     values.
     """
@@ -489,7 +489,7 @@ class Code(enum.StrEnum):
     )
     """A rolling upgrade of Raftyard itself is unfinished. The named members still run an older
     Raftyard release, or have not connected since this member started. The group
-    [keeps the older release's behaviour](../project/UPGRADING.md#the-activation) until all members
+    [keeps the older release's behaviour](../project/UPGRADING.md#activation-finalizing-the-upgrade) until all members
     are upgraded and a command has run.
     """
     VERSION_WAITS = "version-waits", _WARNING, "Start each of these members, or remove it."
@@ -556,9 +556,9 @@ class Code(enum.StrEnum):
     its log keeps growing.
 
     The group cannot switch to a new label (build ID) either, because a switch needs a saved state.
-    So if you fix the code, by [registering the type](TYPES.md#other-types) or storing a different
+    So if you fix the code, by [registering the type](TYPES.md#register-other-types) or storing a different
     value, you must
-    [deploy it under the group's current label](PRODUCTION.md#fix-a-release-that-has-started). The
+    [deploy it under the group's current label](PRODUCTION.md#fix-a-release-that-cannot-be-rolled-back). The
     message includes that label.
     """
     ATTRIBUTE_NOT_STORED = (
@@ -571,7 +571,7 @@ class Code(enum.StrEnum):
     - If the object is a class attribute, create it in `__init__` instead. Until you do, the member
       does not write a snapshot at shutdown, so that the fixed code can recover the changes by
       replaying the log. You must
-      [deploy the fix under the group's current label](PRODUCTION.md#fix-a-release-that-has-started)
+      [deploy the fix under the group's current label](PRODUCTION.md#fix-a-release-that-cannot-be-rolled-back)
       (build ID), which the message includes.
     - If it is a Python attribute of a `SqliteMachine`, store the value in a table instead. The
       change to the attribute is lost when the member restarts.
@@ -586,7 +586,7 @@ class Code(enum.StrEnum):
     - If it failed in the trial (the dry run on a copy of the data), no data has changed. You can
       [roll back to the previous release](PRODUCTION.md#roll-back).
     - If it failed after the trial, during the switch to the new release, you can
-      [restore the backup that the switch kept](DEPLOYMENTS.md#the-way-back-after-migrate) without
+      [restore the backup that the switch kept](DEPLOYMENTS.md#rollback-after-a-failed-migration) without
       losing any command. If the migration succeeded on another voter, this member copies that
       voter's state automatically.
     - If you deployed without a switch, the previous schema version stays active. You can
@@ -654,7 +654,7 @@ class Code(enum.StrEnum):
         _WARNING,
         "Install or update the tzdata package, and restart this member.",
     )
-    """A [daily or weekly timer](TIME.md#at-a-local-time) uses a time zone that is not installed on
+    """A [daily or weekly timer](TIME.md#daily-and-weekly-timers) uses a time zone that is not installed on
     the leader's host. The timer does not run until the leader knows that zone.
     """
 

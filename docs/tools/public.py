@@ -85,7 +85,7 @@ TOPICS = {
         "Errors", "consensus.errors", "ConsensusError Refused ProposalDropped OutcomeUnknown"
     ),
     "types": Topic("Status, members and other values", "consensus"),
-    "statemachines": Topic("Ready-made machines and recipes", "statemachines", "hold consume"),
+    "statemachines": Topic("Built-in state machines and recipes", "statemachines", "hold consume"),
     "sqlite": Topic("SQLite", "statemachines.sqlite", "SqliteMachine Database"),
     "dbapi": Topic(
         "DB-API, SQLAlchemy and Django",

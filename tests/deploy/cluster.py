@@ -49,7 +49,7 @@ class Cluster(contextlib.ExitStack):
         self.pods.stdout = self.pods.stderr = self.output
         first = self.release(1)
         self.set_image(first)
-        assert self.run(re.sub(r"secret=\$.*", f"secret='{SECRET}'", block("Found the group")))
+        assert self.run(re.sub(r"secret=\$.*", f"secret='{SECRET}'", block("Create the group")))
         self.load = self.enter_context(LoadWithLocks(self.pods.endpoints))
         assert self.load.price() == 1
         return first

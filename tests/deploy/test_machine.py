@@ -148,7 +148,7 @@ def test_pods_found_a_group_once_and_then_join_it(tmp_path):
             assert hosts.value_on(pods[number]) == value
 
 
-@pytest.mark.drill("PRODUCTION.md#recover-from-a-lost-majority")
+@pytest.mark.drill("PRODUCTION.md#recover-from-quorum-loss")
 def test_a_recovery_survives_restarts_and_can_be_repeated(tmp_path):
     alone = {"MEMBERS": "a=http://host-a:7001"}
     with Hosts(tmp_path) as hosts:

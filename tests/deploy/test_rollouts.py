@@ -184,7 +184,9 @@ def add_volume_for_backups(cluster):
 
 
 @pytest.mark.drill("PRODUCTION.md#deploy-a-release", "PRODUCTION.md#when-a-release-fails")
-@pytest.mark.drill("PRODUCTION.md#roll-back", "PRODUCTION.md#fix-a-release-that-has-started")
+@pytest.mark.drill(
+    "PRODUCTION.md#roll-back", "PRODUCTION.md#fix-a-release-that-cannot-be-rolled-back"
+)
 def test_with_systemd(tmp_path):
     with SystemdSite(tmp_path) as site:
         deploy_releases(site)

@@ -114,7 +114,7 @@ def test_an_order_survives_releases_and_rollbacks(reader, host):
     assert host.query("available item=tea") == 111
 
 
-@pytest.mark.drill("DEPLOYMENTS.md#rollbacks")
+@pytest.mark.drill("DEPLOYMENTS.md#rollback")
 def test_a_rollback_follows_a_migration_with_a_dropped_field(reader, host):
     def place():
         reader.run("raftyard call place customer=ada lines='[]' --timeout 60")

@@ -135,7 +135,7 @@ def test_restores_of_deployments(shell: Shell, tmp_path: Path) -> None:
     assert "passed" in shell.run("kubernetes-validate --strict pod.yaml")
 
 
-@pytest.mark.drill("OPERATIONS.md#replace-a-member", "OPERATIONS.md#recover-from-a-lost-majority")
+@pytest.mark.drill("OPERATIONS.md#replace-a-member", "OPERATIONS.md#recover-from-quorum-loss")
 def test_lost_members(shell: Shell) -> None:
     before = start_cluster(shell)
     old_ids = {member.ID for member in call(shell, "Cluster/MemberList").members}
@@ -146,7 +146,7 @@ def test_lost_members(shell: Shell) -> None:
     assert contents(shell, 2) == before
 
     shell.run("stop 1; stop 2")
-    shell.follow("Recover from a lost majority")
+    shell.follow("Recover from quorum loss")
     assert contents(shell) == before
     assert len(call(shell, "Cluster/MemberList").members) == 1
 
@@ -209,7 +209,7 @@ def test_disk_space(shell: Shell, tmp_path: Path) -> None:
     with pytest.raises(grpc.RpcError, match="database space exceeded"):
         put(20)
     wait_until_sync(lambda: bool(call(shell, "Maintenance/Alarm").alarms), 60, "the alarm")
-    recover, prevent = blocks("Quota and compaction")
+    recover, prevent = blocks("Space quota and compaction")
     shell.run(recover)
     put(1)
     shell.run(prevent)

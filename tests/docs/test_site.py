@@ -159,7 +159,18 @@ def url(site):
         thread.join()
 
 
-SEARCHES = {"backup": "BACKUP/", "timer": "TIME/", "election_timeout_ms": "reference/options/"}
+SEARCHES = {
+    "backup": "BACKUP/",
+    "timer": "TIME/",
+    "election_timeout_ms": "reference/options/",
+    "high availability": "CONCEPTS/",
+    "rolling upgrade": "UPGRADING/",
+    "quorum": "CONCEPTS/",
+    "rollback": "DEPLOYMENTS/",
+    "deduplication": "CALLS/",
+    "pagination": "TABLES/",
+    "bootstrap": "MEMBERS/",
+}
 FIRST_RESULT = "document.querySelector('.md-search-result__link')?.href"
 
 

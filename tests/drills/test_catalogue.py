@@ -21,7 +21,7 @@ REASONS = {
     "task-failing": "the advice is to read the log; the member restarts the task by itself",
     "slots-missing": "only release 0.1.0 has lost such data, and no command returns them",
     "CHAOS.md#test-another-system": "these are steps for writing a test",
-    "SQLITE.md#versions-of-sqlite": "it needs two builds of SQLite for one Python",
+    "SQLITE.md#sqlite-versions-and-upgrades": "it needs two builds of SQLite for one Python",
 }
 
 

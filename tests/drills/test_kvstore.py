@@ -114,7 +114,7 @@ def ends_well(cluster):
         command(member, "endpoint", "health")
 
 
-@pytest.mark.drill("OPERATIONS.md#damaged-disks", "refusal: kvstore's identity is damaged")
+@pytest.mark.drill("OPERATIONS.md#data-corruption", "refusal: kvstore's identity is damaged")
 @pytest.mark.parametrize(
     ("origin", "identity"),
     [("founded", "member"), ("grown", "member/engine"), ("restored", "member")],

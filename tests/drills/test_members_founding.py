@@ -60,7 +60,7 @@ def test_a_founder_is_refused_beside_a_running_group(group, origin):
 
 @one_founder
 @pytest.mark.drill("other-group")
-@pytest.mark.drill("MEMBERS.md#two-groups")
+@pytest.mark.drill("MEMBERS.md#two-groups-created-by-accident")
 @pytest.mark.drill("refusal: is from a group founded by")
 def test_a_longer_list_founds_a_second_group_that_is_reported(group, origin):
     group.create(origin, "a")

@@ -109,13 +109,13 @@ def test_an_unused_address_is_corrected_or_used(group, origin):
     ("origin", "survivor"), [("founded", "b"), ("grown", "a"), ("grown", "b"), ("restored", "b")]
 )
 @pytest.mark.drill("no-leader")
-@pytest.mark.drill("MEMBERS.md#recover-from-a-lost-majority")
+@pytest.mark.drill("MEMBERS.md#recover-from-quorum-loss")
 def test_one_member_continues_after_the_loss_of_the_others(group, origin, survivor):
     group.create(origin)
     if survivor == "a":
         group.join("a", "b")  # the last step of the growth
     group.lose(*set("abc") - {survivor})
-    assert "Recover from a lost majority" in group.problem(survivor, "no-leader").remedy
+    assert "Recover from quorum loss" in group.problem(survivor, "no-leader").remedy
     group.run(survivor, force_new_cluster=True)
     for name in "de":
         group.join(name, survivor)

@@ -132,7 +132,7 @@ def test_a_rollout_with_a_wrong_mount_replaces_one_member(pods, tmp_path):
     pods.assert_whole()
 
 
-@pytest.mark.drill("KUBERNETES.md#continue-with-one-pod")
+@pytest.mark.drill("KUBERNETES.md#recover-from-quorum-loss-with-one-pod")
 def test_two_lost_pods_replace_nobody_until_the_third_recovers_the_group(pods):
     def silence_s():
         lost = survivor.report().members[1:]
@@ -146,7 +146,7 @@ def test_two_lost_pods_replace_nobody_until_the_third_recovers_the_group(pods):
     with pods.hosts.client(pod_host(0)) as survivor:
         wait_until_sync(lambda: silence_s() > 6, TIMEOUT_S)
         assert set(survivor.members()) == FOUNDERS
-        advice = "Recover from a lost majority"
+        advice = "Recover from quorum loss"
         wait_until_sync(
             lambda: any(advice in it.remedy for it in survivor.report().problems), TIMEOUT_S
         )
@@ -159,7 +159,7 @@ def test_two_lost_pods_replace_nobody_until_the_third_recovers_the_group(pods):
 
 
 @pytest.mark.drill(
-    "KUBERNETES.md#found-the-group-from-a-backup", "KUBERNETES.md#add-or-remove-a-member"
+    "KUBERNETES.md#restore-the-group-from-a-backup", "KUBERNETES.md#add-or-remove-a-member"
 )
 def test_restored_pods_gain_and_lose_a_member(pods, tmp_path, monkeypatch):
     pods.client.backup(tmp_path / "backup")

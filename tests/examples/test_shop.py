@@ -25,7 +25,7 @@ def reader(tmp_path):
 def test_the_shop_survives_a_kill_and_is_restored_at_other_addresses(reader, tmp_path):
     reader.follow("HOSTING", "Serve it")
     reader.follow("HOSTING", "Web applications")
-    assert reader.follow("MEMBERS", "Change the members").count("voter") == 4
+    assert reader.follow("MEMBERS", "Add and remove members").count("voter") == 4
     reader.follow("MEMBERS", "Rebuild a member")
     assert "m3 is the leader" in reader.follow("HOSTING", "Operations")
 

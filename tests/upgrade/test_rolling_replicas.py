@@ -21,7 +21,7 @@ an old member catches up from an upgraded leader."""
 
 @pytest.mark.slow
 @pytest.mark.timeout(300)
-@pytest.mark.drill("UPGRADING.md#steps", "release-waits")
+@pytest.mark.drill("UPGRADING.md#rolling-upgrade", "release-waits")
 @pytest.mark.parametrize("label", ["", "v1"])
 def test_no_call_is_lost(tmp_path, monkeypatch, label):
     monkeypatch.setenv("LABEL", label)

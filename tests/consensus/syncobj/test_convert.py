@@ -24,7 +24,7 @@ from tests.consensus.syncobj.nodes import (
 
 @pytest.mark.slow
 @pytest.mark.parametrize("custom", [False, True])
-@pytest.mark.drill("PYSYNCOBJ.md#steps")
+@pytest.mark.drill("PYSYNCOBJ.md#migration-steps")
 def test_converted_cluster_continues(
     nodes: Nodes, tmp_path: Path, custom: bool, request: pytest.FixtureRequest
 ) -> None:

@@ -41,7 +41,7 @@ def test_several_urls_and_unix_sockets(members: Processes) -> None:
     assert_one_cluster(cluster)
 
 
-@pytest.mark.drill("CONFIGURATION.md#changing-a-running-cluster-to-tls")
+@pytest.mark.drill("CONFIGURATION.md#enable-peer-tls-without-downtime")
 def test_a_cluster_changes_to_tls_member_by_member(members: Processes, tmp_path: Path) -> None:
     authority, cluster = Authority(tmp_path), members("a", "b", "c")
     initial = f"--initial-cluster={listed(cluster)}"

@@ -66,7 +66,7 @@ def test_sqlalchemy_and_the_shell(reader, tmp_path):
     for program in blocks("SQLAlchemy", "python"):
         (tmp_path / "program.py").write_text(program)
         assert reader.run("python program.py").split() == re.findall(r"  # (\d+)", program)
-    assert [reader.type(*blocks("The shell"))] == blocks("The shell", "text")
+    assert [reader.type(*blocks("The SQL shell"))] == blocks("The SQL shell", "text")
     assert (tmp_path / "notes.csv").read_text() == "text,size\nhello,5\n"
 
 

@@ -340,7 +340,7 @@ class Indexed(Shop, label="2", version=2, renamed_from="ByHand"):
 
 
 @pytest.mark.slow
-@pytest.mark.drill("TABLES.md#replace-a-second-table")
+@pytest.mark.drill("TABLES.md#replace-a-hand-written-index")
 def test_an_index_replaces_a_second_table() -> None:
     with ReplicaGroup(ByHand) as group:
         filled(group.proxy(ByHand))

@@ -281,7 +281,7 @@ with replica:
 
 
 @slow
-@pytest.mark.drill("FAILURES.md#find-a-command-that-hangs-or-ends-the-process")
+@pytest.mark.drill("FAILURES.md#find-a-command-that-hangs-or-crashes-the-process")
 def test_a_command_that_kills_the_process_is_found_and_skipped(tmp_path):
     def run():
         command = [sys.executable, "-c", PROGRAM, address, tmp_path]

@@ -187,7 +187,7 @@ def test_a_leader_whose_trial_has_failed_hands_over(replica_group):
 
 @pytest.mark.drill("migration-failed")
 @pytest.mark.drill("refusal: switch back after Migrate")
-@pytest.mark.drill("DEPLOYMENTS.md#the-way-back-after-migrate")
+@pytest.mark.drill("DEPLOYMENTS.md#rollback-after-a-failed-migration")
 @pytest.mark.parametrize("is_on_disk", [False, True])
 def test_after_migrate_the_kept_backup_is_the_way_back(replica_group, tmp_path, is_on_disk):
     former = with_sales("v1")
