@@ -6,6 +6,7 @@ A leader commits a barrier before it answers, to confirm that it still leads.
 from __future__ import annotations
 
 import asyncio
+import secrets
 from collections.abc import Awaitable, Callable
 from typing import Final
 
@@ -39,7 +40,8 @@ class LeaderQuestions:
     _commit_barrier: Callable[[], Awaitable[int]]
     _confirm_timeout_s: float
     _answer: Callable[[bytes], Awaitable[bytes]]
-    _number: int = attrs.field(default=0, init=False)
+    _number: int = attrs.field(factory=lambda: secrets.randbits(62), init=False)
+    """Starts at random, because the leader may still answer a request from before a restart."""
     _waiting: dict[int, tuple[PeerNode, asyncio.Future[bytes]]] = attrs.field(
         factory=dict, init=False
     )

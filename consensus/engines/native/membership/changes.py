@@ -9,6 +9,7 @@ leader appended otherwise can never be committed.
 from __future__ import annotations
 
 import asyncio
+import secrets
 import sys
 import time
 from collections.abc import Callable, Sequence
@@ -69,7 +70,8 @@ class MemberChanges:
     _driver: Driver
     _transport: TcpTransport
     _services: Services
-    _number: int = attrs.field(default=0, init=False)
+    _number: int = attrs.field(factory=lambda: secrets.randbits(62), init=False)
+    """Starts at random, because the leader may still answer a request from before a restart."""
     _requests: dict[int, asyncio.Future[int]] = attrs.field(factory=dict, init=False)
     _waiting: list[tuple[Callable[[], bool], asyncio.Future[None]]] = attrs.field(
         factory=list, init=False
