@@ -193,7 +193,8 @@ class MemberDetails:
     """The status that a member has reported about itself.
 
     Args:
-        age_s: the age of these details. A running member refreshes them about once a second.
+        age_s: the time since these details were last known to be current. A running member checks
+            them about once a second.
         uptime_s: how long the member had been running when it reported. The rate of a counter is
             the change of the counter divided by the change of ``uptime_s``.
         role, term, commit_index, applied_index, halted, paused_index, versions, problems: as in

@@ -65,6 +65,8 @@ class PeerTraffic:
     """The round-trip times of pings to the peer."""
     received_s: float | None = attrs.field(default=None, eq=False)
     """The ``time.monotonic()`` value when data last arrived, or None if none has arrived."""
+    accepted_connections: int = attrs.field(default=0, eq=False)
+    """How many connections the peer has opened to send messages to this member. New in 0.9."""
 
 
 @attrs.frozen(slots=True)

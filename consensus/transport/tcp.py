@@ -319,6 +319,7 @@ class TcpTransport:
         try:
             self._receiver.peers.peer_introduced(hello.sender, hello.address, hello.feature_level)
             messages.traffic = self.traffic.get(hello.sender, messages.traffic)
+            messages.traffic.accepted_connections += 1
             if hello.sender in self._peers:
                 self._peers[hello.sender].retry_now()
             await messages.ended

@@ -6,7 +6,9 @@ travels as fast as with regular exchanges. Silence therefore means "unchanged", 
 a member, such as a heartbeat, confirms its last details.
 
 That conclusion would be wrong for a member that has restarted, or whose news was lost. So a watch
-is valid only while all connections stay as they were, and it ends after ``WATCH_S`` in any case.
+is valid only while the term and the connections in both directions stay as they were, and it ends
+after ``WATCH_S`` in any case. A member that shuts down stops checking for changes before its
+heartbeats stop, so it ends its watches first.
 """
 
 from __future__ import annotations
@@ -21,13 +23,16 @@ import attrs
 
 from consensus import __version__
 from consensus.engine import Engine
-from consensus.errors import ConsensusError
+from consensus.errors import ConsensusError, ReadFailed
 from consensus.group.service import LeaderRequest
 from consensus.report import MemberDetails, MemberView
 from consensus.types import NodeId
 
 WATCH_REQUEST: Final = LeaderRequest(b"watch report ")
+"""Has the follower's name, and whether the watch begins or ends."""
 WATCH_S: Final = 15.0
+END_TIMEOUT_S: Final = 0.05
+"""The request that ends a watch needs no answer, and must not delay a shutdown."""
 
 View = tuple[MemberView, ...]
 
@@ -36,6 +41,7 @@ View = tuple[MemberView, ...]
 class _ReportWatch:
     members: list[NodeId]
     """Those whose changes would end the watch."""
+    term: int
     connections: dict[NodeId, int]
     view: View
     ended: asyncio.Event = attrs.Factory(asyncio.Event)
@@ -48,9 +54,20 @@ class ReportWatches:
         self._engine = engine
         self._silence_s = silence_s
         self._open: set[_ReportWatch] = set()
+        self._is_checking = False
 
     def __bool__(self) -> bool:
         return bool(self._open)
+
+    @contextlib.contextmanager
+    def checking(self) -> Iterator[None]:
+        """Accept watch requests. Meanwhile, the caller must call ``end_outdated`` regularly."""
+        self._is_checking = True
+        try:
+            yield
+        finally:
+            self._is_checking = False
+            self._end(lambda _: True)
 
     def can_watch(self, view: View) -> bool:
         """Return whether all members are available and connected, and know watch requests."""
@@ -68,9 +85,13 @@ class ReportWatches:
             with self._opened([member.name for member in view], view) as watch:
                 while not asking.done():
                     await asyncio.wait([asking], timeout=interval_s)
-                    if has_news() or watch.connections != self._connections():
+                    if has_news() or not self._is_valid(watch):
                         return True
                 return asking.result()
+        except asyncio.CancelledError:
+            with contextlib.suppress(ConsensusError):
+                await WATCH_REQUEST.ask(engine, (engine.node_id, False), END_TIMEOUT_S)
+            raise
         finally:
             asking.cancel()
             await asyncio.wait([asking])
@@ -78,28 +99,37 @@ class ReportWatches:
     async def _ask(self, engine: Engine) -> bool:
         try:
             timeout_s = WATCH_S + engine.scaled_timeout_s(self._silence_s)
-            await WATCH_REQUEST.ask(engine, engine.node_id, timeout_s)
+            await WATCH_REQUEST.ask(engine, (engine.node_id, True), timeout_s)
         except ConsensusError:
             return False
         return True
 
     async def hold(self, name: NodeId, view: View) -> None:
         """As the leader, wait until a follower that has ``view`` needs another exchange."""
+        if not self._is_checking:
+            raise ReadFailed("the leader is starting or stopping")
         with self._opened([name], view) as watch, contextlib.suppress(TimeoutError):
             async with asyncio.timeout(WATCH_S):
                 await watch.ended.wait()
 
     def end_outdated(self, view: View) -> None:
         """As the leader, answer the followers that do not have the current ``view``."""
-        current = timeless_view(view), self._connections()
-        for watch in [it for it in self._open if (it.view, it.connections) != current]:
+        current = timeless_view(view)
+        self._end(lambda watch: watch.view != current or not self._is_valid(watch))
+
+    def release(self, name: NodeId) -> None:
+        """As the leader, stop relying on a follower to announce its changes."""
+        self._end(lambda watch: name in watch.members)
+
+    def _end(self, condition: Callable[[_ReportWatch], bool]) -> None:
+        for watch in list(filter(condition, self._open)):
             self._open.remove(watch)
             watch.ended.set()
 
     def confirmations(self) -> Iterator[tuple[NodeId, float]]:
         """Yield each watched member, with the last time at which its news could have arrived."""
         for watch in self._open:
-            if watch.connections == self._connections():
+            if self._is_valid(watch):
                 engine = self._engine()
                 heard_s = {name: it.received_s or 0.0 for name, it in engine.stats().peers.items()}
                 leader_s = heard_s.get(engine.status().leader or "", monotonic())
@@ -108,19 +138,24 @@ class ReportWatches:
 
     @contextlib.contextmanager
     def _opened(self, members: list[NodeId], view: View) -> Iterator[_ReportWatch]:
-        watch = _ReportWatch(members, self._connections(), timeless_view(view))
+        term = self._engine().status().term
+        watch = _ReportWatch(members, term, self._connections(), timeless_view(view))
         self._open.add(watch)
         try:
             yield watch
         finally:
             self._open.discard(watch)
 
+    def _is_valid(self, watch: _ReportWatch) -> bool:
+        term = self._engine().status().term
+        return watch.term == term and watch.connections == self._connections()
+
     def _connections(self) -> dict[NodeId, int]:
-        """Return the peers that answer, each with the number of its earlier connections."""
+        """Return the peers that answer, each with a number that grows when either reconnects."""
         engine = self._engine()
         since_s = monotonic() - engine.scaled_timeout_s(self._silence_s)
         return {
-            name: traffic.disconnects
+            name: traffic.disconnects + traffic.accepted_connections
             for name, traffic in engine.stats().peers.items()
             if traffic.connected and traffic.received_s and traffic.received_s > since_s
         }

@@ -84,6 +84,10 @@ class Reporter:
     async def run(self) -> None:
         """Exchange details with the leader and observe the consumers, until cancelled."""
         self._started_s = monotonic()
+        with self._watches.checking():
+            await self._keep_current()
+
+    async def _keep_current(self) -> None:
         while True:
             await asyncio.sleep(INTERVAL_S)
             before = self._exchanged
@@ -151,9 +155,11 @@ class Reporter:
         return REQUEST.encode(to_json(view))
 
     async def answer_watch(self, request: bytes) -> bytes:
-        """Answer when the follower's view is outdated."""
-        name = idle.WATCH_REQUEST.decode(request)
-        await self._watches.hold(name, self._told.get(name, ()))
+        """Answer when the follower's view is outdated. A request ends its previous watch."""
+        name, begins = idle.WATCH_REQUEST.decode(request)
+        self._watches.release(name)
+        if begins:
+            await self._watches.hold(name, self._told.get(name, ()))
         return idle.WATCH_REQUEST.encode(None)
 
     def report(self) -> GroupReport:

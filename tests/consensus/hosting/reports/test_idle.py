@@ -1,10 +1,15 @@
 """An idle group exchanges no unchanged reports, and still learns of every change."""
 
+import asyncio
+from time import monotonic
+from types import SimpleNamespace
+
 import pytest
 
 from consensus import MethodMachine, command
 from consensus.group.reports.table import ReportTable
 from consensus.hosting.reports import idle, reporter
+from consensus.runtime.stats import EngineStats, PeerTraffic
 from tests.consensus.hosting.reports.waiting import wait_for
 from tests.waiting import wait_until_sync
 
@@ -74,6 +79,73 @@ def test_a_lost_member_is_reported(group):
     group.stop(lost, crash=True)
     for name in {*group.names} - {lost}:
         wait_for(known_by(group, name), lambda it: it.tolerated_failures == 0)
+
+
+def watches_of(group, name):
+    return group.replicas[name]._started().read(lambda it: set(it.reporter._watches._open))
+
+
+def wait_for_watches(group, leader):
+    """Wait until the watches have lasted for so long that the group's startup must have ended."""
+    opened_s = {}
+
+    def have_lasted():
+        watches = frozenset(watches_of(group, leader))
+        return len(watches) >= 2 and monotonic() - opened_s.setdefault(watches, monotonic()) > 1.5
+
+    wait_until_sync(have_lasted, 60)
+
+
+@pytest.mark.slow
+def test_a_watch_ends_if_its_answer_is_lost_with_the_leaders_connection(group, monkeypatch):
+    leader = group.leader()
+    follower = min({*group.names} - {leader})
+    wait_for_watches(group, leader)
+
+    def lose_answer(runner):
+        peer = runner.node.engine._running().transport._peers[follower]
+        send, writer = peer.send, peer.writer
+
+        def send_or_disconnect(envelope):
+            if peer.writer is writer and envelope.answer.response == idle.WATCH_REQUEST.encode(
+                None
+            ):
+                writer.close()
+            else:
+                send(envelope)
+
+        monkeypatch.setattr(peer, "send", send_or_disconnect)
+        monkeypatch.setattr(runner.node.group, "slow_calls", lambda: {("m", "query", "f"): 1})
+
+    group.replicas[leader]._started().read(lose_answer)
+    wait_for(known_by(group, follower), lambda it: it.details[leader].slow_calls)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("on_leader", [False, True])
+def test_a_member_that_has_stopped_reporting_is_not_watched(group, on_leader):
+    """Its heartbeats continue during a slow shutdown, but it would not announce a change."""
+    leader = group.leader()
+    follower = min({*group.names} - {leader})
+    wait_for_watches(group, leader)
+    stopping = group.replicas[leader if on_leader else follower]._started()
+    task = stopping.read(lambda it: asyncio.create_task(it._node_tasks.stop()))
+    wait_until_sync(task.done, 30)
+    wait_for(
+        lambda: watches_of(group, leader), lambda it: all(follower not in w.members for w in it)
+    )
+
+
+def test_a_watch_confirms_nothing_after_an_election():
+    """The former leader would take the view that it last received, however old, for current."""
+    status = SimpleNamespace(leader="a", term=1)
+    stats = EngineStats(peers={"b": PeerTraffic(connected=True, received_s=monotonic())})
+    engine = SimpleNamespace(status=lambda: status, stats=lambda: stats, scaled_timeout_s=float)
+    watches = idle.ReportWatches(lambda: engine, 600)
+    with watches._opened(["b"], ()):
+        assert "b" in dict(watches.confirmations())
+        status.leader, status.term = "b", 2
+        assert not dict(watches.confirmations())
 
 
 def test_only_changed_program_reports_are_sent():
