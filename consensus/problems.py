@@ -113,9 +113,9 @@ class Code(enum.StrEnum):
     [Commands that stop members](FAILURES.md).
 
     If a bug in a command halts all members, you must
-    [deploy the fix](PRODUCTION.md#fix-a-release-that-cannot-be-rolled-back) under the group's current label
-    (build ID), because only code with that label may replay the log. The message includes the
-    label.
+    [deploy the fix](PRODUCTION.md#fix-a-release-that-cannot-be-rolled-back) under the group's
+    current label (build ID), because only code with that label may replay the log. The message
+    includes the label.
     """
     REDUNDANCY_LOST = (
         "redundancy-lost",
@@ -314,7 +314,7 @@ class Code(enum.StrEnum):
     at that index.
     """
 
-    # -- States that differ
+    # -- Diverged state
     # With these problems, the members keep running and each one answers from its own state, so
     # callers can get different answers. Rebuilding a member replaces its state with the leader's.
     # Do not rebuild one until you know which state is correct.
@@ -335,11 +335,10 @@ class Code(enum.StrEnum):
        and fix it. See the [rules for commands](WRITING.md#rules-for-commands).
     2. Save each member's state:
        `raftyard backup save a.backup --serializable --endpoints ADDRESS_OF_A`.
-    3. Deploy the fix with [`raftyard switch`](DEPLOYMENTS.md#manual-switch-with-raftyard-switch), because the group
-       does not switch to new code automatically while the states differ. The command warns about
-       the difference, but does not repair it.
-    4. Transfer leadership to a member with the correct state, and
-       [rebuild](MEMBERS.md#rebuild-a-member) the members that differ from it.
+    3. Deploy the fix with [`raftyard switch`](DEPLOYMENTS.md#manual-switch-with-raftyard-switch),
+    because the group does not switch to new code automatically while the states differ. The command
+    warns about the difference, but does not repair it. 4. Transfer leadership to a member with the
+    correct state, and [rebuild](MEMBERS.md#rebuild-a-member) the members that differ from it.
     """
     STATE_CHANGED_OUTSIDE = (
         "state-changed-outside",
@@ -384,7 +383,7 @@ class Code(enum.StrEnum):
       Make the method a command, or stop it from modifying the state.
     """
 
-    # -- Programs that differ
+    # -- Deployments and code mismatches
     # A *program* is the state machine code that a member runs, and its *label* is its build ID.
     # [Deployments](DEPLOYMENTS.md) explains how a group switches from one program to the next.
     CODE_DIFFERS = (
@@ -409,17 +408,17 @@ class Code(enum.StrEnum):
     results. See also [`replay-differs`](#replay-differs).
 
     If the member had halted or could not store its state, the
-    [fixed release](PRODUCTION.md#fix-a-release-that-cannot-be-rolled-back) has no choice but to replay those
-    calls. In that case the member only logs a warning.
+    [fixed release](PRODUCTION.md#fix-a-release-that-cannot-be-rolled-back) has no choice but to
+    replay those calls. In that case the member only logs a warning.
     """
     ENVIRONMENT_DIFFERS = (
         "environment-differs",
         _ERROR,
         "Give all members the same libraries and settings.",
     )
-    """The members have different [SQLite versions](SQLITE.md#sqlite-versions-and-upgrades), database settings
-    or SQL functions, so the same command could give different results. The message shows both
-    values.
+    """The members have different [SQLite versions](SQLITE.md#sqlite-versions-and-upgrades),
+    database settings or SQL functions, so the same command could give different results. The
+    message shows both values.
     """
     SWITCH_OPEN = "switch-open", _WARNING, "Wait for the switch to finish."
     """A [switch](DEPLOYMENTS.md#what-happens-during-a-switch) (the cutover to a new release) is in
@@ -489,8 +488,8 @@ class Code(enum.StrEnum):
     )
     """A rolling upgrade of Raftyard itself is unfinished. The named members still run an older
     Raftyard release, or have not connected since this member started. The group
-    [keeps the older release's behaviour](../project/UPGRADING.md#activation-finalizing-the-upgrade) until all members
-    are upgraded and a command has run.
+    [keeps the older release's behaviour](../project/UPGRADING.md#activation-finalizing-the-upgrade)
+    until all members are upgraded and a command has run.
     """
     VERSION_WAITS = "version-waits", _WARNING, "Start each of these members, or remove it."
     """The group is waiting to activate a new [schema version](CHANGING.md#migrations) of a state
@@ -556,10 +555,9 @@ class Code(enum.StrEnum):
     its log keeps growing.
 
     The group cannot switch to a new label (build ID) either, because a switch needs a saved state.
-    So if you fix the code, by [registering the type](TYPES.md#register-other-types) or storing a different
-    value, you must
-    [deploy it under the group's current label](PRODUCTION.md#fix-a-release-that-cannot-be-rolled-back). The
-    message includes that label.
+    So if you fix the code, by [registering the type](TYPES.md#register-other-types) or storing a
+    different value, you must [deploy it under the group's current
+    label](PRODUCTION.md#fix-a-release-that-cannot-be-rolled-back). The message includes that label.
     """
     ATTRIBUTE_NOT_STORED = (
         "attribute-not-stored",
@@ -571,10 +569,10 @@ class Code(enum.StrEnum):
     - If the object is a class attribute, create it in `__init__` instead. Until you do, the member
       does not write a snapshot at shutdown, so that the fixed code can recover the changes by
       replaying the log. You must
-      [deploy the fix under the group's current label](PRODUCTION.md#fix-a-release-that-cannot-be-rolled-back)
-      (build ID), which the message includes.
-    - If it is a Python attribute of a `SqliteMachine`, store the value in a table instead. The
-      change to the attribute is lost when the member restarts.
+    [deploy the fix under the group's current
+    label](PRODUCTION.md#fix-a-release-that-cannot-be-rolled-back) (build ID), which the message
+    includes. - If it is a Python attribute of a `SqliteMachine`, store the value in a table
+    instead. The change to the attribute is lost when the member restarts.
     """
 
     # -- Migrations
@@ -586,11 +584,11 @@ class Code(enum.StrEnum):
     - If it failed in the trial (the dry run on a copy of the data), no data has changed. You can
       [roll back to the previous release](PRODUCTION.md#roll-back).
     - If it failed after the trial, during the switch to the new release, you can
-      [restore the backup that the switch kept](DEPLOYMENTS.md#rollback-after-a-failed-migration) without
-      losing any command. If the migration succeeded on another voter, this member copies that
-      voter's state automatically.
-    - If you deployed without a switch, the previous schema version stays active. You can
-      [correct the data](ROLLING.md#a-migration-without-a-switch) that made the migration fail.
+    [restore the backup that the switch kept](DEPLOYMENTS.md#rollback-after-a-failed-migration)
+    without losing any command. If the migration succeeded on another voter, this member copies that
+    voter's state automatically. - If you deployed without a switch, the previous schema version
+    stays active. You can [correct the data](ROLLING.md#a-migration-without-a-switch) that made the
+    migration fail.
     """
     MIGRATION_EDITED = (
         "migration-edited",
@@ -654,8 +652,8 @@ class Code(enum.StrEnum):
         _WARNING,
         "Install or update the tzdata package, and restart this member.",
     )
-    """A [daily or weekly timer](TIME.md#daily-and-weekly-timers) uses a time zone that is not installed on
-    the leader's host. The timer does not run until the leader knows that zone.
+    """A [daily or weekly timer](TIME.md#daily-and-weekly-timers) uses a time zone that is not
+    installed on the leader's host. The timer does not run until the leader knows that zone.
     """
 
     # -- Consumers, queries and backups
