@@ -336,9 +336,10 @@ class Code(enum.StrEnum):
     2. Save each member's state:
        `raftyard backup save a.backup --serializable --endpoints ADDRESS_OF_A`.
     3. Deploy the fix with [`raftyard switch`](DEPLOYMENTS.md#manual-switch-with-raftyard-switch),
-    because the group does not switch to new code automatically while the states differ. The command
-    warns about the difference, but does not repair it. 4. Transfer leadership to a member with the
-    correct state, and [rebuild](MEMBERS.md#rebuild-a-member) the members that differ from it.
+       because the group does not switch to new code automatically while the states differ. The
+       command warns about the difference, but does not repair it.
+    4. Transfer leadership to a member with the correct state, and
+       [rebuild](MEMBERS.md#rebuild-a-member) the members that differ from it.
     """
     STATE_CHANGED_OUTSIDE = (
         "state-changed-outside",
@@ -556,8 +557,9 @@ class Code(enum.StrEnum):
 
     The group cannot switch to a new label (build ID) either, because a switch needs a saved state.
     So if you fix the code, by [registering the type](TYPES.md#register-other-types) or storing a
-    different value, you must [deploy it under the group's current
-    label](PRODUCTION.md#fix-a-release-that-cannot-be-rolled-back). The message includes that label.
+    different value, you must
+    [deploy the fix](PRODUCTION.md#fix-a-release-that-cannot-be-rolled-back)
+    under the group's current label. The message includes that label.
     """
     ATTRIBUTE_NOT_STORED = (
         "attribute-not-stored",
@@ -569,10 +571,10 @@ class Code(enum.StrEnum):
     - If the object is a class attribute, create it in `__init__` instead. Until you do, the member
       does not write a snapshot at shutdown, so that the fixed code can recover the changes by
       replaying the log. You must
-    [deploy the fix under the group's current
-    label](PRODUCTION.md#fix-a-release-that-cannot-be-rolled-back) (build ID), which the message
-    includes. - If it is a Python attribute of a `SqliteMachine`, store the value in a table
-    instead. The change to the attribute is lost when the member restarts.
+      [deploy the fix](PRODUCTION.md#fix-a-release-that-cannot-be-rolled-back) under the group's
+      current label (build ID), which the message includes.
+    - If it is a Python attribute of a `SqliteMachine`, store the value in a table instead. The
+      change to the attribute is lost when the member restarts.
     """
 
     # -- Migrations
@@ -584,11 +586,11 @@ class Code(enum.StrEnum):
     - If it failed in the trial (the dry run on a copy of the data), no data has changed. You can
       [roll back to the previous release](PRODUCTION.md#roll-back).
     - If it failed after the trial, during the switch to the new release, you can
-    [restore the backup that the switch kept](DEPLOYMENTS.md#rollback-after-a-failed-migration)
-    without losing any command. If the migration succeeded on another voter, this member copies that
-    voter's state automatically. - If you deployed without a switch, the previous schema version
-    stays active. You can [correct the data](ROLLING.md#a-migration-without-a-switch) that made the
-    migration fail.
+      [restore the backup that the switch kept](DEPLOYMENTS.md#rollback-after-a-failed-migration)
+      without losing any command. If the migration succeeded on another voter, this member copies
+      that voter's state automatically.
+    - If you deployed without a switch, the previous schema version stays active. You can
+      [correct the data](ROLLING.md#a-migration-without-a-switch) that made the migration fail.
     """
     MIGRATION_EDITED = (
         "migration-edited",
