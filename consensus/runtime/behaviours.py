@@ -125,6 +125,8 @@ VARIED_UUID7: Final = Behaviour((0, 9))
 """The counter in ``context.uuid7()`` does not start at zero, so that the last digits vary."""
 REJECTED_LOOKUP_OPERATORS: Final = Behaviour((0, 9))
 """``where(price__gt=5)`` raises an error for ``dict`` rows too, instead of matching nothing."""
+VERBATIM_LARGE_TIMERS: Final = Behaviour((0, 9))
+"""A timer's large arguments are encoded once, even on a member that has read a short class name."""
 ROW_MIGRATIONS: Final = Behaviour((0, 9))
 """Row migrations exist. No earlier release can run one, so they follow this release's rules for
 values even before its activation. Rows that were converted in advance then stay valid."""
