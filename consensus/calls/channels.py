@@ -23,7 +23,7 @@ from consensus.machines.calls.signatures import Method
 from consensus.machines.calls.sizes import as_sent
 from consensus.machines.method_machine import MethodMachine
 from consensus.machines.outcomes.results import ErrorResult, decode_result
-from consensus.machines.running import RUNNING, RunningCommand
+from consensus.machines.running import RUNNING
 from consensus.types import Consistency
 
 Arguments = dict[str, Any]
@@ -136,7 +136,7 @@ class MachineChannel(Channel):
         return await self.invoke_async(method, (), arguments, options)
 
     def invoke(self, method: Method, args: Values, named: Arguments, options: CallOptions) -> Any:
-        if type(RUNNING.get()) is RunningCommand:
+        if (running := RUNNING.get()) and running.runs_on_all_members:
             raise RuntimeError("commands cannot call a proxy: every member would make the call")
         request, checked = self.encode(method, args, named, options)
         dispatcher = self.dispatcher()

@@ -14,6 +14,8 @@ class TableUser:
 
     machine: Any
     may_change: bool
+    runs_on_all_members = False
+    """True in a command or a row migration."""
     tables: Any = None
     """The ``UsedTables`` of a command. Its ``finish`` must be called at the end."""
     reads: dict[int, set[Any]] | None = None

@@ -100,6 +100,7 @@ class RunningCommand(RunningCall):
     """A command of ``machine``, with its encoded events and its changes of timers."""
 
     may_change = True
+    runs_on_all_members = True
     _random: Random | None = None
     _event_bytes = 0
     _uuids = 0

@@ -74,7 +74,9 @@ class RowMigration:
 
         It blocks, and changes no table. ``before_row`` can raise to end the work.
         """
-        self._prepared = prepared = Context().run(self._convert_table, rows, release, before_row, 2)
+        prepared = Context().run(self._convert_table, rows, release, before_row, 2)
+        before_row()  # if the switch has ended meanwhile, nothing would free the result
+        self._prepared = prepared
         return prepared.after
 
     def complete(self, rows: Rows, release: Release) -> Rows:
@@ -96,12 +98,13 @@ class RowMigration:
         if last is None or last.release != release:
             last = _Prepared(release, Rows(), Rows())
         changed, deleted = rowtree.changes(last.before.tree, rows.tree)
-        convert = partial(self._convert_rows, changed.values(), release, before_row)
-        with self._naming_table():
-            texts = list(convert())
+        convert = partial(self._convert_row, _RowCall(self, release), before_row)
+        with self._converting():
+            texts = [convert(text) for text in changed.values()]
             for _ in range(1, runs):
-                if any(map(str.__ne__, texts, convert())):
-                    raise RowMigrationError("two different results for the same row")
+                for text, first_result in zip(changed.values(), texts, strict=True):
+                    if convert(text) != first_result:
+                        raise RowMigrationError("two different results for the same row")
             if len(changed) == rows.size:
                 after = self._with_indexes_of(rows, Rows.of_texts(list(changed), texts))
             else:
@@ -121,25 +124,23 @@ class RowMigration:
             rows = rows.with_text(order, rowtree.find(rows.tree, order), text, self.codec)
         return rows
 
-    def _convert_rows(
-        self, texts: Iterable[str], release: Release, before_row: Callable[[], None]
-    ) -> Iterator[str]:
-        call = _RowCall(self, release)
-        for text in texts:
-            before_row()
-            # A setting that one call changes, such as the decimal precision, reaches no other row.
-            yield Context().run(call.convert, text)
-            self.converted += 1
-        self.converted = 0
+    def _convert_row(self, call: _RowCall, before_row: Callable[[], None], text: str) -> str:
+        """Do not call it from a generator or ``map``, which would misread a ``StopIteration``."""
+        before_row()
+        self.converted += 1
+        # A setting that one call changes, such as the decimal precision, reaches no other row.
+        return Context().run(call.convert, text)
 
     @contextlib.contextmanager
-    def _naming_table(self) -> Iterator[None]:
+    def _converting(self) -> Iterator[None]:
         """Mark an error instead of wrapping it, because its class decides whether members vote."""
         try:
             yield
         except BaseException as error:
             vars(error)[_FAILED_TABLE] = self.table_name
             raise
+        finally:
+            self.converted = 0
 
 
 class _RowCall(TableUser):
@@ -147,6 +148,7 @@ class _RowCall(TableUser):
 
     machine = None
     may_change = True
+    runs_on_all_members = True
 
     def __init__(self, migration: RowMigration, release: Release) -> None:
         self.time = GroupTime(release=release)
@@ -157,7 +159,14 @@ class _RowCall(TableUser):
     def convert(self, text: str) -> str:
         """Return the new text of a key and its row. Pass this method to ``Context.run``."""
         CURRENT.set(self)
-        self.tables = None
+        try:
+            return self._new_text(text)
+        finally:
+            if self.tables:  # a constant table outlives this call, and must not stay attached to it
+                with contextlib.suppress(TypeError):  # only the returned row has to be storable
+                    self.tables.finish()
+
+    def _new_text(self, text: str) -> str:
         codec = self._codec
         key_text, _, row_text = text.partition(SEPARATOR)
         row = self._function(codec.loads(key_text), codec.loads(row_text))
@@ -181,11 +190,17 @@ class _RowCall(TableUser):
     def is_replicated(self) -> bool:
         return False
 
+    def is_migration(self) -> bool:
+        return True
+
     def name_of(self, table: Any) -> str:
         return ""
 
     def row_type_of(self, table: Any) -> None:
         """Only the tables in attributes have a declared row type."""
+
+    def check_closed_rows(self, rows: list[Any]) -> None:
+        """There is no machine whose attributes could keep a row."""
 
     def note_index_build(self, table: Any, fields: Any, cpu_s: float) -> None:
         """A table inside a row cannot keep an index, so there is no advice to give."""
@@ -250,3 +265,5 @@ def migrate_tables(machine: Any, migrations: Sequence[RowMigration]) -> None:
         # The table stays the same object, because other attributes may refer to it.
         table._use_to_change(LOWEST)
         table._rows = migration.complete(encoded_rows(table, migration.codec), release_of_values())
+        # A class's own ``apply`` may have opened rows, which would overwrite their converted texts.
+        table._open, table._overlay = {}, None

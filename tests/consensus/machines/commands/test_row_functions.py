@@ -1,16 +1,20 @@
 """How row migrations are declared, and what they make of a table."""
 
 import decimal
+import itertools
 from typing import Any
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from consensus import Entry, MethodMachine, Table, command, migration
 from consensus.codec.table import rowtree
+from consensus.codec.table.mapping import encoded_rows
+from consensus.errors import Stopped
 from consensus.machines.adapter import adapter_of
 from consensus.machines.commands.versions import Versions
+from consensus.runtime.releases import NEWEST_RELEASE
 
 
 class Base(MethodMachine):
@@ -148,6 +152,105 @@ def test_the_fingerprint_has_the_stored_name_of_the_table():
     assert code("one") != code("first") == code("one", **renamed) == code("first", **renamed)
     machine, _ = migrated(declare(convert=rows("first", lambda key, row: 0), **renamed))
     assert list(machine.one.values()) == [0, 0, 0]
+
+
+def test_stop_iteration_is_reported_like_any_other_error():
+    _, problem = migrated(declare(convert=rows("one", lambda key, row: next(iter(())))))
+    assert f"Shop.one to version 2 has failed with StopIteration at {__file__}" in problem
+
+
+def test_a_row_function_cannot_call_a_proxy(replica_group):
+    proxy = replica_group(Calculator, size=1).proxy(Calculator)
+    _, problem = migrated(declare(convert=rows("two", lambda key, row: proxy.add(1))))
+    assert proxy.add(0) == 0
+    assert "RuntimeError" in problem
+
+
+def test_an_abandoned_conversion_keeps_no_rows():
+    def check_abandoned():
+        if len(converted) == 2:
+            raise Stopped("abandoned")
+
+    converted = []
+    kind = declare(convert=rows("one", lambda key, row: converted.append(key) or row))
+    (step,) = Versions(kind)._migrations[2]
+    with pytest.raises(Stopped):
+        step.prepare(encoded_rows(Table({1: 1}), step.codec), NEWEST_RELEASE, check_abandoned)
+    assert step._prepared is None
+
+
+class Calculator(MethodMachine):
+    def __init__(self):
+        self.total = 0
+
+    @command(atomic=True)
+    def add(self, amount):
+        self.total += amount
+        return self.total
+
+
+class Indexed(MethodMachine):
+    def __init__(self):
+        self.one = Table(indexes=["n"])
+
+    @command
+    def put(self, key, n):
+        self.one.pop(key, None)
+        if n:
+            self.one[key] = {"n": n}
+
+
+class ReadingFirst(Indexed):
+    def apply(self, entry):
+        self.one.get(1)
+        return super().apply(entry)
+
+
+RATES = Table({n: [10 * n] for n in range(4)})
+CONVERSIONS = {
+    "some rows": lambda key, row: row if row["n"] == 2 else {"n": -row["n"], "key": repr(key)},
+    "constant table": lambda key, row: {"n": RATES[row["n"]][0]},
+    "helper machine": lambda key, row: {"n": Calculator().add(row["n"] + 1)},
+}
+KEYS = st.sampled_from([1, 1.0, decimal.Decimal("1.00"), 2, 3, "a", (1, "a"), (1.0, "a")])
+PUTS = st.lists(st.tuples(KEYS, st.integers(0, 3)), max_size=6)
+
+
+@pytest.mark.parametrize("base", [Indexed, ReadingFirst])
+@pytest.mark.parametrize("name", CONVERSIONS)
+def test_any_history_of_preparations_gives_the_result_of_the_loop(base, name):
+    convert = CONVERSIONS[name]
+
+    class WithRows(base, version=2):
+        step = rows("one", convert)
+
+    class WithLoop(base, version=2):
+        @migration(2)
+        def step(self):
+            for key, row in self.one.items():
+                self.one[key] = convert(key, row)
+
+    def result(kind, rounds):
+        adapter, indexes = adapter_of(machine := kind()), itertools.count(1)
+        versions = adapter.versions
+        versions.active = 1
+        for puts in rounds:
+            for step in versions._row_migrations():
+                step.prepare(encoded_rows(machine.one, step.codec), NEWEST_RELEASE, lambda: None)
+            for key, n in puts:
+                adapter.apply_batch([Entry(1, next(indexes), 0, kind.encode("put", key=key, n=n))])
+        adapter.apply_batch([Entry(1, next(indexes), 0, versions.pending_command(is_new=False))])
+        assert versions.active == 2, versions.problem()
+        digest = machine.one._rows.digest
+        return stored_bytes(machine), digest, repr(list(machine.one.order_by("n")))
+
+    @settings(max_examples=25, deadline=None)
+    @given(st.lists(PUTS, max_size=3))
+    @example([[(1, 1), (2, 2)], [(1.0, 1)]])
+    def check(rounds):
+        assert result(WithRows, rounds) == result(WithLoop, rounds)
+
+    check()
 
 
 CONTENTS = st.dictionaries(st.tuples(st.integers(0, 12)), st.sampled_from("ab"))
