@@ -64,5 +64,7 @@ def _draw(text: str) -> None:
     """Leave the cursor at the beginning of the line, so that other output replaces the text."""
     columns = os.get_terminal_size(sys.stderr.fileno()).columns or _COLUMNS
     width = min(_COLUMNS, columns - 1)
-    sys.stderr.write(f"\r{text[:width]:{width}}\r")
     sys.stderr.flush()
+    # After protect_streams, sys.stderr would escape the carriage returns. Writing to the
+    # descriptor is safe because the text contains only fixed step names and numbers.
+    os.write(sys.stderr.fileno(), f"\r{text[:width]:{width}}\r".encode())

@@ -11,6 +11,7 @@ import pytest
 from consensus.cli.deploy import checker
 from consensus.cli.deploy import progress as display
 from consensus.cli.deploy.checker import describe_durations
+from consensus.cli.output import protect_streams
 from consensus.runtime.progress import COPYING, LOADING, MIGRATING
 from tests.consensus.cli.terminals import read_all
 from tests.consensus.hosting.shop import declare
@@ -68,6 +69,18 @@ def test_without_a_terminal_lines_are_printed(monkeypatch, capsys):
         progress.add_rows(1500)
         wait_until_sync(has_line)
     assert "\r" not in "".join(printed)
+
+
+def test_progress_is_erased_on_a_terminal_that_escapes_control_characters(monkeypatch):
+    terminal, other_end = os.openpty()
+    with open(terminal, "rb", 0) as screen, open(other_end, "w") as stream:
+        with monkeypatch.context() as patch:
+            patch.setattr(sys, "stdout", None)
+            patch.setattr(sys, "stderr", stream)
+            protect_streams()
+            display.erase_progress()
+            print("stored\rtext", file=sys.stderr)
+        assert re.fullmatch(rb"\r +\rstored\\u000dtext\r\n", screen.readline())
 
 
 @pytest.mark.slow
