@@ -300,6 +300,8 @@ class DurableGroupMachine(GroupMachine):
         self, between_batches: Callable[[Steps[Any]], Awaitable[Any]], files: ThreadPool
     ) -> None:
         replacements = self._replacements
+        if self._gate.is_blocked:  # it is no source, and no later checkpoint frees this memory
+            self._begun = None
         if self._waiting is None and self._applied != self._position:
             position, required, snapshot, revision = await between_batches(self._freeze_steps())
             with releasing(snapshot):

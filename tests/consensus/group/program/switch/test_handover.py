@@ -6,7 +6,7 @@ from collections import Counter
 
 import pytest
 
-from consensus import MethodMachine, command, query, with_options
+from consensus import MethodMachine, command, context, query, with_options
 from consensus.group.attachment import Attachment
 from consensus.group.calls.records import CallRecords
 from consensus.group.events.history import EventHistory
@@ -17,6 +17,8 @@ from consensus.group.program.switch.rules import Action, SwitchProgress, SwitchS
 from consensus.group.time.schedule import Schedule
 from consensus.hosting.leader import transfer_before_stop
 from consensus.machines.state.attribute_state import AttributeState
+from consensus.machines.state.frames import read_sections
+from consensus.statemachine import releasing
 from tests.consensus.group.program.switch.groups import (
     WAIT_S,
     advice,
@@ -154,6 +156,45 @@ def test_a_source_with_a_damaged_file_serializes_again(replica_group, monkeypatc
     assert shop_of(group, "b").sell() == 2
     assert_complete(group, in_memory("v2", 2), [1, 1, 2, 2])
     assert "a saved snapshot cannot be sent" in caplog.text
+
+
+class Notes(MethodMachine):
+    def __init__(self):
+        self.texts = []
+
+    @command
+    def add(self, text):
+        self.texts.append(text)
+        context.schedule(self.add, text, after=3600)
+
+
+@pytest.mark.slow
+def test_a_source_keeps_the_sections_of_begin_only_while_they_are_current(replica_group):
+    group = replica_group(on_disk("v1", 1), Notes)
+
+    def has_sections():
+        return in_node(group, "a", lambda node: node.group.machine._begun is not None)
+
+    def kept_and_new(node):
+        for snapshot in node.group.machine.snapshot(), GroupMachine.snapshot(node.group.machine):
+            with releasing(snapshot):
+                yield [(it.name, it.used, [*it.chunks]) for it in read_sections(snapshot.chunks())]
+
+    for attempt in "aborted", "completed":
+        with_options(group.proxy(Notes, member="a"), idempotency_key=attempt).add(attempt * 9000)
+        group.replicas["a"].begin_switch("v2")
+        wait_until_sync(lambda: progress_of(group, "a").is_saved, WAIT_S)
+        assert has_sections()
+        kept, new = in_node(group, "a", lambda node: [*kept_and_new(node)])
+        assert kept == new
+        if attempt == "aborted":
+            group.replicas["a"].abort_switch()
+        else:
+            group.stop("b", "c")
+            group.start("b", "c", machines=(on_disk("v2", 2), Notes), wait=False)
+            assert shop_of(group, "b").sell() == 2
+        wait_until_sync(lambda: not has_sections(), WAIT_S)
+    assert_only_labels_differed(group)
 
 
 def strict(label, limit):
