@@ -114,6 +114,10 @@ def main(first, end):
         method = prng.choice(["anything", "typed", "renamed", "variadic", "list"])
         arguments = {name: draw_argument(prng) for name in prng.choice(NAMES)}
         call = Call(method, arguments, encode_result=prng.random() < 0.5)
+        short_names = machine._raftyard_methods.codec.classes.short_names
+        short_names.clear()
+        if seed % 5 == 0:  # as if the member had read a value of an earlier Python
+            short_names["Short"] = values.Color
         for use in as_command, as_text, as_timer:
             with as_release(prng.choice([(0, 7), (0, 8)])), catch_warnings(record=True) as warned:
                 try:

@@ -2,6 +2,7 @@
 
 import pytest
 
+from consensus.runtime import fast_paths
 from tests.upgrade.outputs import output_of
 from tests.upgrade.releases import PRESENT, previous_release
 
@@ -14,11 +15,21 @@ CASES = [
 ]
 
 
-@pytest.mark.timeout(300)
-def test_seeded_calls_have_equal_bytes_timers_and_errors():
+def output_in(release, mode):
     arguments = "-m", "tests.upgrade.calls_program", "0", str(SEEDS)
-    expected = output_of(previous_release(), *arguments)
-    assert [case for case in CASES if case not in expected] == []
-    found = output_of(PRESENT, *arguments)
+    return output_of(release, *arguments, **{fast_paths.VARIABLE: mode})
+
+
+@pytest.fixture(scope="module")
+def expected():
+    output = output_in(previous_release(), "usual")
+    assert [case for case in CASES if case not in output] == []
+    return output
+
+
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize("mode", ["usual", "off", "large"])
+def test_seeded_calls_have_equal_bytes_timers_and_errors(expected, mode):
+    found = output_in(PRESENT, mode)
     for line, expected_line in zip(found.splitlines(), expected.splitlines(), strict=True):
         assert line == expected_line

@@ -40,6 +40,10 @@ caller, which differs between members; this one is far below it."""
 FORMS_MAX: Final = fast_paths.limit(1000, off=0)
 """So many results of ``split_call`` are cached for the commands or the queries of one machine."""
 
+VERBATIM_CHARACTERS: Final = 64 * 1024
+"""From this length on, a call keeps the text of its arguments. Decoding and encoding can change a
+value, and the call of a timer is replicated state, so all members need the same limit."""
+
 CHECKED: Final = "checked"
 
 _START: Final = '{"args":{'
@@ -180,14 +184,14 @@ def _scan_large(text: str, start: int) -> Any:
 
 def _parse(text: str) -> tuple[Any, str]:
     """Return the value of a JSON text, and ``Call.arguments_text`` if the text is large."""
-    is_large = len(text) >= LARGE_CHARACTERS
-    if is_large and text.startswith((_START, '{"values":{')):
-        arguments, end = _scan_large(text, start := text.index(":") + 1)
+    scan = _scan if len(text) < LARGE_CHARACTERS else _scan_large
+    if len(text) >= VERBATIM_CHARACTERS and text.startswith((_START, '{"values":{')):
+        arguments, end = scan(text, start := text.index(":") + 1)
         call = json.loads(f'{{"":0{text[end:]}')
         del call[""]
         if "args" not in call and "values" not in call:
             return {text[2 : start - 2]: arguments, **call}, text[1:end]
-    call, end = (_scan_large if is_large else _scan)(text, 0)  # json.loads takes twice as long
+    call, end = scan(text, 0)  # json.loads takes twice as long
     if end != len(text):
         raise ValueError("extra data")
     return call, ""

@@ -30,7 +30,7 @@ from consensus.runtime.annotations import (
     signature_of,
     uncovered_hints_of,
 )
-from consensus.runtime.behaviours import HIDDEN_ARGUMENT_TYPES
+from consensus.runtime.behaviours import HIDDEN_ARGUMENT_TYPES, VERBATIM_LARGE_TIMERS
 
 BODY: Final = "_raftyard_body"
 """Attribute of a decorated method that holds itself and the undecorated function."""
@@ -318,8 +318,10 @@ class MethodTable:
                 raise TypeError(_NOT_JSON) from None
         return call.encode(self.codec)
 
-    def prepare(self, command: bytes) -> bytes:
+    def prepare(self, command: bytes, *, is_own: bool = False) -> bytes:
         """Return a received command as it is logged.
+
+        ``is_own`` says that this table has encoded the command, which thus has no short names.
 
         Raises:
             InvalidCommand: ``resolve`` would refuse the logged call.
@@ -331,7 +333,7 @@ class MethodTable:
         call.encode_result = received.encode_result
         call.encode_exception = received.encode_exception
         # Members of release 0.7 may not know a short name, so such a call is encoded again.
-        has_short_names = bool(self.codec.classes.short_names)
+        has_short_names = not is_own and bool(self.codec.classes.short_names)
         if call.arguments.keys() == received.arguments.keys() and not has_short_names:
             call.arguments_text = received.arguments_text
         if call.arguments_text or not received.tagged_text:
@@ -361,7 +363,9 @@ class MethodTable:
             and not self._json_only
         ):
             return self._prepare_unread(method, arguments)
-        return self.prepare(method.oldest_names(arguments).encode(self.codec))
+        # Each member prepares a timer's call, so the names that it has read must not matter.
+        is_own = VERBATIM_LARGE_TIMERS.applies_in(release_of_values())
+        return self.prepare(method.oldest_names(arguments).encode(self.codec), is_own=is_own)
 
     def _prepare_unread(self, method: Method, arguments: dict[str, Any]) -> bytes:
         _, arguments = self.resolve(Call(method.name, arguments), "command")
