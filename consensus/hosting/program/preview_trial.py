@@ -73,8 +73,8 @@ def run_trial(
     if trial.difference:
         change = Change(
             f"a second run of the migrations on the same data {trial.difference}",
-            "Each member runs them twice. Do not modify module-level variables, copy shared "
-            "templates with copy.deepcopy, and take the time and random values from context. "
-            "A row migration may use only its key and its row",
+            "Do not modify module-level variables. Copy shared templates with copy.deepcopy. "
+            "A row migration may use only its key and its row. For the time or random values, "
+            "use context in a migration without rows=",
         )
         findings.add(change, kind=FindingKind.UNSTABLE_TRIAL)
