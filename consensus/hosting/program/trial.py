@@ -272,10 +272,7 @@ class TrialRunner:
             return Trial.FAILED, rollout_messages.failed_for_earlier_rows(cause)
         if migrates_only_rows(self._router):
             return Trial.PASSED, ""
-        backup = None
-        if (source := await earlier_source(self._node)) is not None:
-            backup = self._directory / BACKUP
-            await _save(source, backup)
+        backup = await self._earlier_backup()
         skip_calls = self._group.context.skipped_calls
         new_run = partial(HashedRun, self._node.machine, backup, skip_calls, self._directory)
         first = new_run()
@@ -290,6 +287,21 @@ class TrialRunner:
         if difference := difference_of(first, second, second.result()):
             return Trial.FAILED, f"a second run of the migrations on the same data {difference}"
         return Trial.PASSED, ""
+
+    async def _earlier_backup(self) -> Path | None:
+        """Save any stored state. A snapshot that replaces it meanwhile must not fail the trial."""
+        group = self._group
+        while True:
+            index = group.machine.restored_index
+            try:
+                if (source := await earlier_source(self._node)) is None:
+                    return None
+                await _save(source, self._directory / BACKUP)
+                return self._directory / BACKUP
+            except SnapshotFailed:
+                if not group.parts.applier.is_restoring and group.machine.restored_index == index:
+                    raise
+            await asyncio.sleep(POLL_S)
 
     # -- a run ---------------------------------------------------------------------------------
 

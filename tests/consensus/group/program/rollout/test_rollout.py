@@ -6,6 +6,7 @@ import threading
 import pytest
 
 from consensus import ConfigError, MethodMachine, ReadFailed, check_release, migration
+from consensus.backup.stored_state import earlier_source
 from consensus.group.program.switch import handover
 from consensus.group.program.versions.activation import Activation
 from consensus.hosting.program import trial
@@ -147,6 +148,21 @@ def test_an_early_trial_has_the_database_of_a_crashed_member(replica_group):
     redeploy(group, release(2, overflow, on_disk), "a", crash=True)
     advice(group, "its trial has failed.*overflow", "a")
     assert codes(group) == {Code.ROLLOUT_FAILED}
+
+
+def test_an_early_trial_waits_for_a_snapshot_that_is_being_restored(replica_group, monkeypatch):
+    async def during_a_restore(node):
+        attempts.append(node)
+        node.group.parts.applier.is_restoring = len(attempts) == 1
+        return await earlier_source(node)
+
+    attempts = []
+    group = started(replica_group, release(1, kind=on_disk))
+    monkeypatch.setattr("consensus.hosting.program.trial.earlier_source", during_a_restore)
+    roll(group, release(2, "100", on_disk), "a")
+    assert len(attempts) == 2
+    roll(group, release(2, "100", on_disk), "b", "c")
+    assert_recovered(group, [100, 2])
 
 
 def test_a_migration_that_differs_in_a_second_run_is_not_deployed(replica_group):
