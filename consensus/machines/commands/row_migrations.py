@@ -33,6 +33,8 @@ from consensus.runtime.releases import Release
 from consensus.statemachine import GroupTime, run_steps
 
 _FAILED_TABLE: Final = "_raftyard_failed_table"
+_PAIRED_ROWS: Final = (int, float, str, bytes, tuple)
+"""A migration may well turn such a row into a pair whose first item happens to equal the key."""
 
 
 class RowMigrationError(Exception):
@@ -169,7 +171,10 @@ class _RowCall(TableUser):
     def _new_text(self, text: str) -> str:
         codec = self._codec
         key_text, _, row_text = text.partition(SEPARATOR)
-        row = self._function(codec.loads(key_text), codec.loads(row_text))
+        key, old_row = codec.loads(key_text), codec.loads(row_text)
+        row = self._function(key, old_row)
+        if _is_key_and_row(row, key, old_row):
+            raise RowMigrationError("a return value that includes the key. Return only the row")
         if row is None:
             raise RowMigrationError("the return value None instead of a row")
         try:
@@ -207,6 +212,13 @@ class _RowCall(TableUser):
 
     def note_doubtful_name(self, table: Any, path: Any, error: str) -> None:
         """The warning would be repeated for each row."""
+
+
+def _is_key_and_row(result: Any, key: Any, row: Any) -> bool:
+    """Recognize ``return key, row``, which would turn every record into a tuple."""
+    if type(result) is not tuple or len(result) != 2 or isinstance(row, _PAIRED_ROWS):
+        return False
+    return type(result[0]) is type(key) and result[0] == key and type(result[1]) is type(row)
 
 
 def failed_table(error: BaseException) -> str:
@@ -250,7 +262,7 @@ def tables_of(machine: Any, migrations: Sequence[RowMigration]) -> list[Table[An
     for migration in migrations:
         table = getattr(machine, migration.attribute, None)
         if type(table) is not Table:
-            raise RowMigrationError(f"{migration.table_name}, which is not a Table")
+            raise RowMigrationError(f"a wrong name in rows=: {migration.table_name} is not a Table")
         if any(table is other for other in tables):
             raise RowMigrationError(
                 f"{migration.table_name}, which another function converts under another name"

@@ -95,6 +95,12 @@ def test_wrong_declarations_are_rejected():
             migration(2, rows=attribute)
 
 
+def test_returning_the_key_with_a_record_changes_nothing():
+    machine, problem = migrated(declare(convert=rows("one", lambda key, row: (key, row))))
+    assert "Return only the row" in problem
+    assert type(machine.one[0]) is dict
+
+
 def test_several_tables_get_the_bytes_of_the_loop():
     def nested(key, row):
         shared = row["inner"][key]
@@ -125,8 +131,8 @@ def test_several_tables_get_the_bytes_of_the_loop():
             "Shop.two to version 2 has failed with Zero",
         ),
         (rows("alias"), "Shop.alias, which another function converts"),
-        (rows("plain"), "Shop.plain, which is not a Table"),
-        (rows("missing"), "Shop.missing, which is not a Table"),
+        (rows("plain"), "Shop.plain is not a Table"),
+        (rows("missing"), "Shop.missing is not a Table"),
     ],
 )
 def test_a_failure_changes_no_table(second, cause):
