@@ -400,3 +400,25 @@ def test_ctrl_c_ends_an_import_that_hangs(project):
     assert process.returncode == 0
     wait_until_sync(lambda: not processes_in(project), TIMEOUT_S)
     assert not list(project.glob("raftyard-dev-*"))
+
+
+ROW_MIGRATION = """
+    @staticmethod
+    @migration(2, rows="names")
+    def convert(key, name):
+        return name.upper()
+"""
+
+
+def test_an_edit_with_a_row_migration_converts_the_table(tmp_path):
+    source = GUESTS.replace("MethodMachine,", "MethodMachine, Table,").replace("[]", "Table()")
+    source = source.replace(".append(name)", "[0] = name").replace("names)", "names.values())")
+    path = tmp_path / "guests.py"
+    path.write_text(source)
+    with raftyard(tmp_path, "dev", "guests:Guests") as console:
+        endpoint = console.wait_for(r"ENDPOINTS=([^,\s]+)")[1]
+        invite = partial(post, endpoint, "/propose", method="invite", args={"name": "ann"})
+        wait_until_sync(lambda: invite()["outcome"] == "applied", TIMEOUT_S)
+        source = source.replace("(MethodMachine)", "(MethodMachine, version=2)")
+        edit(console, path, source + ROW_MIGRATION)
+        assert post(endpoint, "/query", method="read", timeout_s=30)["result"] == "ANN"

@@ -15,6 +15,7 @@ from consensus.group.program.rollout import rules as rollout_rules
 from consensus.group.program.switch import rules
 from consensus.group.program.switch.handover import Handover
 from consensus.group.time.schedule import Schedule
+from consensus.machines.commands import row_migrations
 from consensus.machines.commands.runner import CommandRunner
 from consensus.machines.timers.pending import Timers
 from consensus.node.reads import LinearizableReads
@@ -238,6 +239,17 @@ DEFECTS = [
         Mutant("the check ignores a missing SQL script", verdict.judge, "scripts.run()", "pass"),
         "rollouts",
         history=histories.ROLLBACK_PAST_SCRIPT,
+    ),
+    Defect(
+        "rollout",
+        Mutant(
+            "a row migration keeps the old rows",
+            row_migrations._RowCall.convert,
+            "if new_text == text",
+            "if True",
+        ),
+        "rollouts",
+        history=histories.ROWS_CHANGE_IN_PAUSE,
     ),
     Defect(
         "switch",

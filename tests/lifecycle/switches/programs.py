@@ -5,6 +5,7 @@ import enum
 import functools
 import threading
 import time
+import zlib
 from array import array
 from collections.abc import Collection
 from typing import Any, NamedTuple
@@ -287,6 +288,7 @@ def _in_memory(program: Program, host: str) -> type[MethodMachine]:
             self.customers = []
             self.notes = []
             self.latest = Table(indexes=["price"])
+            self.checksum = 0
             if program.adds_class:  # an assignment would declare the attribute in all programs
                 vars(self).update(settings=Settings())
 
@@ -309,9 +311,11 @@ def _in_memory(program: Program, host: str) -> type[MethodMachine]:
             self.book(item)
 
         def book(self, item: int) -> None:
-            """Add, change and delete rows. What the index finds becomes a part of the state."""
+            """Add, change and delete rows. The checksum keeps a trace of overwritten rows."""
             counts = sorted(self.latest.count_by("price").items())
-            self.latest[item % 8] = {"price": price, "counts": counts}
+            seen = repr([counts, *self.latest.items()])
+            self.checksum = zlib.crc32(seen.encode(), self.checksum)
+            self.latest[item % 8] = {"price": price, "number": len(self.sales)}
             self.latest.pop(1 + len(self.sales) % 16, None)
 
         def convert_in_loop(self) -> None:

@@ -289,6 +289,18 @@ def test_a_difference_stops_a_manual_switch_until_the_member_is_down(replica_gro
     assert Code.MIGRATION_FAILED in codes(group)
 
 
+def test_the_trial_checks_that_the_whole_state_can_be_stored(replica_group):
+    class Shop(shop(in_cents)):
+        def load_state(self, state):
+            super().load_state(state)
+            self.extra = object()
+
+    group = filled(replica_group, size=1)
+    redeploy(group, Shop)
+    advice(group, "its trial has failed.*the state cannot be stored")
+    assert Code.ROLLOUT_FAILED in codes(group)
+
+
 def test_a_function_that_hangs_fails_the_trial(replica_group):
     may_end = threading.Event()
     group = filled(replica_group, size=1, trial_timeout_s=0.2)
