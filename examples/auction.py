@@ -1,6 +1,4 @@
-"""A replicated auction.
-
-Start three copies, each with its own address first. Then type "LOT BIDDER AMOUNT" into any of them:
+"""An auction. Run three copies, each with its own address first, and type "LOT BIDDER AMOUNT".
 
 python -m examples.auction 127.0.0.1:7001 127.0.0.1:7002 127.0.0.1:7003
 """
