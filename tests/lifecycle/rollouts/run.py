@@ -42,8 +42,9 @@ class RolloutRun(SwitchRun):
         self._running = self.default
         """The program of the entry at ``_running_index``, the highest that was applied."""
         self._running_index = 0
-        self._unused: set[str] = set()
-        """The members that have applied nothing since they have got their programs."""
+        self._unused: dict[str, int] = {}
+        """The members that have applied no new entry with their programs, each with the highest
+        index from before. A replay does not count: the group may have left that label already."""
         self._allowed: set[str] = set()
         """The labels that a majority of such members has had since the last change of the label."""
         self._state = SwitchState()
@@ -100,7 +101,7 @@ class RolloutRun(SwitchRun):
         before = self.installed[member.name]
         with self._lock:
             if program.label != before.label:
-                self._unused.add(member.name)
+                self._unused[member.name] = self._running_index
             self._allow({**self.installed, member.name: program})
         super()._start_with(member, program)
 
@@ -115,8 +116,10 @@ class RolloutRun(SwitchRun):
         if program := PROGRAMS.get(type(machine)):
             with self._lock:
                 self._note_program(program, entries[0].index)
-                members = list(self.members.values())
-                self._unused -= {it.name for it in members if machine in it.machines.values()}
+                for member in list(self.members.values()):
+                    is_new = entries[-1].index > self._unused.get(member.name, 0)
+                    if is_new and machine in member.machines.values():
+                        self._unused.pop(member.name, None)
         super().before_applying(machine, entries)
 
     def _note_program(self, program: Program, index: int) -> None:

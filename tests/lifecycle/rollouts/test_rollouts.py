@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from consensus.testing.lifecycle import History
+from consensus.group.program.rollout import rules
+from consensus.testing.lifecycle import History, Setup, Step
 from tests.lifecycle.rollouts import histories
 from tests.lifecycle.rollouts.search import Rollouts
 
@@ -31,3 +32,17 @@ def test_the_rules_prevent_a_loss_and_an_outage(history: History, event: str) ->
     result = Rollouts().replay(history)
     assert result.violation is None
     assert result.counts[f"event {event}"]
+
+
+@pytest.mark.slow
+def test_a_rollback_by_a_member_that_kept_its_program_is_found(monkeypatch) -> None:
+    monkeypatch.setattr(rules, "has_new_label", lambda *_, **__: True)
+    steps = [
+        Step("publish", change="constant"),
+        Step("roll", order=(0, 1), count=2),
+        Step("command", machine="Till", method="sell", arguments={"item": 1}),
+        Step("stop", member=2),
+        Step("upgrade", member=0, release=-2, elections=20),
+    ]
+    violation = Rollouts().replay(History(Setup(("Till",)), steps)).violation
+    assert violation and violation.kind == "switch without a majority of new programs"
