@@ -31,6 +31,17 @@ CRASH_IN_PAUSE = History(
 )
 """No saved state has the last sale of the pause. Only the first member has never applied it."""
 
+INTERRUPTED_ROLLBACK = History(
+    Setup(("Till",)),
+    [
+        Step("publish"),
+        Step("roll", order=(0, 1), count=2),
+        Step("upgrade", member=0, release=0, elections=20),
+        Step("upgrade", member=1, release=0, elections=20),
+    ],
+)
+"""The rollout has not reached the third member, so the rollback must not wait for that member."""
+
 ROLLBACK_PAST_SCRIPT = History(
     Setup(("Receipts",)),
     [

@@ -155,6 +155,16 @@ class RolloutRun(SwitchRun):
             if index in log and log[index][0] == "Till"
         )
 
+    def _must_stop_last(self, member: MemberState) -> bool:
+        """Return whether only the last serving voter can complete a rollback (invariant 16).
+
+        All others already have the program, but some have never left it, and so cannot prepare.
+        """
+        label = self.installed[member.name].label
+        same = {name for name in self.members if self.installed[name].label == label}
+        kept = same - {*self._unused, member.name}
+        return len(same) == len(self.members) - 1 and 0 < 2 * len(kept) < len(self.members)
+
     def check_next_may_stop(self, member: MemberState) -> None:
         """Call it when a member is ready, and no other has stopped since that member's start.
 
@@ -168,7 +178,7 @@ class RolloutRun(SwitchRun):
         voters = [each.name for each in self.members.values()]
         live = [each.name for each in self.staying() if self.group.is_live(each.name)]
         applying = [name for name in live if self.installed[name].label == label]
-        if len(applying) == 1 and len(voters) > 2:
+        if len(applying) == 1 and len(voters) > 2 and not self._must_stop_last(member):
             details = f"{member.name} is ready, and only {applying} can apply commands"
             raise Violation(1, "ready before the last former member may stop", details)
         if len(live) < len(voters):
