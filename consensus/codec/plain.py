@@ -6,6 +6,7 @@ import functools
 import json
 import marshal
 import math
+from collections.abc import Callable
 from typing import Any, Final
 
 from consensus.codec.pieces import is_large, joined_text, no_garbage_collection
@@ -21,6 +22,25 @@ dumps_json: Final = ENCODER.encode
 
 _DECODER: Final = json.JSONDecoder()
 _WORDS: Final = {None: "null", True: "true", False: "false"}
+
+
+def acyclic_dumper(encoder: json.JSONEncoder) -> Callable[[Any], str]:
+    """Return ``encoder.encode`` for values that cannot contain themselves, as one line of ASCII.
+
+    That method creates an inner encoder for each value, which takes longer than writing a short
+    list. Without the search for cycles, the inner encoder has no state, so threads can share it.
+    """
+    create = getattr(json.encoder, "c_make_encoder", None)
+    if create is None:
+        return encoder.encode
+    quote = json.encoder.encode_basestring_ascii
+    separators = encoder.key_separator, encoder.item_separator
+    options = encoder.sort_keys, encoder.skipkeys, encoder.allow_nan
+    pieces_of = create(None, encoder.default, quote, None, *separators, *options)
+    return lambda value: "".join(pieces_of(value, 0))
+
+
+dumps_acyclic: Final = acyclic_dumper(ENCODER)
 
 
 def dumps_scalar(value: Any) -> str:
@@ -49,7 +69,7 @@ def plain_text(value: Any, exact: bool = True) -> str | None:
     """
     try:
         if _is_small_json(value, 2):
-            return dumps_json(value)
+            return dumps_acyclic(value)
         if type(value) in (list, dict) and is_large(value):
             return joined_text(value, ENCODER, functools.partial(_plain_piece, exact=exact))
         return _plain_piece(value, exact)

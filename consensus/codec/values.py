@@ -259,7 +259,9 @@ class ValueCodec:
 
     def are_names(self, keys: Any) -> bool:
         """Return whether all keys are text, as in a JSON object."""
-        return set(map(self.stored_type, set(map(type, keys)))) <= {str}
+        kinds = set(map(type, keys))
+        kinds.discard(str)
+        return not kinds or set(map(self.stored_type, kinds)) == {str}
 
     def form_of(self, kind: type) -> Form | None:
         """Return the form of a stored type; None if it is unsupported, a scalar or ``list``."""

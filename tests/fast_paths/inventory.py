@@ -34,6 +34,7 @@ FAST_PATHS = WITH_INTERNALS | {
     "standard.py:conversion_writer",
     "standard.py:enum_writer",
     "standard.py:write_datetime",
+    "standard.py:write_uuid",
     "templates.py:_template_of",
     "views.py:_text_of",
     "walk.py:Walk.search_shared",

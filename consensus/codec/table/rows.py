@@ -132,7 +132,12 @@ class Rows:
         indexes = self.indexes
         if indexes and (old or new):
             indexes = _index_updater()(indexes, codec.fields, order, old, new, row)
-        return Rows(tree, size, self.digest + digest_of(new) - digest_of(old), indexes)
+        digest = self.digest
+        if new:
+            digest += digest_of(new)
+        if old:
+            digest -= digest_of(old)
+        return Rows(tree, size, digest, indexes)
 
     def groups(self) -> Iterator[str]:
         """Yield the pairs of key and row as JSON, in groups that depend on the content only."""

@@ -49,34 +49,58 @@ def texts_of(tree: Tree, known: Iterable[tuple[Order, str]]) -> list[str]:
 def with_text(tree: Tree, key: Order, text: str | None) -> Tree:
     """Return the tree in which a key has this text, or is missing if it is None."""
     path = []
-    while tree[0]:
-        at = bisect_left(tree[1], key, 0, len(tree[1]) - 1)  # the last child takes a higher key
-        path.append((tree, at, at + 1))
-        tree = tree[2][at]
-    at = bisect_left(tree[1], key)
-    path.append((tree, at, at + (tree[1][at : at + 1] == (key,))))
-    new: list[Any] = [] if text is None else [text]
-    new_keys: tuple[Order, ...] = (key,) if new else ()
-    # From the leaf upwards, ``new`` replaces the children from ``at`` to before ``end``.
-    for (height, keys, children), at, end in reversed(path):
-        if new_keys != keys[at:end]:
-            keys = _replaced(keys, at, end, new_keys)
-        children = _replaced(children, at, end, new)
-        if len(keys) <= CHILDREN_MAX:
-            new, new_keys = [(height, keys, children)] if keys else [], keys[-1:]
+    height, keys, children = tree
+    is_highest = not keys or keys[-1] < key
+    while height:
+        at = len(keys) - 1 if is_highest else bisect_left(keys, key)
+        path.append((height, keys, children, at))
+        height, keys, children = children[at]
+    at = len(keys) if is_highest else bisect_left(keys, key)
+    if is_highest or keys[at] != key:
+        if text is None:
+            return tree
+        keys, children = _inserted(keys, at, key), _inserted(children, at, text)
+    elif text is None:
+        keys, children = _replaced(keys, at), _replaced(children, at)
+    else:
+        children = _replaced(children, at, text)
+    # From the leaf upwards, ``node`` replaces the child at ``at``. It may be empty or too large.
+    node: Tree = height, keys, children
+    while path:
+        height, keys, children, at = path.pop()
+        if not (node_keys := node[1]):
+            keys, children = _replaced(keys, at), _replaced(children, at)
+        elif len(node_keys) > CHILDREN_MAX:
+            low, high = _halves(node)
+            keys = _replaced(keys, at, low[1][-1], high[1][-1])
+            children = _replaced(children, at, low, high)
         else:
-            half = len(keys) // 2
-            new = [(height, keys[:half], children[:half]), (height, keys[half:], children[half:])]
-            new_keys = keys[half - 1], keys[-1]
-    tree = of_nodes(new)
-    while tree[0] and len(tree[2]) == 1:
-        tree = tree[2][0]
-    return tree
+            if keys[at] is not node_keys[-1]:
+                keys = _replaced(keys, at, node_keys[-1])
+            children = _replaced(children, at, node)
+        node = height, keys, children
+    if len(keys) > CHILDREN_MAX:
+        return of_nodes(_halves(node))
+    while node[0] and len(node[2]) == 1:
+        node = node[2][0]
+    return node if keys else EMPTY
 
 
-def _replaced(items: tuple[Any, ...], start: int, end: int, new: Sequence[Any]) -> tuple[Any, ...]:
-    changed = list(items)  # joining slices would copy most items once more
-    changed[start:end] = new
+def _halves(node: Tree) -> list[Tree]:
+    height, keys, children = node
+    half = len(keys) // 2
+    return [(height, keys[:half], children[:half]), (height, keys[half:], children[half:])]
+
+
+def _inserted(items: tuple[Any, ...], at: int, new: Any) -> tuple[Any, ...]:
+    changed = [*items]
+    changed.insert(at, new)
+    return tuple(changed)
+
+
+def _replaced(items: tuple[Any, ...], at: int, *new: Any) -> tuple[Any, ...]:
+    changed = [*items]  # joining slices would copy most items once more
+    changed[at : at + 1] = new
     return tuple(changed)
 
 

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from datetime import datetime, timezone
 from types import NoneType
 from typing import Any, Final
+from uuid import UUID
 
 from consensus.codec.errors import ITEM
 from consensus.codec.interface import Codec
@@ -39,6 +40,7 @@ _WITH_FORM: Final[dict[type, Writer]] = {
     set: standard.write_set,
     frozenset: standard.write_set,
     datetime: standard.write_datetime,
+    UUID: standard.write_uuid,
     timezone: write_tagged,  # its tag depends on its name
 }
 

@@ -112,6 +112,17 @@ def write_datetime(value: datetime, walk: Walk) -> str:
     return f'{{"$":"datetime","$":["{naive.isoformat()}",{zone_text},{value.fold}]}}'
 
 
+@functools.lru_cache(maxsize=16)
+def _uuid_text(number: int) -> str:
+    """A command often writes a UUID several times: as a key, for a timer, and as its result."""
+    text = number.to_bytes(16).hex()
+    return f'{{"$":"UUID","$":"{text[:8]}-{text[8:12]}-{text[12:16]}-{text[16:20]}-{text[20:]}"}}'
+
+
+def write_uuid(value: UUID, walk: Walk) -> str:
+    return _uuid_text(int(value.int))
+
+
 def conversion_writer(kind: type, form: Form) -> Writer:
     """Return the writer of a class that has one tag, and a function that returns the content."""
     start = tag_start(f"{form.family} {form.name}".rstrip())

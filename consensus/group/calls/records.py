@@ -19,7 +19,7 @@ from typing import Any, Final
 import attrs
 
 from consensus.codec import SCALARS, ValueCodec, dumps_scalar
-from consensus.codec.plain import loads_json
+from consensus.codec.plain import acyclic_dumper, loads_json
 from consensus.errors import InvalidCommand
 from consensus.group.calls import headers
 from consensus.group.names import former_name
@@ -45,7 +45,7 @@ RESULT_BYTES_MAX: Final = 64 * 1024 * 1024
 _NEVER: Final = -(2**62)
 _FIRST_ATTEMPT: Final = 2**62
 _quote: Final = json.encoder.encode_basestring_ascii
-_dumps_sorted: Final = json.JSONEncoder(sort_keys=True, check_circular=False).encode
+_dumps_sorted: Final = acyclic_dumper(json.JSONEncoder(sort_keys=True))
 _SORTED_PAIRS: Final = json.JSONDecoder(object_pairs_hook=partial(sorted, key=itemgetter(0)))
 
 

@@ -21,6 +21,7 @@ from typing import Any, Final, NamedTuple
 
 from consensus.codec import ValueCodec
 from consensus.codec.kinds.records import UNSET, layout_of
+from consensus.codec.plain import acyclic_dumper
 from consensus.codec.reading.decoding import class_of_tag
 from consensus.group.checks.monitor import TICK_S, Monitor
 from consensus.group.reports.differences import hash_equally, layouts_of
@@ -35,7 +36,7 @@ SLICE_TIMERS: Final = 200
 _RECORD_TAGS: Final = ("class ", "record ", "object ")
 _RECORD: Final = re.compile(f'"(?:{"|".join(_RECORD_TAGS)})')
 _DECODER: Final = json.JSONDecoder()
-_ENCODER: Final = json.JSONEncoder(sort_keys=True, check_circular=False)
+_dumps_sorted: Final = acyclic_dumper(json.JSONEncoder(sort_keys=True))
 
 
 class FrozenTimers(NamedTuple):
@@ -54,7 +55,7 @@ def timer_hash(timer: Timer, codec: ValueCodec | None = None) -> int:
     call, _ = (_record_decoder(codec) if has_records else _DECODER).raw_decode(timer.call)
     arguments = call["args"] if "args" in call else call["values"]
     fields = timer.key, timer.is_date, timer.due_ms, timer.every_ms, timer.local, arguments
-    digest = hashlib.blake2b(_ENCODER.encode(fields).encode(), digest_size=8).digest()
+    digest = hashlib.blake2b(_dumps_sorted(fields).encode(), digest_size=8).digest()
     return int.from_bytes(digest)
 
 

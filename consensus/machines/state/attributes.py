@@ -251,12 +251,13 @@ def copy_state(machine: Any, receiver: Any = None, *, strict: bool = False) -> S
     kind, own = type(machine), _own_attributes(machine)
     in_class = {name: getattr(kind, name) for name in changed_class_attributes(machine)}
     copier = SnapshotCopier(kind._raftyard_methods.codec)
-    keeper = Copier(lambda other, _: other)
-    keeper.copies = copier.copies
     copier.copies[id(machine)] = machine if receiver is None else receiver
     # The objects in unchanged class attributes are kept, or the attributes would count as changed.
     inherited = _places_of(kind).copied
-    unchanged = {name: keeper.copy(getattr(machine, name)) for name in inherited if name not in own}
+    unchanged = {}
+    if inherited:
+        keeper = _keeper_for(copier)
+        unchanged = {it: keeper.copy(getattr(machine, it)) for it in inherited if it not in own}
     saved = StateCopy({}, {})
     for originals, copies in (own, saved.attributes), (in_class, saved.in_class):
         for name, value in originals.items():
@@ -271,8 +272,16 @@ def copy_state(machine: Any, receiver: Any = None, *, strict: bool = False) -> S
     # The other copiers return the existing copies, and copy only what has failed above.
     deep_copier = Copier(_copy_if_possible)
     deep_copier.copies = copier.copies
+    keeper = keeper if inherited else _keeper_for(copier)
     keeper.copy([own[name] for name in inherited if name in own])
     return StateCopy(deep_copier.copy(own) | unchanged, keeper.copy(in_class))
+
+
+def _keeper_for(copier: Copier) -> Copier:
+    """Return a copier that shares the copies of another, and keeps unsupported objects."""
+    keeper = Copier(lambda other, _: other)
+    keeper.copies = copier.copies
+    return keeper
 
 
 def deepcopy_state(machine: Any) -> StateCopy:
@@ -285,8 +294,7 @@ def deepcopy_state(machine: Any) -> StateCopy:
     in_class = {name: getattr(kind, name) for name in changed_class_attributes(machine)}
     # Unsupported objects in class attributes are kept, or the attributes would count as changed.
     inherited = {name: getattr(machine, name) for name in _places_of(kind).copied}
-    keeper = Copier(lambda other, _: other)
-    keeper.copies = copier.copies
+    keeper = _keeper_for(copier)
     attributes = keeper.copy(inherited) | copier.copy(_own_attributes(machine))
     return StateCopy(attributes, keeper.copy(in_class))
 

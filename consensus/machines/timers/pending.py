@@ -32,7 +32,7 @@ from zoneinfo import ZoneInfoNotFoundError
 import attrs
 
 from consensus.codec.kinds.classes import ClassTable
-from consensus.codec.plain import dumps_json, loads_json
+from consensus.codec.plain import dumps_acyclic, loads_json
 from consensus.machines.timers.keys import same_enumerations
 from consensus.machines.timers.local_times import LocalTime
 
@@ -99,7 +99,7 @@ class Timer(NamedTuple):
 def change_text(*fields: object, unless_pending: bool = False) -> str:
     """Return the change that sets a timer with these fields, or cancels one with this key."""
     prefix = UNLESS_PENDING if unless_pending else CHANGE
-    return prefix + dumps_json(fields)
+    return prefix + dumps_acyclic(fields)
 
 
 def _logged_key(key: str) -> str:
@@ -202,9 +202,9 @@ class Timers:
         self.apply_changes(0, [text])
 
     def _change(self, fields: list[Any], *, unless_pending: bool) -> None:
-        key, *rest = fields
+        key = fields[0]
         timer = Timer(*fields) if len(fields) >= _FIELDS_OF_0_3 else None
-        enumerations = timer.enumerations if timer else next(iter(rest), None)
+        enumerations = timer.enumerations if timer else next(iter(fields[1:]), None)
         equal = [
             number
             for number in self._numbers.get(_logged_key(key), ())
