@@ -165,12 +165,17 @@ class FailureService(Service):
         self._parts.state.halt_after(cause, messages.halted(indexes), remedy)
 
     async def record_stop(self) -> None:
-        """Note that the rest of the log was not applied: the next start may vote about it."""
-        if self._progress is None or self.paused_index:
+        """Note that the rest of the log was not applied: the next start may vote about it.
+
+        The log can still grow until the engine has stopped. A member with a label therefore always
+        writes the note, or the next release would take such entries for acknowledged commands.
+        """
+        if self._progress is None or self.paused_index or not self._decisions.is_open:
             return
         applied_max = max(self._decisions.applied_max, self._parts.applier.delivered_index)
         with contextlib.suppress(ConsensusError):  # the disk has failed
-            if applied_max < self._parts.engine.status().log_index:
+            has_label = self.gate is not None and self.gate.label
+            if has_label or applied_max < self._parts.engine.status().log_index:
                 await wait_steps(self._decisions.store_steps(int(applied_max)))
 
     def cancel(self) -> None:
