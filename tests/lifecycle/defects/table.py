@@ -244,7 +244,7 @@ DEFECTS = [
         "rollout",
         Mutant(
             "a row migration keeps the old rows",
-            row_migrations._RowCall.convert,
+            row_migrations._RowCall._new_text,
             "if new_text == text",
             "if True",
         ),

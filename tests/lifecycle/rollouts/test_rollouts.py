@@ -44,7 +44,8 @@ def test_a_rollback_by_a_member_that_kept_its_program_is_found(monkeypatch) -> N
         Step("roll", order=(0, 1), count=2),
         Step("command", machine="Till", method="sell", arguments={"item": 1}),
         Step("stop", member=2),
-        Step("upgrade", member=0, release=-2, elections=20),
+        Step("publish", change="former"),
+        Step("roll", order=(0,), count=1),  # unlike "upgrade", it waits for a command afterwards
     ]
     violation = Rollouts().replay(History(Setup(("Till",)), steps)).violation
     assert violation and violation.kind == "switch without a majority of new programs"
