@@ -70,7 +70,10 @@ def test_a_change_on_one_member_reaches_the_others(group, monkeypatch, on_leader
         runner_of(group, changed).node.group, "slow_calls", lambda: {("m", "query", "f"): 1}
     )
     for name in group.names:
-        wait_for(known_by(group, name), lambda it: it.details[changed].slow_calls)
+        wait_for(
+            known_by(group, name),
+            lambda it: changed in it.details and it.details[changed].slow_calls,
+        )
 
 
 @pytest.mark.slow
