@@ -5,6 +5,7 @@ import os
 import shutil
 import subprocess
 import sys
+from pathlib import Path
 
 import httpx
 import pytest
@@ -17,7 +18,17 @@ from tests.waiting import wait_until_sync
 pytestmark = [pytest.mark.slow, pytest.mark.new_interpreter]
 
 
-def terminate_after_first_line(directory, *arguments, typed=""):
+def wait_until_reading(process):
+    """Wait until the main thread is blocked on its input, if the system shows that.
+
+    ``sys.stdin.read()`` runs no handler for a signal that arrives between its system calls.
+    """
+    call = Path(f"/proc/{process.pid}/syscall")  # the second field is the file descriptor
+    with contextlib.suppress(OSError):
+        wait_until_sync(lambda: call.read_text().split()[1:2] == ["0x0"], 60)
+
+
+def terminate_after_first_line(directory, *arguments, typed="", main_reads=False):
     """Return the first line of a program, which must then exit normally with its input open."""
     pipes = dict.fromkeys(["stdin", "stdout", "stderr"], subprocess.PIPE)
     variables = os.environ | {"PYTHONPATH": str(ROOT), "TMPDIR": str(directory)}
@@ -26,6 +37,8 @@ def terminate_after_first_line(directory, *arguments, typed=""):
         try:
             print(typed, file=process.stdin, flush=True)
             line = process.stdout.readline()
+            if main_reads:
+                wait_until_reading(process)
             process.terminate()
             assert (process.wait(60), process.stderr.read()) == (0, "")
         finally:
@@ -40,7 +53,8 @@ def test_the_first_program_can_be_upgraded_after_sigterm(readme, tmp_path):
     for label, total in ("first", 5), ("second", 10):
         bases = f"(MethodMachine, label={label!r}, auto_switch=True)"
         save_programs(tmp_path, machine.replace("(MethodMachine)", bases), program)
-        assert terminate_after_first_line(tmp_path, "member.py", address) == f"{total}\n"
+        line = terminate_after_first_line(tmp_path, "member.py", address, main_reads=True)
+        assert line == f"{total}\n"
 
 
 @pytest.mark.parametrize(("name", "typed"), [("auction", "vase ada 5"), ("workers", "ada 5")])
