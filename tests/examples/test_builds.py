@@ -10,9 +10,10 @@ import httpx
 import pytest
 
 from tests.docs.manual import ROOT
-from tests.examples.product import Load, Server, Versions
+from tests.examples.product import TIMEOUT_S, Load, Server, Versions
 from tests.examples.reader import blocks
 from tests.interop import require_program
+from tests.waiting import wait_until_sync
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1200), pytest.mark.new_interpreter]
 
@@ -50,6 +51,17 @@ def releases(request, tmp_path):
     return old, new
 
 
+def wait_until_no_label_problem(server):
+    """The diagnosis includes the problems of the other members, which arrive once a second."""
+    texts = [""]
+
+    def has_none():
+        texts[0] = server.request("GET", "/admin/diagnosis").raise_for_status().text
+        return "label-" not in texts[0]
+
+    wait_until_sync(has_none, TIMEOUT_S, what=texts)
+
+
 def test_a_build_without_sources_is_upgraded_with_a_migration(releases, tmp_path):
     old, new = releases
     limits = httpx.Limits(max_keepalive_connections=0)
@@ -77,4 +89,4 @@ def test_a_build_without_sources_is_upgraded_with_a_migration(releases, tmp_path
             load.verify(server)
             oldest, *_, newest = server.orders()
             assert oldest["has_delivery"] and not newest["has_delivery"]
-            assert "label-" not in server.request("GET", "/admin/diagnosis").raise_for_status().text
+            wait_until_no_label_problem(server)
