@@ -22,6 +22,7 @@ from consensus.client import SyncClient
 from consensus.engines.native import NativeEngine
 from consensus.errors import ConfigError, OutcomeUnknown, ProposalDropped, ReadFailed, Stopped
 from consensus.group.node import Node
+from consensus.group.program.switch.rules import SwitchState
 from consensus.hosting.replica import TIMEOUT_S, Replica
 from consensus.launcher.ports import ReservedPorts
 from consensus.machines.adapter import adapter_of
@@ -406,6 +407,8 @@ class ReplicaGroup:
         self._replica("").begin_switch(label)
         self.stop()
         self.start(machines=machines)
+        for name in self.majority():
+            self.replicas[name]._run(partial(self._wait_while, attrgetter("is_open")))
 
     def partition(self, name: str, *names: str) -> None:
         """Cut the given members off from the others. This replaces any earlier partition."""
@@ -431,7 +434,19 @@ class ReplicaGroup:
         for replica in replicas:
             replica.wait_ready()
         for replica in replicas:
-            replica._run(partial(_wait_for_finish, self._timeout_s))
+            replica._run(partial(self._wait_while, attrgetter("awaits_finish")))
+
+    async def _wait_while(self, is_pending: Callable[[SwitchState], bool], node: Node) -> None:
+        """Wait for later steps of a switch, because a member is ready as soon as it can read.
+
+        Without migrations, that is before Migrate. With migrations, it is before Finish.
+        """
+        gate = node.group.gate
+        ends_s = time.monotonic() + self._timeout_s
+        while is_pending(gate.state.value) and gate.can_read and node.group.parts.state.is_running:
+            if time.monotonic() > ends_s:
+                return
+            await gate.wait_changed(POLL_S)
 
     def problems(self) -> list[str]:
         """Return the problems reported so far, such as halts, diverged states and broken rules.
@@ -547,16 +562,6 @@ async def _crash(node: Node) -> None:
     node.group.failures.crash()
     if isinstance(node.engine, NativeEngine):
         node.engine.crash()
-
-
-async def _wait_for_finish(timeout_s: float, node: Node) -> None:
-    """A member is ready after its own migrations, before a majority has saved them."""
-    gate = node.group.gate
-    ends_s = time.monotonic() + timeout_s
-    while gate.state.value.awaits_finish and gate.can_read and node.group.parts.state.is_running:
-        if time.monotonic() > ends_s:
-            return
-        await gate.wait_changed(POLL_S)
 
 
 async def _apply_due_commands(node: Node) -> int | None:

@@ -2,6 +2,7 @@
 
 import asyncio
 import dataclasses
+import itertools
 from concurrent.futures import Future, ThreadPoolExecutor
 
 import pytest
@@ -23,6 +24,7 @@ from consensus import (
 )
 from consensus.errors import InvalidCommand, SnapshotFailed
 from consensus.group.calls import headers
+from consensus.group.program.switch import rules
 from consensus.group.program.switch.entries import encode_step
 from consensus.group.program.switch.rules import Action, SwitchProgress, SwitchStep
 from consensus.group.reports.table import ReportTable
@@ -63,6 +65,17 @@ def test_each_command_has_the_effect_of_one_program(replica_group, program, labe
     assert_prices(group, [1, 2])
     report = group.replicas["a"].report()
     assert (report.label, report.next_label) == (labels[1], None)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("size", [3, 1])
+def test_a_test_group_waits_for_a_late_switch(replica_group, monkeypatch, size):
+    group = replica_group(in_memory("v1", 1), size=size)
+    may_migrate, chances = rules.may_migrate, itertools.count()
+    monkeypatch.setattr(rules, "may_migrate", lambda *it: may_migrate(*it) and next(chances) > 20)
+    group.switch(in_memory("v2", 2))
+    assert all(replica.health().serving for replica in group.replicas.values())
+    group.problems()
 
 
 @pytest.mark.slow
