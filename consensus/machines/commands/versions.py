@@ -289,7 +289,8 @@ class Versions:
         return not inspect.isfunction(inspect.getattr_static(self._kind, name))
 
     def _migrate(self, machine: Any, version: int, prepared: PreparedCommand | None) -> None:
-        self.active, self.is_migrating = version, True
+        self.is_migrating = True  # first, because the event loop reads both without a lock
+        self.active = version
         try:
             if prepared:
                 prepared.complete(machine)

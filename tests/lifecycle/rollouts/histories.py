@@ -54,6 +54,18 @@ ROLLBACK_PAST_SCRIPT = History(
 )
 """A majority restarts with a program that is missing a SQL script, which has converted prices."""
 
+ROLLBACK_PAST_MISSED_MIGRATION = History(
+    Setup(("Till",), snapshot_entries=3),
+    [
+        Step("publish", change="migration", shapes="rows"),
+        Step("roll", order=(1,), count=1),
+        Step("outlast"),
+        Step("interrupt", phase="migrating", victim="first", fault="former program"),
+        Step("end_rollout", goes_back=False),
+    ],
+)
+"""The old program can use the data of one member, which has stopped just before its migration."""
+
 ROWS_CHANGE_IN_PAUSE = History(
     Setup(("Till",), snapshot_entries=3),
     [

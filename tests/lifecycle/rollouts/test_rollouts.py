@@ -19,6 +19,7 @@ from tests.lifecycle.rollouts.search import Rollouts
         (histories.CRASH_IN_PAUSE, "former program started"),
         (histories.INTERRUPTED_ROLLBACK, "prepared member ready"),
         (histories.ROLLBACK_PAST_SCRIPT, "rollout ended"),
+        (histories.ROLLBACK_PAST_MISSED_MIGRATION, "label changed"),
         (histories.ROWS_CHANGE_IN_PAUSE, "history with a row migration"),
     ],
     ids=[
@@ -27,6 +28,7 @@ from tests.lifecycle.rollouts.search import Rollouts
         "crash in a pause",
         "rollback of an interrupted rollout",
         "rollback past a script",
+        "rollback past a missed migration",
         "rows change in a pause",
     ],
 )

@@ -1,7 +1,8 @@
 """The note of a preparation in ``programs.json``, and the key ``rollout`` of a member's report.
 
 ``programs-preparation-1.json`` is from a member that was current under "v1", and has prepared "v2".
-``rollout-report-1.json`` is the report of that member.
+``rollout-report-1.json`` is the report of that member. ``rollout-report-2.json`` is from a member
+that serves with version 2 of a machine.
 """
 
 import json
@@ -37,5 +38,11 @@ def test_a_report_is_read_with_further_fields_and_without_the_key():
     report = json.loads((STORED / "rollout-report-1.json").read_text())
     prepared = RolloutProgress(Preparation.PREPARED, 3, has_release=True)
     assert read_progress(report) == prepared
-    assert read_progress({"rollout": [*report["rollout"], "of a later release"]}) == prepared
+    assert read_progress({"rollout": [*prepared, "of a later release"]}) == prepared
     assert read_progress({}) == RolloutProgress()
+
+
+def test_a_report_has_the_needed_levels():
+    report = json.loads((STORED / "rollout-report-2.json").read_text())
+    serving = RolloutProgress(has_release=True, needed_levels=[["Shop", 2, 0]])
+    assert read_progress(report) == serving

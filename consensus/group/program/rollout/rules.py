@@ -10,6 +10,7 @@ from collections.abc import Collection, Mapping
 from typing import Final, NamedTuple
 
 from consensus.group.program.switch.rules import (
+    Levels,
     Members,
     SwitchState,
     Trial,
@@ -50,6 +51,8 @@ class RolloutProgress(NamedTuple):
         is_paused: it waits before a command, for a vote or on request.
         problem_code: the code of one of its problems in ``OBSTRUCTING_CODES``, or "".
         abort_cause, aborted_begin: why it has last proposed Abort, and the index of that Begin.
+        needed_levels: while it serves, the migrations that a program needs for its data. A switch
+            can still discard a migration, so there are none during one. Release 0.8 reports none.
     """
 
     preparation: str = Preparation.NONE
@@ -60,6 +63,7 @@ class RolloutProgress(NamedTuple):
     problem_code: str = ""
     abort_cause: str = ""
     aborted_begin: int = 0
+    needed_levels: Levels = ()
 
 
 class Group(NamedTuple):

@@ -111,7 +111,7 @@ class RolloutService(Service):
             self._keep(note)
         else:
             self._keep(None)
-        self._exchange.listeners.append(self._update)
+        self._exchange.listeners += [self._update, self._check_again]
         self._gate.listeners.append(self._update)
         self._update()
         if self.has_new_label:
@@ -142,6 +142,7 @@ class RolloutService(Service):
 
     def note_trial(self, failure: str) -> None:
         """Take the outcome of the check and of the early trial; "" if both have passed."""
+        failure = failure or self._why_outdated()
         self._outcome = Preparation.FAILED if failure else Preparation.PREPARED
         self._gate.trials.reject(failure)
         if failure:
@@ -149,6 +150,27 @@ class RolloutService(Service):
         else:
             log.info("this member is prepared", label=self._gate.label)
         self._update()
+
+    def _why_outdated(self) -> str:
+        """The check has seen only this member's data, which may be older than a migration.
+
+        The serving voters would reject this program, so the status must not ask for their restart.
+        A new member never asks for that; see ``Wait.UNCHECKED``.
+        """
+        if self.reports.own.is_new:
+            return ""
+        group = self.reports.group()
+        causes = [
+            self._gate.levels.why_outdated(group.rollouts[name].needed_levels)
+            for name in rules.serving_voters(group)
+        ]
+        return causes[0] if causes and all(causes) else ""
+
+    def _check_again(self) -> None:
+        """The other members can finish a migration after this member has prepared."""
+        is_prepared = self.is_running and self.preparation is Preparation.PREPARED
+        if is_prepared and (failure := self._why_outdated()):
+            self.note_trial(failure)
 
     def note_clean_stop(self) -> None:
         """Let the next run prepare anew, because an operator has stopped this one."""
@@ -233,6 +255,7 @@ class RolloutService(Service):
             has_release=gate.supports_rollouts or can_activate,
             is_paused=gate.is_settled and self._parts.applier.paused.is_set(),
             problem_code=min(codes.intersection(rules.OBSTRUCTING_CODES), default=""),
+            needed_levels=gate.levels.needed() if gate.is_settled else (),
         )
         if self.reports.publish(progress) or allows_trial != self.allows_trial:
             self.allows_trial = allows_trial

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from functools import cached_property
 from typing import Any
 
 from consensus.group.program.switch import rules
 from consensus.group.program.switch.rules import Levels, MigrationLevel, SwitchStep
+from consensus.machines.commands.versions import missing_version
 from consensus.machines.durable import durable_adapters
 from consensus.machines.router import Router
+from consensus.machines.source.scripts import scripts_of
 
 
 class MachineLevels:
@@ -23,6 +26,43 @@ class MachineLevels:
         scripts = {name: each.machine._raftyard_script_count() for name, each in stores.items()}
         versions = sorted(self._router.versions.items())
         return tuple(MigrationLevel(name, it.active, scripts.get(name, 0)) for name, it in versions)
+
+    def needed(self) -> Levels:
+        """Return the lowest levels that a program must declare to use this member's data."""
+        levels = []
+        for name, version, count in self.current():
+            versions = self._router.versions[name]
+            if versions.is_migrating:  # it runs in another thread, and may still fail
+                continue
+            applied = [number for number in self._converting_scripts[name] if number <= count]
+            active = min(version, versions.active)  # the migration may have failed just now
+            levels.append(MigrationLevel(name, active, max(applied, default=0)))
+        return tuple(level for level in levels if not level.is_initial)
+
+    @cached_property
+    def _converting_scripts(self) -> dict[str, list[int]]:
+        """The numbers of the SQL scripts that even a rollback must keep, for each machine."""
+        numbers: dict[str, list[int]] = {name: [] for name in self._router.adapters}
+        for name, adapter in self._router.adapters.items():
+            if scripts := scripts_of(adapter):
+                declared = enumerate(scripts.declared, 1)
+                numbers[name] = [number for number, it in declared if not scripts.only_adds(it)]
+        return numbers
+
+    def why_outdated(self, needed: Iterable[Sequence[Any]]) -> str:
+        """Return why the program is too old for the ``needed`` levels of another member, or ""."""
+        for name, version, count in self.with_own_names(needed):
+            if name not in self._router.versions:
+                continue
+            if version > self._router.versions[name].declared:
+                return missing_version(name, version)
+            scripts = scripts_of(self._router.adapters[name])
+            if scripts and count > len(scripts.declared):
+                return (
+                    f"this program is missing SQL script {count} of {name}, which the group has "
+                    "applied. Keep the script in `migrations`, even in a rollback"
+                )
+        return ""
 
     def with_own_names(self, levels: Iterable[Sequence[Any]]) -> Levels:
         """Return the levels of another member, which may call a machine by another name."""

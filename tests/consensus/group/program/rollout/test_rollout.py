@@ -8,6 +8,7 @@ import pytest
 from consensus import ConfigError, MethodMachine, ReadFailed, check_release, migration
 from consensus.backup.stored_state import earlier_source
 from consensus.group.program.switch import handover
+from consensus.group.program.switch.levels import MachineLevels
 from consensus.group.program.versions.activation import Activation
 from consensus.hosting.program import trial
 from consensus.hosting.start import joining
@@ -88,6 +89,66 @@ def test_the_former_program_serves_until_a_majority_is_prepared(replica_group, k
     assert shop_of(group, "b").sell() == 2
     roll(group, release(2, "100", kind), "c")
     assert_recovered(group, [100, 100, 2, 2])
+
+
+@pytest.mark.parametrize(
+    ("kind", "cause"), [(in_memory, "activated version 2"), (on_disk, "missing SQL script 2")]
+)
+def test_a_stale_member_rejects_a_release_without_the_groups_migration(replica_group, kind, cause):
+    group = started(replica_group, release(1, kind=kind))
+    roll(group, release(2, "100", kind), "a", "b")
+    assert shop_of(group, "b").sell() == 2
+    redeploy(group, release(3, kind=kind), "c")
+    wait_for_preparation(group, "c", "failed")
+    advice(group, cause, "c")
+    assert not group.replicas["c"].health().ready
+    roll(group, release(3, "100", kind), "c", "a", "b")
+    assert_recovered(group, [100, 2, 3])
+
+
+def test_a_stale_member_prepares_a_release_without_a_script_that_only_adds(replica_group):
+    class Shop(base := release(2, kind=on_disk)):
+        migrations = (*base.migrations, "CREATE TABLE notes (text)")
+
+    group = started(replica_group, release(1, kind=on_disk))
+    roll(group, Shop, "a", "b")
+    assert shop_of(group, "b").sell() == 2
+    roll(group, release(3, kind=on_disk), "c", "a", "b")
+    assert shop_of(group, "b").sell() == 3
+    group.problems()
+
+
+def test_a_running_migration_is_not_reported_as_needed(replica_group):
+    has_begun, may_end = threading.Event(), threading.Event()
+
+    class Shop(release(1, kind=on_disk), version=2):
+        @migration(2)
+        def convert(self):
+            has_begun.set()
+            may_end.wait(WAIT_S)
+
+    def needed():
+        return in_node(group, "a", lambda node: node.group.gate.levels.needed())
+
+    group = started(replica_group, release(1, kind=on_disk), size=1, checking=False)
+    redeploy(group, Shop, "a")
+    assert has_begun.wait(WAIT_S)
+    assert needed() == ()
+    may_end.set()
+    wait_until_sync(lambda: needed() == (("Shop", 2, 0),), WAIT_S)
+
+
+def test_a_late_report_of_a_migration_fails_a_preparation(replica_group, monkeypatch):
+    group = started(replica_group)
+    with monkeypatch.context() as before_finish:
+        before_finish.setattr(MachineLevels, "needed", lambda _: ())
+        roll(group, release(2, "100"), "a", "b")
+        assert shop_of(group, "b").sell() == 2
+        roll(group, release(3), "c")
+    wait_for_preparation(group, "c", "failed")
+    advice(group, "the group has activated version 2 of Shop", "c")
+    group.stop()
+    group.problems()
 
 
 def test_a_rolling_restart_is_a_rollback_but_a_stale_member_does_not_count(replica_group):
