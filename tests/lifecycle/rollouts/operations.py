@@ -300,7 +300,7 @@ def outlast(run: RolloutRun) -> None:
     if cannot_finish or not (is_complete and run.setup.snapshot_entries):
         raise Skip
     installer.require_service()
-    index = max(run.replica(member).status().engine.log_index for member in blocked)
+    index = max(run.replica(member).status().engine.log_index for member in run.members.values())
 
     def long_logs() -> list[str]:
         return [member.name for member in blocked if run.snapshot_index(member) <= index]

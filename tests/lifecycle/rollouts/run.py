@@ -7,7 +7,8 @@ from collections.abc import Collection, Sequence
 from typing import Any
 from unittest import mock
 
-from consensus import Node, StateMachine
+from consensus import StateMachine
+from consensus.backup.history import stored_snapshots
 from consensus.group.program.switch import handover
 from consensus.group.program.switch.rules import SwitchState
 from consensus.hosting.program import trial
@@ -22,10 +23,6 @@ from tests.lifecycle.switches.run import NEEDS_OPERATOR, SwitchRun
 STALL_ELECTIONS = 6
 CHANGES_TYPE = "changes a type"
 """A change that ``raftyard switch`` deploys only with ``--force``."""
-
-
-async def _switch_state(node: Node) -> SwitchState:
-    return node.group.gate.state.value
 
 
 class RolloutRun(SwitchRun):
@@ -70,9 +67,12 @@ class RolloutRun(SwitchRun):
         return [member for member in self.members.values() if not member.is_leaving]
 
     def switch_state(self) -> SwitchState:
-        """Return the newest state that the test has seen. The operator does not use it."""
-        live = [it.name for it in self.staying() if self.group.is_live(it.name)]
-        states = [self.group.replicas[name]._run(_switch_state) for name in live]
+        """Return the newest state that the test has seen. The operator does not use it.
+
+        Halted members count, because a release can halt all members that have switched to it.
+        """
+        started = filter(None, (self.group.replicas.get(it.name) for it in self.staying()))
+        states = [it._started().runner.node.group.gate.state.value for it in started]
         self._state = max([self._state, *states], key=lambda state: state.step_index)
         return self._state
 
@@ -93,9 +93,9 @@ class RolloutRun(SwitchRun):
         return is_new
 
     def snapshot_index(self, member: MemberState) -> int:
-        """Return the index in the log of a member's newest snapshot, or 0."""
-        paths = self.group.replicas[member.name].directory.glob("snap/*.snap")
-        return max((int(path.name.partition("-")[0]) for path in paths), default=0)
+        """Return the index of the last command in a member's newest snapshot, or 0."""
+        snapshots = stored_snapshots(self.group.replicas[member.name].directory)
+        return max((each.position.index for each in snapshots), default=0)
 
     def _start_with(self, member: MemberState, program: Program) -> None:
         before = self.installed[member.name]
