@@ -125,6 +125,11 @@ class Decisions:
         verdict = self.verdict(index)
         return verdict.skips if verdict else 0
 
+    def has_skipped_since(self, verdict: Verdict, index: int) -> bool:
+        """Return whether the member has skipped a command before ``index``, after that verdict."""
+        earlier = (note.verdict for at, note in self.notes.by_index.items() if at < index)
+        return any(each and each.skips and each.decided_at > verdict.decided_at for each in earlier)
+
     def awaits_verdict(self, index: int) -> bool:
         """Return whether the member has promised not to run a command that is undecided."""
         return self.note(index).voted and self.verdict(index) is None

@@ -15,6 +15,8 @@ Invariants:
    even if the command would succeed now.
 5. A skip replaces an earlier skip only if no voter with the chosen state answers
    (``repeated_skips``). So the commands after a skip keep their results.
+6. After a skip, a member loads no state that a later command had left before the skip. That state
+   includes the skipped command, so its effect would return without its result, events and timers.
 
 The states of a member:
 
@@ -278,7 +280,9 @@ class Resolver:
         Returns:
             the machine's effect, and whether the command must run to fail in the same way.
         """
-        if adapter and (yield from self._states.load_steps(entry, verdict.effect, adapter)):
+        load = partial(self._states.load_steps, entry, verdict.effect)
+        is_outdated = self._decisions.has_skipped_since(verdict, entry.index)  # invariant 6
+        if adapter and not is_outdated and (yield from load(adapter)):
             return verdict.effect, False
         effect = yield from effect_steps()  # most commands fail before their first change
         is_missing = effect != verdict.effect or effect == UNKNOWN_EFFECT

@@ -19,6 +19,7 @@ from consensus import (
 )
 from consensus.cli import main
 from consensus.group.failures import notes
+from consensus.group.failures.resolver import Resolver
 from consensus.group.failures.votes import Outcome, Vote
 from consensus.testing.machines import POISON, BreakableMachine
 from tests.consensus.group.failures.machines import WEAK, Shelf, Strict, Table
@@ -294,3 +295,24 @@ def test_a_command_that_kills_the_process_is_found_and_skipped(tmp_path):
     assert "raftyard skip 41" in run().stderr
     assert raftyard("skip", 41, "--data-dir", tmp_path).exit_code == 0
     assert [run().stdout, run().stdout] == ["41\n", "42\n"]
+
+
+@slow
+def test_the_saved_state_of_a_later_failure_does_not_undo_a_skip(members, monkeypatch):
+    async def crash_comes_first(*_):
+        pass
+
+    monkeypatch.setattr(Resolver, "_save_state", crash_comes_first)
+    group = members(Shelf)
+    shelf = with_options(group.proxies["a"], timeout_s=60)
+    shelf.add("skipped")
+    WEAK.update(a=1, b=1, c=1)
+    with pytest.raises(MemoryError):
+        shelf.add_many(3)
+    assert group.states() == [["skipped", 0]] * 3
+    group.restart("a", crash=True, pause_at=1)
+    group.wait_paused(1, "on request", "a")
+    group["a"].skip_entry(1)
+    group.wait_paused(2, "raftyard skip 2", "a")
+    group["a"].skip_entry(2)
+    assert group.states() == [[0]] * 3
