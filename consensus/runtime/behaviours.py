@@ -130,3 +130,5 @@ VERBATIM_LARGE_TIMERS: Final = Behaviour((0, 9))
 ROW_MIGRATIONS: Final = Behaviour((0, 9))
 """Row migrations exist. No earlier release can run one, so they follow this release's rules for
 values even before its activation. Rows that were converted in advance then stay valid."""
+SKIPS_DISCARD_LATER_STATES: Final = Behaviour((0, 9))
+"""A replay loads no state of a failed command that includes a command which was skipped since."""

@@ -125,10 +125,15 @@ class Decisions:
         verdict = self.verdict(index)
         return verdict.skips if verdict else 0
 
-    def has_skipped_since(self, verdict: Verdict, index: int) -> bool:
-        """Return whether the member has skipped a command before ``index``, after that verdict."""
+    def needed_index(self, index: int) -> int:
+        """Return the lowest index of a state that can replace a command; 0 without a verdict.
+
+        A state from before the vote on an earlier skip could include that skipped command.
+        """
+        if (verdict := self.verdict(index)) is None:
+            return 0
         earlier = (note.verdict for at, note in self.notes.by_index.items() if at < index)
-        return any(each and each.skips and each.decided_at > verdict.decided_at for each in earlier)
+        return max([verdict.decided_at, *(it.decided_at for it in earlier if it and it.skips)])
 
     def awaits_verdict(self, index: int) -> bool:
         """Return whether the member has promised not to run a command that is undecided."""

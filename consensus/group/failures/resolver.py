@@ -15,8 +15,6 @@ Invariants:
    even if the command would succeed now.
 5. A skip replaces an earlier skip only if no voter with the chosen state answers
    (``repeated_skips``). So the commands after a skip keep their results.
-6. After a skip, a member loads no state that a later command had left before the skip. That state
-   includes the skipped command, so its effect would return without its result, events and timers.
 
 The states of a member:
 
@@ -61,8 +59,9 @@ from consensus.machines.outcomes.errors import ErrorResult, UncertainFailure, po
 from consensus.node.layer import Pause
 from consensus.node.parts import NodeParts
 from consensus.problems import Problem
+from consensus.runtime.behaviours import SKIPS_DISCARD_LATER_STATES
 from consensus.runtime.logs import get_logger
-from consensus.statemachine import Steps
+from consensus.statemachine import GroupTime, Steps
 from consensus.types import EngineStatus, Entry
 
 log = get_logger(__name__)
@@ -75,8 +74,14 @@ class Resolver:
     """Decides how one member continues at commands that have failed or are skipped."""
 
     def __init__(
-        self, parts: NodeParts, decisions: Decisions, pauses: Pauses, voter: Voter
+        self,
+        parts: NodeParts,
+        decisions: Decisions,
+        pauses: Pauses,
+        voter: Voter,
+        time: GroupTime | None = None,
     ) -> None:
+        self._time = time
         self._parts = parts
         self._decisions = decisions
         self._pauses = pauses
@@ -210,8 +215,9 @@ class Resolver:
         # Invariant 2: without a verdict the member votes; with another effect it needs a state.
         cause = failure.cause if failure else "a skipped or failed command with another effect"
         while not decisions.agrees(index, effect):
-            verdict = decisions.verdict(index)
-            yield self._pause(PausedAt(index, effect, cause, verdict.decided_at if verdict else 0))
+            yield self._pause(PausedAt(index, effect, cause, decisions.needed_index(index)))
+        if adapter and self._outdates_later_states(index, effect):
+            self._states.note_skip(adapter)
         yield from self._pass(index, note)
         if failure is None:
             return ErrorResult(note.result or {"refused": "skipped: an operator has skipped it"})
@@ -280,15 +286,27 @@ class Resolver:
         Returns:
             the machine's effect, and whether the command must run to fail in the same way.
         """
-        load = partial(self._states.load_steps, entry, verdict.effect)
-        is_outdated = self._decisions.has_skipped_since(verdict, entry.index)  # invariant 6
-        if adapter and not is_outdated and (yield from load(adapter)):
+        if adapter and self._states.remove_if_outdated(entry.index, verdict.effect, adapter):
+            # Running the command could not give that state either, and might succeed now.
+            return (yield from effect_steps()), False
+        if adapter and (yield from self._states.load_steps(entry, verdict.effect, adapter)):
             return verdict.effect, False
         effect = yield from effect_steps()  # most commands fail before their first change
         is_missing = effect != verdict.effect or effect == UNKNOWN_EFFECT
         # A skipped command runs only where it is known to leave the verdict's effect.
         may_run = not verdict.skips or self._decisions.note(entry.index).effect == verdict.effect
         return effect, is_missing and may_run
+
+    def _outdates_later_states(self, index: int, effect: str) -> bool:
+        """Return whether a skip gives a command another effect than it had in the last run.
+
+        The states that that run has saved for later failures would bring the old effect back,
+        without its result, events and timers.
+        """
+        if self._time is None or not SKIPS_DISCARD_LATER_STATES.applies_in(self._time.release):
+            return False
+        own = self._decisions.note(index).verdict
+        return self.is_skipped(index) and (own is None or _stands(own) or own.effect != effect)
 
     def _keep(self, index: int, effect_steps: EffectSteps, adapter: Adapter | None) -> Steps[str]:
         """Return the effect of a command, and save the state that a verdict may adopt."""

@@ -47,7 +47,7 @@ class FailureService(Service):
         self._pauses = pauses = Pauses(parts.engine, decisions, self._record)
         self._voter = Voter(parts, decisions, pauses, time)
         self._repeated_skips = RepeatedSkips(parts, decisions, pauses)
-        self.resolver = Resolver(parts, decisions, pauses, self._voter)
+        self.resolver = Resolver(parts, decisions, pauses, self._voter, time)
         self.problem, self.check_state = pauses.problem, pauses.check_state
         self.read_ahead = self.resolver.read_ahead
         self.restored_steps = self.resolver.restored_steps

@@ -28,6 +28,7 @@ class FailedStates:
     def __init__(self, directory: Path | None, files: ThreadPool) -> None:
         self._directory = directory
         self._files = files
+        self._outdated: dict[Adapter, set[Path]] = {}
 
     def save_steps(self, index: int, effect: str, adapter: Adapter) -> Steps[None]:
         """Store a machine's state durably. If that fails, a replay runs the command again."""
@@ -58,9 +59,28 @@ class FailedStates:
         replace_state()
         return True
 
+    def note_skip(self, adapter: Adapter) -> None:
+        """Note that the later states which this machine has saved include a skipped command.
+
+        A file does not name its machine, so it is removed only when the replay reaches its command.
+        """
+        self._outdated[adapter] = set(self._paths())
+
+    def remove_if_outdated(self, index: int, effect: str, adapter: Adapter) -> bool:
+        """Remove a state that was saved before ``note_skip``; return whether there was one."""
+        path = self._directory and _path(self._directory, index, effect)
+        if path is None or path not in self._outdated.get(adapter, ()):
+            return False
+        with contextlib.suppress(OSError):
+            path.unlink()
+        return True
+
+    def _paths(self) -> Iterable[Path]:
+        return self._directory.glob("failed-*-*.state") if self._directory else ()
+
     def remove_up_to(self, index: int) -> None:
         """Remove the states of commands that no start applies again."""
-        for path in self._directory.glob("failed-*-*.state") if self._directory else ():
+        for path in self._paths():
             with contextlib.suppress(OSError, ValueError):
                 if int(path.name.split("-")[1]) <= index:
                     path.unlink()

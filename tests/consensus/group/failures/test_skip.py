@@ -18,9 +18,9 @@ from consensus import (
     with_options,
 )
 from consensus.cli import main
-from consensus.group.failures import notes
-from consensus.group.failures.resolver import Resolver
+from consensus.group.failures import notes, resolver
 from consensus.group.failures.votes import Outcome, Vote
+from consensus.runtime.behaviours import Behaviour
 from consensus.testing.machines import POISON, BreakableMachine
 from tests.consensus.group.failures.machines import WEAK, Shelf, Strict, Table
 from tests.consensus.hosting.hosts import addresses
@@ -297,22 +297,49 @@ def test_a_command_that_kills_the_process_is_found_and_skipped(tmp_path):
     assert [run().stdout, run().stdout] == ["41\n", "42\n"]
 
 
-@slow
-def test_the_saved_state_of_a_later_failure_does_not_undo_a_skip(members, monkeypatch):
+def skip_before_a_failure(members, monkeypatch, skipped_machine):
+    """Let a skip a command in a replay. The next command has failed on all members."""
+
     async def crash_comes_first(*_):
         pass
 
-    monkeypatch.setattr(Resolver, "_save_state", crash_comes_first)
-    group = members(Shelf)
-    shelf = with_options(group.proxies["a"], timeout_s=60)
-    shelf.add("skipped")
+    class Cupboard(Shelf):
+        pass
+
+    monkeypatch.setattr(resolver.Resolver, "_save_state", crash_comes_first)
+    group = members(Shelf, Cupboard)
+    group.activate()
+    proxies = [with_options(each, timeout_s=60) for each in group.callers["a"]]
+    proxies[skipped_machine].add("skipped")
+    index = group["a"].status().applied_index
     WEAK.update(a=1, b=1, c=1)
     with pytest.raises(MemoryError):
-        shelf.add_many(3)
-    assert group.states() == [["skipped", 0]] * 3
-    group.restart("a", crash=True, pause_at=1)
-    group.wait_paused(1, "on request", "a")
-    group["a"].skip_entry(1)
-    group.wait_paused(2, "raftyard skip 2", "a")
-    group["a"].skip_entry(2)
+        proxies[0].add_many(3)
+    group.settle()
+    WEAK.clear()
+    group.restart("a", crash=True, pause_at=index)
+    group.wait_paused(index, "on request", "a")
+    group["a"].skip_entry(index)
+    return group, index + 1
+
+
+@slow
+def test_the_saved_state_of_a_later_failure_does_not_undo_a_skip(members, monkeypatch):
+    group, failed_index = skip_before_a_failure(members, monkeypatch, skipped_machine=0)
+    group.wait_paused(failed_index, f"raftyard skip {failed_index}", "a")
+    group["a"].skip_entry(failed_index)
+    assert group.states() == [[]] * 3
+
+
+@slow
+def test_a_skip_keeps_the_saved_states_of_other_machines(members, monkeypatch):
+    group, _ = skip_before_a_failure(members, monkeypatch, skipped_machine=1)
     assert group.states() == [[0]] * 3
+    assert [cupboard.read() for _, cupboard in group.callers.values()] == [[]] * 3
+
+
+@slow
+def test_a_skip_before_the_activation_agrees_with_the_previous_release(members, monkeypatch):
+    monkeypatch.setattr(resolver, "SKIPS_DISCARD_LATER_STATES", Behaviour((99, 0)))
+    group, _ = skip_before_a_failure(members, monkeypatch, skipped_machine=0)
+    assert group.states() == [["skipped", 0]] * 3
