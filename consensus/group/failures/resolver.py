@@ -150,6 +150,18 @@ class Resolver:
         has_votes = max(self.marked, default=0) >= self._pauses.index
         return self._decisions.notes.applied_max if self.is_blocked and not has_votes else None
 
+    def applied_max_at_startup(self, loaded_index: int) -> int | None:
+        """Like ``applied_max``, for a member that has received no entry since it loaded its state.
+
+        It is also None after a crash, and after the first entry.
+        """
+        notes = self._decisions.notes
+        has_votes = max(notes.by_index, default=0) > loaded_index
+        has_lost_entries = self._parts.engine.transfer_control.has_lost_entries()
+        if notes.applied_max is None or has_votes or has_lost_entries or self._decisions.is_open:
+            return None
+        return max(notes.applied_max, loaded_index)
+
     def unblock_steps(self) -> Steps[None]:
         """End the pause of a blocked member without a snapshot, because the gate lets it pass."""
         if not self.is_blocked:

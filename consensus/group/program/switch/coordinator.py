@@ -92,7 +92,7 @@ class Coordinator(Service):
         self._changed_index = changed_index
         self._is_skipped = is_skipped
         self._migrate_index = migrate_index
-        self._could_commit_s = self._had_source_s = time.monotonic()
+        self._could_commit_s = self._had_source_s = self._had_log_s = time.monotonic()
         self.stall: Problem | None = None
         """Why this member, as the leader, cannot commit."""
 
@@ -219,6 +219,7 @@ class Coordinator(Service):
         lacks_leaders_migration = bool(further) and self._engine.status().leader in further
         self._handover.follow(lacks_migration=lacks_leaders_migration)
         self._check_source()
+        self._check_log()
         self._compare_tables()
         index = self._parts.applier.applied.index
         if self._reports.has_unsaved_levels:
@@ -257,6 +258,21 @@ class Coordinator(Service):
             self._had_source_s = now_s
         elif now_s > self._had_source_s + self._engine.scaled_timeout_s(STALL_S):
             gate.trials.avoids_migrations = False
+
+    def _check_log(self) -> None:
+        """Block a member that needs a snapshot, which a blocked leader cannot send (invariant 3).
+
+        No entry arrives that would block it, so the others would wait for it to become the source.
+        """
+        gate, applier = self._gate, self._parts.applier
+        now_s = time.monotonic()
+        is_idle = not (applier.scheduler.has_batches or applier.is_restoring)
+        can_block = is_idle and not (gate.is_current or gate.is_blocked or gate.is_founding)
+        leader = self._reports.members().get(self._engine.status().leader or "")
+        if not (can_block and leader and leader.state_index > applier.applied.index):
+            self._had_log_s = now_s
+        elif now_s > self._had_log_s + self._engine.scaled_timeout_s(STALL_S):
+            gate.block_behind_log()
 
     def _check_voters(self) -> bool:
         """Return False for a leader that needs lagging voters, and may not send them its state."""

@@ -95,7 +95,12 @@ class Drops(Service):
 
     def _applied_max(self) -> int | None:
         """A member without any state may have lost the disk on which it has applied commands."""
-        return self._resolver.applied_max if self._parts.applier.applied.index else None
+        applied_index = self._parts.applier.applied.index
+        if not applied_index:
+            return None
+        if self._gate.is_blocked_with_state and not self._resolver.is_blocked:  # behind the log
+            return self._resolver.applied_max_at_startup(applied_index)
+        return self._resolver.applied_max
 
     def _promise(self) -> None:
         state = self._reports.latest_state()

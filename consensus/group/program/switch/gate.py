@@ -287,6 +287,11 @@ class ProgramGate(Service):
             self._update()
         return passage.entry_count
 
+    def block_behind_log(self) -> None:
+        """Block a member that cannot receive its next entry. That entry or a snapshot ends this."""
+        self.obstacle = Passage(0, self.state.value.label)
+        self._update()
+
     def can_continue(self) -> bool:
         """Return whether a blocked member can now pass its next entry."""
         run = self._parts.applier.scheduler.next_run()
