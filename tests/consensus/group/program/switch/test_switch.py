@@ -30,7 +30,7 @@ from consensus.group.program.switch.rules import Action, SwitchProgress, SwitchS
 from consensus.group.reports.table import ReportTable
 from consensus.problems import Code
 from statemachines import Counter
-from tests.consensus.group.program.switch.groups import redeploy, shop_of
+from tests.consensus.group.program.switch.groups import advice, redeploy, shop_of, wait_blocked
 from tests.consensus.group.program.switch.programs import in_memory, on_disk
 from tests.consensus.hosting.reports.waiting import wait_for
 from tests.waiting import wait_until_sync
@@ -240,13 +240,8 @@ def test_a_blocked_leader_asks_for_its_program_if_the_other_member_is_behind_its
         group.replicas[name].save_snapshot()
     shop_of(group).sell()
     redeploy(group, in_memory("v2", 2), crash=True)
-    wait_until_sync(lambda: "c" in group.replicas["a"].report().details, 30)
-
-    def asking_members():
-        problems = {name: str(group.replicas[name].status().problems) for name in "ab"}
-        return [name for name in "ab" if f"start {name} with the program 'v1'" in problems[name]]
-
-    wait_until_sync(asking_members, 30)
+    wait_blocked(group, "c")
+    advice(group, "Start a with the program 'v1'", "a", "b")
     redeploy(group, in_memory("v1", 1), "a")
     group.switch(in_memory("v2", 2))
     assert_prices(group, [1] * 17, Code.LABEL_DIFFERS)
