@@ -3,6 +3,7 @@
 import asyncio
 import dataclasses
 from collections import Counter
+from unittest import mock
 
 import pytest
 
@@ -355,6 +356,14 @@ def test_a_snapshot_that_a_state_request_overtakes_is_no_error(replica_group, ca
 
 @pytest.mark.slow
 def test_a_stopping_leader_chooses_a_member_with_its_label(replica_group):
+    async def first_target(node):
+        engine = node.engine
+        with mock.patch.object(
+            engine, "transfer_leadership", wraps=engine.transfer_leadership
+        ) as spy:
+            await transfer_before_stop(node)
+        return spy.call_args_list[0].args[0]
+
     group = replica_group(in_memory("v1", 1))
     for name, successor in ["bc", "cb"]:
         group.replicas["a"].transfer_leadership("a")
@@ -362,10 +371,8 @@ def test_a_stopping_leader_chooses_a_member_with_its_label(replica_group):
         shop_of(group, "a").sell()
         members = in_node(group, "a", lambda node: node.group.switch_reports.members)
         wait_until_sync(lambda at=name, read=members: read()[at].is_blocked, WAIT_S)
-        term = in_node(group, "a", lambda node: node.engine.status().term)
-        group.replicas["a"]._run(transfer_before_stop)
+        assert group.replicas["a"]._run(first_target) == successor
         wait_until_sync(lambda at=successor: leader_of(group, at) == at, WAIT_S)
-        assert in_node(group, "a", lambda node: node.engine.status().term) == term + 1
         group.restart("a", name, machines=(in_memory("v1", 1),))
     assert_only_labels_differed(group)
 
