@@ -10,7 +10,6 @@ from consensus.codec.table.rows import Rows
 from consensus.group.calls.records import CallRecords
 from consensus.group.events.history import EventHistory
 from consensus.group.machine import GroupMachine
-from consensus.group.program import verdict
 from consensus.group.program.rollout import rules as rollout_rules
 from consensus.group.program.switch import rules
 from consensus.group.program.switch.handover import Handover
@@ -20,6 +19,7 @@ from consensus.machines.commands.runner import CommandRunner
 from consensus.machines.timers.pending import Timers
 from consensus.node.reads import LinearizableReads
 from consensus.testing.lifecycle import History, Setup, Step
+from statemachines.sqlite.store.scripts import Scripts
 from tests.lifecycle.defects.histories import OLD_READ_INDEX, SLOW_FAILING_TRIAL, UNSTORABLE_ROW
 from tests.lifecycle.rollouts import histories
 from tests.mutation import Mutant
@@ -236,7 +236,12 @@ DEFECTS = [
     ),
     Defect(
         "rollout",
-        Mutant("the check ignores a missing SQL script", verdict.judge, "scripts.run()", "pass"),
+        Mutant(
+            "each missing SQL script counts as harmless",
+            Scripts.only_adds,
+            "all(map(_only_adds, statements_of(script)))",
+            "True",
+        ),
         "rollouts",
         history=histories.ROLLBACK_PAST_SCRIPT,
     ),
