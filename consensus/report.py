@@ -151,7 +151,7 @@ class PendingTimer:
         machine, command: the names of the machine and of the command that the timer calls.
         key: the timer's key as a string, truncated to 200 characters. For a timer without a key,
             this is either "" or a name that starts with ``#``.
-        due_ms: when the timer runs next, by the group's clock, in milliseconds since the epoch.
+        due_ms: when the timer runs next, in the group's time, in milliseconds since the epoch.
         every_s: the period of the timer. It is 0 for a timer that runs once.
     """
 
@@ -170,7 +170,7 @@ class FailingTimer:
         machine, command, key: as in ``PendingTimer``.
         error: the class of the exception.
         failures: the number of consecutive runs that have failed.
-        failed_ms: when the timer last ran, by the group's clock, in milliseconds since the epoch.
+        failed_ms: when the timer last ran, in the group's time, in milliseconds since the epoch.
         has_ended: true if the timer will not run again, because it is not periodic or because a
             failure vote ended it.
         arguments: the arguments of the command as a JSON object, shortened to 2,000 characters.

@@ -272,7 +272,7 @@ class Findings:
             self._kept.append(Finding(kind, text, tuple(operations)))
 
     def result(self, checker: str, otherwise: Verdict = Verdict.OK) -> CheckResult:
-        """Return a result with the verdict ``violated``, or ``otherwise`` if nothing was found."""
+        """Return a result with the verdict ``violated``, or ``otherwise`` without violations."""
         verdict = Verdict.VIOLATED if self.counts else otherwise
         return CheckResult(checker, verdict, tuple(self._kept), dict(self.counts))
 

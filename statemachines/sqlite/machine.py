@@ -243,7 +243,7 @@ class SqliteMachine(DurableMethodMachine):
         _directory(self).discard()
 
     def hash_steps(self) -> Steps[Hashes]:
-        """Return futures for the hashes of the schema and of each table."""
+        """Return a future for the hashes of the schema and of each table."""
         yield from ()
         return cast(Hashes, _store(self).hashes())
 

@@ -74,6 +74,8 @@ class _ValuesView(ValuesView[V]):
 class Table(MutableMapping[K, V]):
     """A sorted mapping for large collections. A command decodes only the rows that it uses.
 
+    The cost of a command therefore does not grow with the size of the table.
+
     ::
 
         class Shop(MethodMachine):
