@@ -353,7 +353,7 @@ class GroupMachine(StateMachine):
             applied[:] = yield from self._apply_run(name, entries)
             return applied
 
-        settle = partial(self._resolver.settle, adapter=self._router.adapters.get(name))
+        settle = partial(self._resolver.settle, adapter=self._router.adapters.get(name), name=name)
         result = yield from settle(entry, failure, apply, effect_steps, is_stored=is_stored)
         if not (applied and applied[0] is result):
             is_skipped = self._resolver.is_skipped(entry.index)

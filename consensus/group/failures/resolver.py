@@ -181,6 +181,7 @@ class Resolver:
         *,
         is_stored: bool,
         adapter: Adapter | None = None,
+        name: str = "",
     ) -> Steps[Any]:
         """Return the result of a command that has failed just now, or is marked and has not run.
 
@@ -190,6 +191,7 @@ class Resolver:
             apply: applies commands to the machine.
             is_stored: the machine has passed the command, on disk, before this start.
             adapter: the machine, unless the command is one of the framework.
+            name: the machine's name in the group.
         """
         index, decisions = entry.index, self._decisions
         note, verdict = decisions.note(index), decisions.verdict(index)
@@ -200,7 +202,11 @@ class Resolver:
         if failure is None and is_stored and _stands(note.verdict):
             effect = FULL_EFFECT
         elif failure is None and verdict is not None and verdict.effect != NO_EFFECT:
-            effect, must_run = yield from self._reproduce(entry, verdict, effect_steps, adapter)
+            if self._states.remove_if_outdated(index, verdict.effect, name):
+                # The command does not run instead: it might succeed, and a skip would keep that.
+                effect = yield from effect_steps()
+            else:
+                effect, must_run = yield from self._reproduce(entry, verdict, effect_steps, adapter)
         if failure is None and must_run:
             try:
                 (result,) = yield from apply([entry])
@@ -226,10 +232,11 @@ class Resolver:
 
         # Invariant 2: without a verdict the member votes; with another effect it needs a state.
         cause = failure.cause if failure else "a skipped or failed command with another effect"
-        while not decisions.agrees(index, effect):
-            yield self._pause(PausedAt(index, effect, cause, decisions.needed_index(index)))
+        yield from self._await_agreement(index, effect, cause)
         if adapter and self._outdates_later_states(index, effect):
-            self._states.note_skip(adapter)
+            # Once ``_pass`` has stored the verdict, a replay no longer sees the skip as new.
+            yield from self._states.outdate_steps(index, name)
+            yield from self._await_agreement(index, effect, cause)  # the skip may be replaced now
         yield from self._pass(index, note)
         if failure is None:
             return ErrorResult(note.result or {"refused": "skipped: an operator has skipped it"})
@@ -298,9 +305,6 @@ class Resolver:
         Returns:
             the machine's effect, and whether the command must run to fail in the same way.
         """
-        if adapter and self._states.remove_if_outdated(entry.index, verdict.effect, adapter):
-            # Running the command could not give that state either, and might succeed now.
-            return (yield from effect_steps()), False
         if adapter and (yield from self._states.load_steps(entry, verdict.effect, adapter)):
             return verdict.effect, False
         effect = yield from effect_steps()  # most commands fail before their first change
@@ -309,11 +313,16 @@ class Resolver:
         may_run = not verdict.skips or self._decisions.note(entry.index).effect == verdict.effect
         return effect, is_missing and may_run
 
-    def _outdates_later_states(self, index: int, effect: str) -> bool:
-        """Return whether a skip gives a command another effect than it had in the last run.
+    def _await_agreement(self, index: int, effect: str, cause: str) -> Steps[None]:
+        """Pause until the verdict has this effect. Any further step can replace that verdict."""
+        while not self._decisions.agrees(index, effect):
+            yield self._pause(PausedAt(index, effect, cause, self._decisions.needed_index(index)))
 
-        The states that that run has saved for later failures would bring the old effect back,
-        without its result, events and timers.
+    def _outdates_later_states(self, index: int, effect: str) -> bool:
+        """Return whether a skip gives a command another effect than it had before the restart.
+
+        The states that were saved for later failures would then bring the old effect back, without
+        its result, events and timers.
         """
         if self._time is None or not SKIPS_DISCARD_LATER_STATES.applies_in(self._time.release):
             return False

@@ -3,15 +3,21 @@
 A command that has failed may succeed when the log is applied again, so a replay cannot compute the
 state that the group has decided on. It reads the file ``failed-INDEX-EFFECT.state`` instead, which
 has the snapshot of one machine and its SHA-256.
+
+If an operator then skips an earlier command of the same machine, loading that file would bring the
+skipped effect back. The file does not name its machine, so the member cannot simply delete it.
+Instead, it creates the empty marker ``failed-INDEX-EFFECT.MACHINE.outdated`` for every later state,
+where ``MACHINE`` is a hash of the machine's name. Other machines ignore the marker.
 """
 
 from __future__ import annotations
 
 import contextlib
 import hashlib
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
+from consensus.errors import StorageError
 from consensus.machines.adapter import Adapter
 from consensus.runtime.concurrency.threadpool import ThreadPool
 from consensus.runtime.logs import get_logger
@@ -28,19 +34,22 @@ class FailedStates:
     def __init__(self, directory: Path | None, files: ThreadPool) -> None:
         self._directory = directory
         self._files = files
-        self._outdated: dict[Adapter, set[Path]] = {}
 
     def save_steps(self, index: int, effect: str, adapter: Adapter) -> Steps[None]:
         """Store a machine's state durably. If that fails, a replay runs the command again."""
         if self._directory is None:
             return
+        path = _path(self._directory, index, effect)
         try:
+            # The machine has now reached this state without any command that was skipped.
+            yield (removed := self._files.submit(_remove_markers, path))
+            removed.result()
             chunks = []
             with releasing((yield from freeze(adapter.trial_snapshot()))) as snapshot:
                 for chunk in snapshot.chunks():
                     chunks.append(chunk)
                     yield None
-            written = self._files.submit(_write, _path(self._directory, index, effect), chunks)
+            written = self._files.submit(_write, path, chunks)
             yield written
             written.result()
         except Exception as error:
@@ -59,35 +68,54 @@ class FailedStates:
         replace_state()
         return True
 
-    def note_skip(self, adapter: Adapter) -> None:
-        """Note that the later states which this machine has saved include a skipped command.
+    def outdate_steps(self, skipped_index: int, machine: str) -> Steps[None]:
+        """Record durably that a machine's states after ``skipped_index`` include that command."""
+        yield (written := self._files.submit(self._write_markers, skipped_index, machine))
+        if (error := written.exception()) is not None:
+            raise StorageError(f"the skip cannot be recorded in {self._directory}: {error}")
 
-        A file does not name its machine, so it is removed only when the replay reaches its command.
-        """
-        self._outdated[adapter] = set(self._paths())
-
-    def remove_if_outdated(self, index: int, effect: str, adapter: Adapter) -> bool:
-        """Remove a state that was saved before ``note_skip``; return whether there was one."""
+    def remove_if_outdated(self, index: int, effect: str, machine: str) -> bool:
+        """Return whether a state includes a skipped command. If so, keep only its marker."""
         path = self._directory and _path(self._directory, index, effect)
-        if path is None or path not in self._outdated.get(adapter, ()):
+        if path is None or not _marker(path, machine).exists():
             return False
         with contextlib.suppress(OSError):
             path.unlink()
         return True
 
-    def _paths(self) -> Iterable[Path]:
-        return self._directory.glob("failed-*-*.state") if self._directory else ()
-
     def remove_up_to(self, index: int) -> None:
-        """Remove the states of commands that no start applies again."""
-        for path in self._paths():
-            with contextlib.suppress(OSError, ValueError):
-                if int(path.name.split("-")[1]) <= index:
+        """Remove the states of commands that no start applies again, and their markers."""
+        for failed_index, path in [*self._find("state"), *self._find("outdated")]:
+            if failed_index <= index:
+                with contextlib.suppress(OSError):
                     path.unlink()
+
+    def _write_markers(self, skipped_index: int, machine: str) -> None:
+        for failed_index, path in self._find("state"):
+            if failed_index > skipped_index:
+                with create_private(_marker(path, machine)) as file:
+                    sync_file(file.fileno())
+                sync_directory(path.parent)
+
+    def _find(self, extension: str) -> Iterator[tuple[int, Path]]:
+        """Yield each file with this extension, together with the index of its command."""
+        for path in self._directory.glob(f"failed-*-*.{extension}") if self._directory else ():
+            if (index := path.name.split("-")[1]).isdecimal():
+                yield int(index), path
 
 
 def _path(directory: Path, index: int, effect: str) -> Path:
     return directory / f"failed-{index}-{effect}.state"
+
+
+def _marker(state: Path, machine: str) -> Path:
+    return state.with_suffix(f".{hashlib.sha256(machine.encode()).hexdigest()[:16]}.outdated")
+
+
+def _remove_markers(state: Path) -> None:
+    for marker in state.parent.glob(f"{state.stem}.*.outdated"):
+        marker.unlink(missing_ok=True)
+        sync_directory(state.parent)
 
 
 def _write(path: Path, chunks: Iterable[bytes]) -> None:

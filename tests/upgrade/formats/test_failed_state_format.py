@@ -1,6 +1,7 @@
 """The stored state after a failed command opens."""
 
 import contextlib
+import shutil
 
 from consensus import Entry
 from consensus.group.failures.states import FailedStates
@@ -19,3 +20,12 @@ def test_a_replay_loads_the_stored_state():
         )
         assert run_steps(steps)
     assert shelf.items == ["first"]
+
+
+def test_the_stored_marker_applies_only_to_its_machine(tmp_path):
+    for path in STORED.glob("failed-5-*"):
+        shutil.copy(path, tmp_path)
+    with contextlib.closing(ThreadPool("files", 1)) as files:
+        states = FailedStates(tmp_path, files)
+        assert states.remove_if_outdated(5, "first", "orders")
+        assert not states.remove_if_outdated(5, "first", "stock")

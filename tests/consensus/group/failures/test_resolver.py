@@ -2,6 +2,7 @@
 
 import json
 from concurrent.futures import wait
+from itertools import chain, islice
 from types import SimpleNamespace
 from unittest.mock import Mock
 
@@ -47,7 +48,9 @@ class Member:
         self.voter.tasks, parts = Mock(), SimpleNamespace(engine=engine)
         self.shelf, self.resolver = (
             Shelf(),
-            Resolver(parts, self.decisions, self.pauses, self.voter),
+            Resolver(
+                parts, self.decisions, self.pauses, self.voter, SimpleNamespace(release=(0, 9))
+            ),
         )
         self.decisions.load()
         advance(self.resolver.open_steps(status, applied_index))
@@ -64,6 +67,13 @@ class Member:
     def settle(self, failure=None):
         options = {"is_stored": False, "adapter": adapter_of(self.shelf)}
         return self.resolver.settle(COMMAND, failure, self.apply, self.effect_steps, **options)
+
+    def skip(self, index, name=""):
+        """Log a skip of the command at ``index``, and return the steps that carry it out."""
+        self.resolver.read_ahead(Vote(index, "a", "skipped", skips=1).encode(), 8)
+        options = {"is_stored": False, "adapter": adapter_of(self.shelf), "name": name}
+        entry = Entry(1, index, 0, b"")
+        return self.resolver.settle(entry, None, self.apply, self.effect_steps, **options)
 
     def fail(self):
         self.shelf.items.append("first")
@@ -129,12 +139,61 @@ def test_a_damaged_state_is_not_loaded(start, tmp_path):
     assert "needs the state" in restarted.pauses.problem()
 
 
+@pytest.mark.parametrize("steps_before_crash", range(4))
+def test_a_crash_does_not_bring_back_a_state_from_before_a_skip(start, steps_before_crash):
+    advance(start().fail())
+    for step in islice(start(log_index=8).skip(4), steps_before_crash):
+        wait([step])
+    for _ in range(2):
+        restarted = start(log_index=8)
+        restarted.deliver("a", "b")
+        advance(restarted.skip(4))
+        assert isinstance(advance(restarted.settle()), Pause)
+        assert restarted.shelf.items == []
+
+
+@pytest.mark.parametrize("skipped", [(6, ""), (4, "other")], ids=["later", "other machine"])
+def test_a_state_without_the_skipped_command_is_still_loaded(start, skipped):
+    advance(start().fail())
+    advance(start(log_index=8).skip(*skipped))
+    restarted = start(log_index=8)
+    restarted.deliver("a", "b")
+    assert advance(restarted.settle())["failed"]["error"] == "MemoryError"
+    assert restarted.shelf.items == ["first"]
+
+
+@pytest.mark.parametrize("steps_before_vote", range(4))
+def test_a_member_pauses_whenever_its_skip_is_replaced(start, steps_before_vote):
+    member = start(log_index=8)
+    steps = member.skip(4)
+    for step in islice(steps, steps_before_vote):
+        wait([step])
+    vote = Vote(4, "b", "skipped", "other", skips=2).encode()
+    member.resolver.read_ahead(vote, 9)
+    at_vote = member.resolver.vote_steps(Entry(1, 9, 0, vote))
+    assert isinstance(advance(chain(steps, at_vote)), Pause)
+
+
+@pytest.mark.parametrize("can_save", [True, False])
+def test_a_state_that_is_reached_again_after_a_skip_is_loaded(start, monkeypatch, can_save):
+    advance(start().fail())
+    member = start(log_index=8)
+    advance(member.skip(4))
+    if not can_save:
+        monkeypatch.setattr("consensus.group.failures.states.freeze", Mock(side_effect=MemoryError))
+    advance(member.fail())
+    restarted = start(log_index=8)
+    restarted.deliver("a", "b")
+    assert advance(restarted.settle())["failed"]["error"] == "MemoryError"
+
+
 def test_a_state_is_removed_when_no_replay_reaches_its_command(start, tmp_path):
     advance(start().fail())
+    advance(start(log_index=7).skip(4))
     start(log_index=7, applied_index=4)
-    assert len([*tmp_path.glob("*.state")]) == 1
+    assert sorted(path.suffix for path in tmp_path.glob("failed-*")) == [".outdated", ".state"]
     start(log_index=7, applied_index=5)
-    assert not [*tmp_path.glob("*.state")]
+    assert not [*tmp_path.glob("failed-*")]
 
 
 def test_a_member_that_has_never_started_does_not_count_as_failed(start):

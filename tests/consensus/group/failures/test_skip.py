@@ -324,9 +324,13 @@ def skip_before_a_failure(members, monkeypatch, skipped_machine):
 
 
 @slow
-def test_the_saved_state_of_a_later_failure_does_not_undo_a_skip(members, monkeypatch):
+@pytest.mark.parametrize("crashes", [False, True])
+def test_the_saved_state_of_a_later_failure_does_not_undo_a_skip(members, monkeypatch, crashes):
     group, failed_index = skip_before_a_failure(members, monkeypatch, skipped_machine=0)
     group.wait_paused(failed_index, f"raftyard skip {failed_index}", "a")
+    if crashes:
+        group.restart("a", crash=True)
+        group.wait_paused(failed_index, f"raftyard skip {failed_index}", "a")
     group["a"].skip_entry(failed_index)
     assert group.states() == [[]] * 3
 
@@ -334,6 +338,7 @@ def test_the_saved_state_of_a_later_failure_does_not_undo_a_skip(members, monkey
 @slow
 def test_a_skip_keeps_the_saved_states_of_other_machines(members, monkeypatch):
     group, _ = skip_before_a_failure(members, monkeypatch, skipped_machine=1)
+    group["a"].wait_ready()  # until the skip is committed, the others are ready with the old state
     assert group.states() == [[0]] * 3
     assert [cupboard.read() for _, cupboard in group.callers.values()] == [[]] * 3
 
@@ -342,4 +347,5 @@ def test_a_skip_keeps_the_saved_states_of_other_machines(members, monkeypatch):
 def test_a_skip_before_the_activation_agrees_with_the_previous_release(members, monkeypatch):
     monkeypatch.setattr(resolver, "SKIPS_DISCARD_LATER_STATES", Behaviour((99, 0)))
     group, _ = skip_before_a_failure(members, monkeypatch, skipped_machine=0)
+    group["a"].wait_ready()  # until the skip is committed, the others are ready with the old state
     assert group.states() == [["skipped", 0]] * 3
