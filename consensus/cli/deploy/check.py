@@ -101,7 +101,9 @@ def check(
     if result.error:
         click.echo(f"raftyard: {result.error}", err=True)
     else:
-        click.echo(f"members would start with the data in {against}")
+        is_blocked = result.verdict is CheckOutcome.BLOCKED
+        caveat = ", but a warning above blocks the deployment" if is_blocked else ""
+        click.echo(f"members would start with the data in {against}{caveat}")
     click.echo(f"verdict: {result.verdict}")
     if result.error or (result.warnings and strict):
         sys.exit(EXIT_FAILED)

@@ -105,7 +105,8 @@ class Check(NamedTuple):
 def _print_message(error: BaseException) -> None:
     """Show a person the message of an exception. It can quote stored values, so no log gets it."""
     erase_progress()
-    message = error if sys.stderr.isatty() else "only a terminal shows the message"
+    is_shown = sys.stderr.isatty() or getattr(error, "is_loggable", False)
+    message = error if is_shown else "only a terminal shows the message"
     click.echo(f"{type(error).__name__}: {message}", err=True)
 
 

@@ -106,7 +106,10 @@ class RowMigration:
             for _ in range(1, runs):
                 for text, first_result in zip(changed.values(), texts, strict=True):
                     if convert(text) != first_result:
-                        raise RowMigrationError("two different results for the same row")
+                        raise RowMigrationError(
+                            "two different results for the same row. Look for a call such as "
+                            "uuid4() or time.time()"
+                        )
             if len(changed) == rows.size:
                 after = self._with_indexes_of(rows, Rows.of_texts(list(changed), texts))
             else:
