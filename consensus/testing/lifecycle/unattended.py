@@ -82,7 +82,8 @@ def schedule_backups(run: Run, member: int = 0) -> Work:
     """Restart a member with scheduled backups. ``restore`` can use its next backup."""
     arguments, records, began = _arguments(run), run.records, run.moment()
     schedule = {"backup_interval_s": INTERVAL_S, "backup_keep": KEEP}
-    if "backup_directory" in arguments.by_member[run.member(member).name]:
+    chosen = run.member(member)
+    if "backup_directory" in arguments.by_member[chosen.name]:
         raise Skip
     name = _restart_with(run, member, backup_directory=arguments.directory, **schedule).name
 
@@ -92,7 +93,9 @@ def schedule_backups(run: Run, member: int = 0) -> Work:
             with contextlib.suppress(FileNotFoundError):  # later backups have displaced it
                 os.link(path, kept := run.directory / path.name)
                 with open_backup(kept) as backup:
-                    records.backups.append(Backup(kept, backup.info.index, began))
+                    # A sole founder that loses its disk bootstraps a second group, as documented.
+                    if not (chosen.has_lost_disk and [*backup.info.members] == [name]):
+                        records.backups.append(Backup(kept, backup.info.index, began))
 
     return work
 
