@@ -210,8 +210,7 @@ class Dialer:
                     channel = self._channels[endpoint] = await self._open(endpoint)
                 await self._until_ready(endpoint, channel)
         except Unreachable as error:
-            waited_s = time.monotonic() - self._dialed_s[endpoint]
-            error.is_silent = waited_s > self._dial_timeout_s / ATTEMPTS / 2
+            error.is_silent = self._is_slow(endpoint)
             raise
         except TimeoutError:
             raise Unreachable(f"no connection within {self._dial_timeout_s:.3g} s") from None
@@ -220,6 +219,10 @@ class Dialer:
         link = self._links[endpoint] = Link(endpoint, self._channels.pop(endpoint), self._drain)
         return link
 
+    def _is_slow(self, endpoint: Endpoint) -> bool:
+        """Whether the current dial has taken more than half the time limit of one attempt."""
+        return time.monotonic() - self._dialed_s[endpoint] > self._dial_timeout_s / ATTEMPTS / 2
+
     async def _until_ready(self, endpoint: Endpoint, channel: grpc.aio.Channel) -> None:
         while (state := channel.get_state(try_to_connect=True)) is not (
             grpc.ChannelConnectivity.READY
@@ -227,6 +230,10 @@ class Dialer:
             if state is grpc.ChannelConnectivity.TRANSIENT_FAILURE:
                 details = await _connection_error(channel)
                 if details is not None:
+                    # gRPC's "poll" strategy reports a timeout if the connection is refused before
+                    # gRPC has begun to wait for it. Only the elapsed time tells the two apart.
+                    if "Timeout occurred" in details and not self._is_slow(endpoint):
+                        details = "Connection refused"
                     failure = failure_of(details)
                     if endpoint.secure:
                         from kvstore.client.tlserrors import tls_error

@@ -79,8 +79,7 @@ def test_unreachable_endpoint() -> None:
     [port] = free_ports(1)
     done = run_example("kvstore.configuration", f"127.0.0.1:{port}")
     assert done.returncode == 1
-    # An attempt ends after 0.5 s, also if a busy host has not run the process meanwhile.
-    assert "connection refused" in done.stderr or "connection timed out" in done.stderr
+    assert "connection refused" in done.stderr
     assert "make run" in done.stderr
     assert "Traceback" not in done.stderr
 

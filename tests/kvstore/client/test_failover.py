@@ -55,6 +55,16 @@ async def test_all_dead_endpoints_are_named_with_reasons() -> None:
             await anext(client.watch("/a"))
 
 
+async def test_a_refusal_is_never_reported_as_a_timeout() -> None:
+    """On a busy host, grpcio 1.76 reports a few percent of all refusals as timeouts."""
+    endpoint = dead_endpoint()
+    async with AsyncClient([endpoint], dial_timeout_s=60) as client:
+        for _ in range(200):
+            with pytest.raises(EndpointsUnavailable) as unavailable:
+                await client.put("/a", "1")
+            assert unavailable.value.failures == {endpoint: "connection refused"}
+
+
 async def test_a_silent_endpoint_costs_the_dial_timeout_only(server: Process) -> None:
     """Something that accepts connections but never speaks is not an endpoint."""
     with socket.create_server(("127.0.0.1", 0)) as silent:
