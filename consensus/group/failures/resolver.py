@@ -267,6 +267,8 @@ class Resolver:
         self._restored_index = index
         self._pauses.unsettled.clear()
         decisions.unmark_up_to(index)
+        if self._parts.applier.is_stopping and (self.is_blocked or not self._pauses.current):
+            return  # the member applies nothing more, and its next run needs ``Notes.applied_max``
         if decisions.is_open and (self._pauses.current or decisions.notes.applied_max is not None):
             decisions.adopt_verdicts(index)
             self._states.remove_up_to(index)

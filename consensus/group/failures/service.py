@@ -170,7 +170,10 @@ class FailureService(Service):
         The log can still grow until the engine has stopped. A member with a label therefore always
         writes the note, or the next release would take such entries for acknowledged commands.
         """
-        if self._progress is None or self.paused_index or not self._decisions.is_open:
+        if self._progress is None or not self._decisions.is_open:
+            return
+        # A pause usually has a more exact limit, but removes it shortly before it ends.
+        if self.paused_index and self._decisions.notes.applied_max is not None:
             return
         applied_max = max(self._decisions.applied_max, self._parts.applier.delivered_index)
         with contextlib.suppress(ConsensusError):  # the disk has failed

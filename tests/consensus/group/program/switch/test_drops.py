@@ -1,11 +1,13 @@
 """Clean stops leave commands that no member has applied: invariant 8 of the rules."""
 
 import asyncio
+from concurrent.futures import Future
 
 import pytest
 
 from consensus import OutcomeUnknown, Replay, with_options
 from consensus.group.attachment import Attachment
+from consensus.group.failures.notes import Notes
 from consensus.group.program.switch import rules
 from consensus.group.program.switch.drops import Drops
 from consensus.group.program.switch.entries import encode_step
@@ -140,6 +142,45 @@ def test_a_member_applies_nothing_while_it_saves_for_a_stop(replica_group, monke
     redeploy(group, in_memory("v2", 2), "c")
     wait_until_sync(lambda: progress_of(group, "c").applied_max, WAIT_S)
     assert progress_of(group, "c").applied_max == progress_of(group, "c").state_index
+    assert_only_labels_differed(group)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_removed_limit", [False, True])
+def test_a_shutdown_during_a_snapshot_installation_is_clean(replica_group, has_removed_limit):
+    group = replica_group(in_memory("v1", 1), snapshot_entries=5)
+    shop = shop_of(group, "a")
+    shop.sell()
+    redeploy(group, in_memory("v2", 2), "c")
+    shop.sell()
+    wait_blocked(group, "c")
+    applier = in_node(group, "c", lambda node: node.group.parts.applier)
+    failures = applier.layer.failures
+    restored_steps, record_stop = failures.restored_steps, failures.record_stop
+    installing, recorded, installed = Future(), Future(), Future()
+
+    def delayed_steps(index):
+        steps = restored_steps(index)
+        if has_removed_limit:
+            yield next(steps)
+        installing.set_result(index)
+        yield recorded
+        yield from steps
+        installed.set_result(None)
+
+    async def record_and_install():
+        await record_stop()
+        recorded.set_result(None)
+        await asyncio.wait_for(asyncio.wrap_future(installed), WAIT_S)
+
+    failures.restored_steps, failures.record_stop = delayed_steps, record_and_install
+    wait_until_sync(lambda: installing.done() or not shop.sell(), WAIT_S)
+    delivered_index = applier.delivered_index
+    shop.sell()
+    group.replicas["c"].stop()
+    assert installed.done()
+    limit = Notes.read(group.directory / "c").applied_max
+    assert limit is not None and limit <= delivered_index
     assert_only_labels_differed(group)
 
 
