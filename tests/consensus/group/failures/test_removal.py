@@ -57,14 +57,30 @@ def test_removing_a_learner_that_has_never_started_ends_the_vote(members):
     assert group.states() == [[]] * 3
 
 
+def compact_current_log(group):
+    """Send commands until the stopped member c could only catch up from a new snapshot."""
+    index = max(replica.status().engine.log_index for replica in group.replicas.values())
+
+    async def has_compacted(node):
+        driver = node.engine._running().driver
+        driver.outgoing.release_kept()
+        may_offer_snapshot = driver.core.is_leader and driver.core.progress["c"].recent_active
+        return driver.logged_after(index) is None and not may_offer_snapshot
+
+    def have_compacted():
+        with_options(group.proxies["a"], timeout_s=WAIT_S).add_many(0)
+        return all(replica._run(has_compacted) for replica in group.replicas.values())
+
+    wait_until_sync(have_compacted, WAIT_S, "the compaction")
+
+
 @pytest.mark.parametrize("removes_leader", [True, False])
 def test_a_removal_waits_for_a_member_that_needs_a_snapshot(members, removes_leader):
     """A paused leader sends no snapshot before a vote, and the new majority could commit none."""
     group = members(Table, snapshot_entries=3)
     group.activate()
     group.stop("c")
-    for _ in range(30):
-        with_options(group.proxies["a"], timeout_s=WAIT_S).add_many(0)
+    compact_current_log(group)
     WEAK.update(a=1, b=1)
     group.wait_paused(group.send("a", "add_many", 2), "Start c")
     leader = group["a"].status().engine.leader
