@@ -1,10 +1,9 @@
 """A group is founded and grows, and two groups never look like one."""
 
-import contextlib
-
 import pytest
 
 from consensus import ChangeRefused, ConfigError, StorageError, SyncClient, proxy
+from consensus.engines.native.member import RunningMember
 from tests.consensus.hosting.hosts import SECRET
 from tests.consensus.served import Notes
 from tests.drills.members import any_origin, group, load, wait_for_health  # noqa: F401
@@ -104,16 +103,21 @@ def test_a_member_that_has_joined_takes_no_part_in_a_second_group(group):
 
 
 @pytest.mark.drill("member-refused")
-def test_a_founder_that_has_lost_its_directory_is_no_other_group(group):
+def test_a_founder_that_has_lost_its_directory_is_no_other_group(group, monkeypatch):
     group.create("founded", "a")
     for name in "bc":
         group.join(name, "a")
     group.assert_whole("abc")
     group.lose("a")
-    with contextlib.suppress(StorageError):  # a peer may connect during the start
+    with monkeypatch.context() as patch:
+        # The first refusal halts the member and closes its port, which ends the problem.
+        patch.setattr(RunningMember, "_data_lost", lambda member, peer: None)
         group.run("a")
-    # The member halts when it has refused the first peer, so the second peer may not reach it.
-    group.problem("bc", "member-refused", "a restarted with a different data directory")
+        for name in "bc":
+            group.problem(name, "member-refused", "a restarted with a different data directory")
+            assert "other-group" not in group.command("status", name)[1]
+    assert "a restarted with a different data directory" in group.halt_reason("a")
+    group.problem("bc", "member-unreachable")
     assert "other-group" not in group.command("status", "abc")[1]
     group.lose("a")
     group["b"].remove_member("a")
