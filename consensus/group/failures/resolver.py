@@ -153,7 +153,7 @@ class Resolver:
     def applied_max_at_startup(self, loaded_index: int) -> int | None:
         """Like ``applied_max``, for a member that has received no entry since it loaded its state.
 
-        It is also None after a crash, and after the first entry.
+        It is also None after a crash outside a pause, and after the first entry.
         """
         notes = self._decisions.notes
         has_votes = max(notes.by_index, default=0) > loaded_index
@@ -255,6 +255,7 @@ class Resolver:
             if self._differs_from(verdict, index):
                 # The member pauses at the vote's index, so an operator can also skip that index.
                 cause = f"the decision against the command at index {index}"
+                yield from self._store_limit(entry.index, NO_EFFECT)
                 while not decisions.agrees(entry.index, NO_EFFECT):
                     yield self._pause(PausedAt(entry.index, NO_EFFECT, cause, entry.index, index))
                 yield from self._pass(entry.index, decisions.note(entry.index))
@@ -317,8 +318,24 @@ class Resolver:
 
     def _await_agreement(self, index: int, effect: str, cause: str) -> Steps[None]:
         """Pause until the verdict has this effect. Any further step can replace that verdict."""
+        yield from self._store_limit(index, effect)
         while not self._decisions.agrees(index, effect):
             yield self._pause(PausedAt(index, effect, cause, self._decisions.needed_index(index)))
+
+    def _store_limit(self, index: int, effect: str) -> Steps[None]:
+        """Record how far the member has applied, if it is about to pause at ``index``.
+
+        The log grows during the pause, and the members that have the needed state may pause at a
+        later command. Without the limit, this member could not abstain there after a restart.
+
+        The limit must be removed before the member continues (invariant 1). ``_pass`` does that
+        for a new verdict, and ``restored_steps`` for a snapshot. A pause for a skip request can end
+        with neither, so it stores no limit.
+        """
+        decisions = self._decisions
+        may_continue = decisions.agrees(index, effect) or decisions.wants_skip(index)
+        if not may_continue and decisions.notes.applied_max is None:
+            yield from decisions.store_steps(int(max(decisions.applied_max, index)))
 
     def _outdates_later_states(self, index: int, effect: str) -> bool:
         """Return whether a skip gives a command another effect than it had before the restart.

@@ -1,0 +1,55 @@
+"""A member that waits for a state still knows after a restart which commands it has not applied."""
+
+from unittest.mock import patch
+
+import pytest
+
+from consensus.engines.native.driver import Driver
+from consensus.group.failures.notes import Notes
+from consensus.group.failures.voter import Voter
+from tests.consensus.group.failures.machines import Shelf
+from tests.waiting import wait_until_sync
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+def group(members):
+    group = members(Shelf)
+    group.activate()
+    group["a"].transfer_leadership("a")
+    return group
+
+
+def pause_after_the_verdict(group):
+    """Let c fail at a command that the others have applied, and again after a restart."""
+    index = group.send("a", "add_except_on", "first", "c")
+    group.wait_paused(index, "needs the state", "c")
+    group.restart("c")
+    group.wait_paused(index, "needs the state", "c")
+    return index
+
+
+@pytest.mark.parametrize("crashes", [False, True])
+def test_it_abstains_from_a_vote_that_began_before_the_restart(group, crashes):
+    with patch.object(Driver, "_send_state"), patch.object(Voter, "_abstain"):
+        pause_after_the_verdict(group)
+        group.send("a", "add_except_on", "second", "abc")
+        wait_until_sync(lambda: group["a"].status().paused_index, 60, "the second vote")
+        later = group["a"].status().paused_index
+        group.wait_paused(later, "c may have applied it", "ab")
+        wait_until_sync(lambda: group["c"].status().engine.commit_index > later, 60, "the votes")
+        group.stop("c", crash=crashes)
+    group.start("c")
+    assert group.states() == [["first"]] * 3
+
+
+@pytest.mark.parametrize("skips", [False, True])
+def test_the_limit_is_removed_when_the_member_continues(group, skips):
+    with patch.object(Driver, "_send_state"):
+        index = pause_after_the_verdict(group)
+        assert Notes.read(group["c"].directory).applied_max is not None
+        if skips:
+            group["c"].skip_entry(index)
+    wait_until_sync(lambda: not group["c"].status().paused_index, 60, "the end of the pause")
+    assert Notes.read(group["c"].directory).applied_max is None
