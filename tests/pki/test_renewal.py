@@ -182,7 +182,7 @@ def test_a_context_that_cannot_be_replaced_ends_expired_sessions(tmp_path, monke
         tls = RenewingContext.of(files, server_context)
         files.key.write_text("damaged")
     peer, address = free_addresses(2)
-    replica = Replica("a", {"a": peer}, client_address=address, client_tls=tls)
+    replica = Replica("a", {"a": peer}, tmp_path / "a", client_address=address, client_tls=tls)
     replica.replicate(Counter())
     visitors = []
     for days in (1, 3):
