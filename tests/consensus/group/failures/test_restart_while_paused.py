@@ -30,10 +30,24 @@ def pause_after_the_verdict(group):
     return index
 
 
+def pause_at_a_skip(group):
+    """Let an operator skip a command that only c has applied."""
+    group.proxies["a"].add("first")
+    index = group["a"].status().applied_index + 1
+    for name in "ab":
+        group.restart(name, pause_at=index)
+    group.proxies["c"].add("skipped")
+    group.wait_paused(index, "on request", "ab")
+    for name in "ab":
+        group[name].skip_entry(index)
+    wait_until_sync(lambda: group["c"].status().paused_index > index, 60, "the pause at the skip")
+
+
+@pytest.mark.parametrize("pause", [pause_after_the_verdict, pause_at_a_skip])
 @pytest.mark.parametrize("crashes", [False, True])
-def test_it_abstains_from_a_vote_that_began_before_the_restart(group, crashes):
+def test_it_abstains_from_a_vote_that_began_before_the_restart(group, pause, crashes):
     with patch.object(Driver, "_send_state"), patch.object(Voter, "_abstain"):
-        pause_after_the_verdict(group)
+        pause(group)
         group.send("a", "add_except_on", "second", "abc")
         wait_until_sync(lambda: group["a"].status().paused_index, 60, "the second vote")
         later = group["a"].status().paused_index
