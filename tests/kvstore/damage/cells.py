@@ -87,8 +87,7 @@ async def inject_damage(cell: Cell, world: World) -> str:
 async def _flip_log(world: World, when: str) -> str:
     if when == "while down":
         world.kill()
-    (*_, segment) = world.files("engine/wal", "*.wal")
-    said = flip_bit(world, segment, await asyncio.to_thread(_synced_place, world, segment))
+    said = flip_bit(world, *await asyncio.to_thread(_synced_place, world))
     if when != "while down":
         await more_acknowledged(world.ledger, 20)
         world.kill()
@@ -97,29 +96,32 @@ async def _flip_log(world: World, when: str) -> str:
     return said
 
 
-def _synced_place(world: World, segment: Path) -> int:
-    """Return the position of a byte in a synced batch: the next block has a mark for it.
+def _synced_place(world: World) -> tuple[Path, int]:
+    """Return the segment and offset of a byte in a synced batch: the next block has a mark for it.
 
-    Later damage looks like a torn write, and was not acknowledged.
+    Later damage looks like a torn write, and was not acknowledged. The newest segment has no synced
+    batch if the member has only just created it.
     """
-    data = segment.read_bytes()
-    marks = range(2 * BLOCK_BYTES, len(data), BLOCK_BYTES)
-    number = int(segment.stem)
-    synced = [
-        at
-        for at in marks
-        if decode_sync_marker(data[at : at + SYNC_MARKER_BYTES], number) is not None
-    ]
-    start = world.rng.choice(synced) - BLOCK_BYTES
-    block = data[start : start + BLOCK_BYTES]
-    return start + world.rng.randrange(len(block.rstrip(b"\0")))
+    for segment in reversed(world.files("engine/wal", "*.wal")):
+        data = segment.read_bytes()
+        marks = range(2 * BLOCK_BYTES, len(data), BLOCK_BYTES)
+        number = int(segment.stem)
+        synced = [
+            at
+            for at in marks
+            if decode_sync_marker(data[at : at + SYNC_MARKER_BYTES], number) is not None
+        ]
+        if synced:
+            start = world.rng.choice(synced) - BLOCK_BYTES
+            block = data[start : start + BLOCK_BYTES]
+            return segment, start + world.rng.randrange(len(block.rstrip(b"\0")))
+    raise AssertionError("the victim's log has no synced batch")
 
 
 async def _fail_log(world: World, when: str) -> str:
     if when == "while down":
         world.kill()
-        (*_, segment) = world.files("engine/wal", "*.wal")
-        return _spoil(world, segment, await asyncio.to_thread(_synced_place, world, segment))
+        return _spoil(world, *await asyncio.to_thread(_synced_place, world))
     world.mark()
     world.disk.command(errors_in=".wal", sync_errors=1)
     return "a sync of the log fails"
