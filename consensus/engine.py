@@ -273,7 +273,7 @@ class Engine(abc.ABC):
 
         Raises:
             NotLeader: no leader is known, or the member that was asked no longer leads.
-            ReadFailed: no answer within ``timeout_s`` seconds.
+            ReadFailed: no answer within ``timeout_s`` seconds, or the connection was interrupted.
         """
 
     @abc.abstractmethod

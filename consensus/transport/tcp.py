@@ -187,6 +187,16 @@ class TcpTransport:
         """Whether a peer has a connection to this member, and so can answer its messages."""
         return peer in self._readers
 
+    def interruptions(self, peer: NodeId) -> int:
+        """Return a count that changes when a message to or from a peer may have been lost.
+
+        This member cannot see the messages that the peer drops while it is disconnected, so each
+        new connection of the peer counts.
+        """
+        if (traffic := self.traffic.get(peer)) is None:
+            return 0
+        return traffic.send_failures + traffic.disconnects + traffic.accepted_connections
+
     def failure(self, peer: NodeId, lasting_s: float = 0.0) -> str:
         """Return why the attempts to connect to a peer have failed for that long; otherwise ""."""
         known = self._peers.get(peer)

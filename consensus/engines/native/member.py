@@ -413,6 +413,7 @@ class RunningMember:
             self._halt_unexpected(error)
             return
         self.background.tick()
+        self.leader_requests.tick()
         if self.transport.releases.items() - self.releases.items():
             self.releases = self.releases | self.transport.releases
             self.store(partial(self._data.set_releases, self.releases))

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import secrets
-from typing import Final
+from typing import Final, NamedTuple
 
 import attrs
 
@@ -103,6 +103,13 @@ class Reads:
             done(None)
 
 
+class _SentRequest(NamedTuple):
+    receiver: NodeId
+    interruptions: int
+    """The transport's count for the receiver, from before the request was sent."""
+    response: asyncio.Future[bytes]
+
+
 @attrs.define(eq=False)
 class LeaderRequests:
     """The requests that this member sends, and those that it answers as the leader."""
@@ -111,9 +118,7 @@ class LeaderRequests:
     _host: EngineHost
     _reads: Reads
     _transport: TcpTransport
-    _pending: dict[int, tuple[NodeId, asyncio.Future[bytes]]] = attrs.field(
-        factory=dict, init=False
-    )
+    _pending: dict[int, _SentRequest] = attrs.field(factory=dict, init=False)
     _number: int = attrs.field(factory=lambda: secrets.randbits(62), init=False)
     """Starts at random, because the leader may still answer a request from before a restart."""
 
@@ -158,15 +163,25 @@ class LeaderRequests:
 
     def handle_response(self, answer: wire.Answer) -> None:
         """Finish a request of this member."""
-        _, future = self._pending.get(answer.number, ("", None))
-        if future is None or future.done():
+        sent = self._pending.get(answer.number)
+        if sent is None or sent.response.done():
             return
+        future = sent.response
         if answer.not_leader:
             future.set_exception(NotLeader(None))
         elif answer.failure:
             future.set_exception(ReadFailed(answer.failure))
         else:
             future.set_result(answer.response)
+
+    def tick(self) -> None:
+        """Fail the requests that may have been lost, so that their callers can retry in time.
+
+        The transport resends nothing, and a connection can fail without a change of the leader.
+        """
+        for receiver, interruptions, future in self._pending.values():
+            if interruptions != self._transport.interruptions(receiver) and not future.done():
+                future.set_exception(ReadFailed("the connection to the leader was interrupted"))
 
     def leader_changed(self, leader: NodeId | None) -> None:
         """Fail the requests to earlier leaders."""
@@ -179,7 +194,7 @@ class LeaderRequests:
         self._fail(Stopped("the engine was stopped"))
 
     def _fail(self, error: ConsensusError, except_to: NodeId | None = None) -> None:
-        for receiver, future in self._pending.values():
+        for receiver, _, future in self._pending.values():
             if receiver != except_to and not future.done():
                 future.set_exception(error)
 
@@ -196,7 +211,7 @@ class LeaderRequests:
         self._number += 1
         number = self._number
         future: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
-        self._pending[number] = (leader, future)
+        self._pending[number] = _SentRequest(leader, self._transport.interruptions(leader), future)
         try:
             ask = wire.Ask(number=number, request=request)
             self._transport.send(leader, wire.Envelope(ask=ask))

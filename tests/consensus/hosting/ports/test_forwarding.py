@@ -30,9 +30,11 @@ from consensus import (
     with_options,
 )
 from consensus.engines.native import NativeEngine
+from consensus.engines.native.member import RunningMember
 from consensus.errors import SwitchUnderWay
 from consensus.hosting.ports import forwarded
 from consensus.testing import ReplicaGroup
+from consensus.transport.peer import PeerConnection
 from statemachines import Locks, Queue, hold, subscribe
 from tests.waiting import wait_until_sync
 
@@ -339,3 +341,49 @@ def test_http_callers_get_no_error_during_changes_of_the_leader_and_a_rollout():
         for caller in callers:
             caller.result()
         assert till_at(group, "c").counts() == {"first": 1, "last": 1, **sold}
+
+
+SEND = PeerConnection.send
+
+
+def send_without_a_connection(peer, envelope):
+    writer, peer.writer = peer.writer, None
+    SEND(peer, envelope)
+    peer.writer = writer
+
+
+def close_instead_of_sending(peer, envelope):
+    peer.writer.close()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("over_http", [False, True])
+@pytest.mark.parametrize(
+    ("message", "lose"),
+    [
+        ("request", send_without_a_connection),
+        ("request", close_instead_of_sending),
+        ("response", close_instead_of_sending),
+    ],
+)
+def test_a_lost_call_is_retried_with_the_same_leader(monkeypatch, message, lose, over_http):
+    lost = threading.Event()
+
+    def send(peer, envelope):
+        content = envelope.ask.request if message == "request" else envelope.answer.response
+        if content.startswith(forwarded.PREFIX) and not lost.is_set():
+            lost.set()
+            lose(peer, envelope)
+        else:
+            SEND(peer, envelope)
+
+    with mixed() as group:
+        monkeypatch.setattr(PeerConnection, "send", send)
+        # As after the replacement of a silent connection, the follower keeps its leader.
+        monkeypatch.setattr(RunningMember, "peer_gone", lambda member, peer: None)
+        if over_http:
+            assert sell(group, "c", "tea")[0] == 200
+        else:
+            assert till_at(group, "c").sell("tea") == 1
+        assert lost.is_set()
+        assert till_at(group, "a").prices("tea") == [1]
