@@ -359,8 +359,8 @@ class BaseNode(NodeLifecycle):
     async def ask_leader(self, request: bytes, timeout_s: float = READ_TIMEOUT_S) -> bytes:
         """Send ``request`` to the leader's ``answer`` handler, and return its response.
 
-        If the leader changes, the request is sent again to the new leader. It may therefore be
-        handled more than once, and you get only the last response.
+        If the leader changes or the connection is interrupted, the request is sent again. It may
+        therefore be handled more than once, and you get only the last response.
 
         Raises:
             NotLeader: there was no leader in time.
