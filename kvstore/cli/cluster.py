@@ -50,7 +50,7 @@ class LocalCluster(Cluster):
 
     def __init__(self, directory: Path, offset: int) -> None:
         super().__init__(Program.kvstore(engine=""), directory, size=0)
-        self.lines: queue.SimpleQueue[tuple[MemberProcess, str | None]] = queue.SimpleQueue()
+        self.lines: queue.Queue[tuple[MemberProcess, str | None]] = queue.Queue()
         for number, ports in enumerate(zip(CLIENT_PORTS, PEER_PORTS, strict=True), 1):
             self.new_member(f"node{number}", *(f"{HOST}:{port + offset}" for port in ports))
 

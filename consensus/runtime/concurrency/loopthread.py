@@ -18,6 +18,7 @@ from consensus.runtime.concurrency.exits import call_last
 from consensus.runtime.concurrency.portal import Portal
 from consensus.runtime.concurrency.threads import (
     Flag,
+    TimedWaiter,
     in_thread,
     run_hub,
     start_thread,
@@ -82,7 +83,7 @@ class LoopThread(Portal):
 
     def halt(self) -> None:
         """Block the loop's thread forever, and refuse further calls. No task is cancelled."""
-        halted: SimpleQueue[None] = SimpleQueue()  # a ``Flag`` would let other greenlets run
+        halted = TimedWaiter()  # a ``Flag`` would let other greenlets run
 
         def block() -> None:
             self.closed = True

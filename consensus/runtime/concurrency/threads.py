@@ -1,8 +1,8 @@
 """Threads and waiting that also work under gevent, in signal handlers and at the end of a program.
 
 gevent turns ``threading.Thread`` into a greenlet, but an event loop needs a thread of its own.
-A signal handler may interrupt code that holds a lock, so nothing here uses one. Thread pools refuse
-work once the main thread has ended.
+A signal handler may interrupt code that holds a lock, so no data here is guarded by one. Thread
+pools refuse work once the main thread has ended.
 """
 
 from __future__ import annotations
@@ -45,6 +45,7 @@ def unpatched(module: str, name: str) -> Any:
 
 
 thread_id: Final[Callable[[], int]] = unpatched("_thread", "get_ident")
+_new_lock: Final = unpatched("_thread", "allocate_lock")
 
 
 def start_thread(function: Callable[[], object], name: str) -> Callable[[], None]:
@@ -161,10 +162,32 @@ class Waiter(Protocol):
     def get(self, *, timeout: float | None = None) -> None: ...
 
 
-def new_waiter() -> Waiter:
-    """Return a waiter for the current thread or greenlet."""
+class TimedWaiter:
+    """A ``Waiter`` for a thread that waits with a timeout.
+
+    In Python 3.11, ``SimpleQueue.get`` can wait forever if its timeout expires while the thread is
+    descheduled or runs a signal handler. The lock here guards no data, and ``put`` never blocks.
+    """
+
+    def __init__(self) -> None:
+        self._lock = _new_lock()
+        self._lock.acquire()
+
+    def put(self, item: None, /) -> None:
+        """Wake the waiting thread."""
+        with contextlib.suppress(RuntimeError):  # it was woken before
+            self._lock.release()
+
+    def get(self, *, timeout: float | None = None) -> None:
+        """Wait for ``put``; raise ``Empty`` after ``timeout`` seconds."""
+        if not self._lock.acquire(timeout=-1 if timeout is None else timeout):
+            raise Empty
+
+
+def new_waiter(for_thread: Callable[[], Waiter] = SimpleQueue) -> Waiter:
+    """Return a waiter for the current thread or greenlet. Pass ``TimedWaiter`` to use timeouts."""
     hub = switching_hub()
-    return SimpleQueue() if hub is None else _GreenletWaiter(hub)
+    return for_thread() if hub is None else _GreenletWaiter(hub)
 
 
 def switching_hub() -> Any:
@@ -214,7 +237,7 @@ class Flag:
 
     def wait(self, timeout_s: float | None = None) -> bool:
         """Wait up to ``timeout_s`` seconds for the flag, and return whether it is set."""
-        waiter = new_waiter()
+        waiter = new_waiter(TimedWaiter)
         with self._calling(lambda: waiter.put(None)), contextlib.suppress(Empty):
             if not self._is_set:
                 waiter.get(timeout=None if timeout_s is None else max(timeout_s, 0))

@@ -28,11 +28,11 @@ def keep_reading(run: Run) -> None:
     """Keep querying the members in turn, and query each member as soon as it has started."""
     if run.records.unread is not None:
         raise Skip
-    run.records.unread = unread = queue.SimpleQueue[tuple[str, str]]()
+    run.records.unread = unread = queue.Queue[tuple[str, str]]()
     run.readers.append(run.begin("reader", partial(_read, run, run.records, unread), ends=False))
 
 
-def _read(run: Run, records: Records, unread: queue.SimpleQueue[tuple[str, str]]) -> None:
+def _read(run: Run, records: Records, unread: queue.Queue[tuple[str, str]]) -> None:
     answers: dict[tuple[str, str, str], object] = {}
     for turn in itertools.count():
         try:

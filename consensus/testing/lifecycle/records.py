@@ -136,7 +136,7 @@ class Records:
     """Found by other threads."""
     is_closed: threading.Event = attrs.Factory(threading.Event)
     """Set when the streams and the constant reader must end."""
-    unread: queue.SimpleQueue[tuple[str, str]] | None = None
+    unread: queue.Queue[tuple[str, str]] | None = None
     """The members and machines that the constant reader reads next, once it has begun."""
     _orders: itertools.count[int] = attrs.Factory(itertools.count)
     _lock: threading.Lock = attrs.Factory(threading.Lock)
