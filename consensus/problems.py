@@ -568,9 +568,9 @@ class Code(enum.StrEnum):
     )
     """A command modified an object that is not included in snapshots.
 
-    - If the object is a class attribute, create it in `__init__` instead. Until you do, the member
-      does not write a snapshot at shutdown, so that the fixed code can recover the changes by
-      replaying the log. You must
+    - If the object is a class attribute, create it in `__init__` instead. The fixed code recovers
+      the changes by replaying the log, which the member keeps
+      [up to a limit](CHECKS.md#changes-that-are-not-stored), so act soon. You must
       [deploy the fix](PRODUCTION.md#fix-a-release-that-cannot-be-rolled-back) under the group's
       current label (build ID), which the message includes.
     - If it is a Python attribute of a `SqliteMachine`, store the value in a table instead. The

@@ -200,10 +200,14 @@ class Attachment:
 
     async def save_state(self) -> None:
         """Let the next start apply none of the commands that were applied so far."""
-        machine = self._group.machine
-        if self.needs_log(machine.applied_index):
+        if self.needs_log(self._group.machine.applied_index):
             log.warning("the state was not saved because of a problem; the log is kept")
-        elif machine.applied_index > machine.restored_index:
+        else:
+            await self._write_state()
+
+    async def _write_state(self) -> None:
+        machine = self._group.machine
+        if machine.applied_index > machine.restored_index:
             for adapter in self._router.adapters.values():
                 adapter.check_state()
             await self._engine.save_snapshot()
@@ -257,7 +261,7 @@ class DurableAttachment(Attachment):
     def start(self) -> None:
         self._group.tasks.run_once("checkpoints", self._write_checkpoints)
 
-    async def save_state(self) -> None:
+    async def _write_state(self) -> None:
         group = self._group
         await self._machine.checkpoint(group.parts.applier.run_between_batches, group.files)
 
@@ -273,7 +277,7 @@ class DurableAttachment(Attachment):
             self._group.monitor.ask_machines()
             began_s = time.monotonic()
             with contextlib.suppress(SnapshotFailed, TypeError):  # the monitor reports the cause
-                await self.save_state()
+                await self._write_state()
             cost_s = time.monotonic() - began_s
 
 

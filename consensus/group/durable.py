@@ -324,6 +324,7 @@ class DurableGroupMachine(GroupMachine):
         self._gate.check_savable()
         for adapter in self._stores.values():
             yield from adapter.commands.sync_steps()
+        self.kept_log.check_compaction()
         snapshot = yield from freeze(self._snapshot_without(self._durable))
         return self._applied, dict(self._required), snapshot, self._revision()
 

@@ -16,6 +16,7 @@ from consensus.codec import SCALARS
 from consensus.codec.corrections import reading_snapshot, snapshot_reading_steps
 from consensus.group.calls import headers
 from consensus.group.checks.capture import StateCapture
+from consensus.group.checks.kept_log import KeptLog
 from consensus.group.events.history import EventHistory
 from consensus.group.failures.votes import NO_EFFECT, UNKNOWN_EFFECT, effect_of
 from consensus.group.runs import PLAIN_CODEC, Run, RunBuilder
@@ -77,6 +78,7 @@ class GroupMachine(StateMachine):
         self._resolver = group.failures.resolver
         self._hasher = group.monitor.hasher
         self._replay = group.monitor.replay
+        self.kept_log = KeptLog(group.monitor.check_outside_variables)
         self._runs = RunBuilder(router, group.call_service, self._by_commands)
         self._calls = group.call_service
         self.time = group.time
@@ -128,6 +130,7 @@ class GroupMachine(StateMachine):
     def apply_steps(self, entries: Sequence[Entry]) -> Steps[list[Any]]:
         _, index, clock_ms, _ = entries[-1]
         self._begun_index = index
+        self.kept_log.add(entries)
         is_due = (
             clock_ms >= min(self._hasher.due_ms, self.capture.due_ms) or index >= self._replay.index
         )

@@ -500,6 +500,9 @@ class GroupMember(Layer):
             return True
         return self.attachment.needs_log(self.machine.applied_index) or not self.gate.is_current
 
+    def check_compaction(self) -> None:
+        self.machine.kept_log.check_compaction()
+
     def problems(self) -> list[str]:
         if self._running is not None:
             self.monitor.ask_machines()

@@ -178,6 +178,9 @@ class Layer:
         """Return whether a snapshot could lose something that a replay of the log would restore."""
         return False
 
+    def check_compaction(self) -> None:
+        """Raise ``SnapshotFailed`` if even a snapshot that is due must not replace the log yet."""
+
     def problems(self) -> Iterable[str]:
         """Return ``NodeStatus.problems``."""
         return filter(None, [self.failures.problem()])

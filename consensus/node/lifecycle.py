@@ -307,6 +307,9 @@ class NodeLifecycle:
             return False
         return not self.position().index  # a machine on disk replays only its last commands
 
+    def _check_compaction(self) -> None:
+        self._snapshots.check_compaction()
+
     def halt(self, reason: str, logged_reason: str = "") -> None:
         """Stop applying commands and fail all pending calls; ``wait_halted`` returns ``reason``.
 

@@ -40,6 +40,12 @@ class Snapshots:
         applier.scheduler.add_task((step for step in snapshot.freeze_steps()), at_once=True)
         return position, snapshot
 
+    def check_compaction(self) -> None:
+        """Raise ``SnapshotFailed`` unless the result of ``take`` may replace the log."""
+        if not self._applier.guard.reading():  # otherwise ``take`` fails
+            self._applier.scheduler.finish_batch()
+            self._applier.layer.check_compaction()
+
     def frozen_steps(self) -> Steps[tuple[Position, StateSnapshot]]:
         """Return a frozen snapshot and its position; for ``Applier.run_between_batches``."""
         snapshot = yield from freeze(self._begin())

@@ -13,6 +13,7 @@ from typing import Final
 import attrs
 
 from consensus.engine import EngineHost
+from consensus.engines.compaction import check_compaction
 from consensus.engines.native.config import Services
 from consensus.engines.native.driver import Driver
 from consensus.engines.replay_cost import ReplayCost
@@ -91,6 +92,7 @@ class BackgroundTasks:
     async def _write_snapshot(self) -> None:
         try:
             await self._host.between_batches()
+            check_compaction(self._host)
             self._replay_cost.begin_snapshot()
             with closing(self._driver.take_snapshot()) as steps:
                 for step in self._replay_cost.measured(steps):

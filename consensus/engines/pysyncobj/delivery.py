@@ -14,6 +14,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from consensus.engine import EngineHost
+from consensus.engines.compaction import check_compaction
 from consensus.engines.pysyncobj.frames import Frame
 from consensus.engines.pysyncobj.snapshot_file import SnapshotReader
 from consensus.runtime.concurrency.steps import is_waiting
@@ -114,6 +115,7 @@ class Delivery:
                 return None
         if self._host.is_halted():
             return None
+        check_compaction(self._host)
         position, state = self._host.snapshot()
         if position.index != self.index:
             state.release()

@@ -174,10 +174,11 @@ class Monitor(Service):
                 changed_commands(self.previous, self._table.own["program"])
             )
 
-    def check_outside_variables(self) -> None:
-        """Find the changes that snapshots would lose. Only a sample of the commands checks this."""
+    def check_outside_variables(self) -> bool:
+        """Return whether snapshots would lose a change. Only a sample of commands checks this."""
         for observer in self._observers.values():
             observer.check_outside_variables()
+        return any(observer.needs_log for observer in self._observers.values())
 
     def needs_log(self, applied_index: int) -> bool:
         """Return whether a snapshot would lose data, or would keep a state that may be wrong."""

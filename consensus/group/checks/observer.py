@@ -207,7 +207,7 @@ class MachineObserver(AdapterObserver):
                     advised(
                         Code.ATTRIBUTE_NOT_STORED,
                         f"{variable.label} has changed, but this class attribute is not stored, so "
-                        "the next snapshot loses the change",
+                        "a snapshot would lose the change",
                         remedy="Create it in __init__ and use it through self",
                     ),
                 )

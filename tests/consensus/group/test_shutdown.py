@@ -1,6 +1,5 @@
 """A clean shutdown saves the state for the next release, unless a snapshot would lose data."""
 
-import array
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from types import SimpleNamespace
@@ -11,6 +10,7 @@ from consensus import MethodMachine, Replica, command, query
 from consensus.errors import SwitchRefused
 from consensus.launcher.ports import free_addresses
 from consensus.node import lifecycle
+from tests.consensus.group.gifts import with_gifts
 from tests.waiting import wait_until_sync
 
 WAIT_S = 60
@@ -80,23 +80,6 @@ def test_after_an_endless_query_the_same_release_saves(start, reporting, caplog,
     assert "Start and stop this release once more" in caplog.text
     start(release("one"))[0].stop()
     assert start(release("two"))[1].sell() == 2
-
-
-def with_gifts(*, is_stored):
-    class Shop(MethodMachine, label="one"):
-        gifts = None if is_stored else array.array("i")
-
-        def __init__(self):
-            if is_stored:
-                self.gifts = []
-
-        @command
-        def sell(self, is_gift: bool) -> int:
-            gifts = self.gifts if is_stored else Shop.gifts
-            gifts.extend([1] * is_gift)
-            return len(gifts)
-
-    return Shop
 
 
 @pytest.mark.parametrize("switches", [False, True])

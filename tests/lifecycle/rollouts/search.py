@@ -45,6 +45,7 @@ STORIES = (
     "late interrupt",
     "good pause destroy deploy_all",
     "unstored roll constant upgrade outlast",
+    "unstored roll constant save deploy_all",
 )
 """Consecutive seeds take them in turn. A word is a key of ``RELEASES``, or stands for a step."""
 RELEASES = {
@@ -112,6 +113,8 @@ class Rollouts(Lifecycle):
                 yield _short_step(name, choices)
             if word == "fault":
                 yield from self._with_calls(_short_step(random.choice(FAULTS), choices), choices)
+            elif word == "save":
+                yield from (Step("snapshot", member=place) for place in range(max(SIZES)))
             else:
                 yield _planned_step(word, choices, places)
         yield draw_step("end_rollout", choices, 0)
