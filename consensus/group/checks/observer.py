@@ -207,7 +207,7 @@ class MachineObserver(AdapterObserver):
                     advised(
                         Code.ATTRIBUTE_NOT_STORED,
                         f"{variable.label} has changed, but this class attribute is not stored, so "
-                        "a snapshot would lose the change",
+                        "the next snapshot loses the change",
                         remedy="Create it in __init__ and use it through self",
                     ),
                 )
