@@ -66,6 +66,16 @@ ROLLBACK_PAST_MISSED_MIGRATION = History(
 )
 """The old program can use the data of one member, which has stopped just before its migration."""
 
+ROLLBACK_BEFORE_FINISH = History(
+    Setup(("Till",), size=2, founders=2),
+    [
+        Step("publish", change="migration", shapes="rows"),
+        Step("interrupt", phase="migrating", fault="former program"),
+        Step("end_rollout", goes_back=False),
+    ],
+)
+"""Only one member has migrated, so the switch stays open. The old program cannot start there."""
+
 ROWS_CHANGE_IN_PAUSE = History(
     Setup(("Till",), snapshot_entries=3),
     [

@@ -20,6 +20,7 @@ from tests.lifecycle.rollouts.search import Rollouts
         (histories.INTERRUPTED_ROLLBACK, "prepared member ready"),
         (histories.ROLLBACK_PAST_SCRIPT, "rollout ended"),
         (histories.ROLLBACK_PAST_MISSED_MIGRATION, "label changed"),
+        (histories.ROLLBACK_BEFORE_FINISH, "label changed"),
         (histories.ROWS_CHANGE_IN_PAUSE, "history with a row migration"),
     ],
     ids=[
@@ -29,6 +30,7 @@ from tests.lifecycle.rollouts.search import Rollouts
         "rollback of an interrupted rollout",
         "rollback past a script",
         "rollback past a missed migration",
+        "rollback before Finish",
         "rows change in a pause",
     ],
 )

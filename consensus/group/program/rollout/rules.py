@@ -51,8 +51,8 @@ class RolloutProgress(NamedTuple):
         is_paused: it waits before a command, for a vote or on request.
         problem_code: the code of one of its problems in ``OBSTRUCTING_CODES``, or "".
         abort_cause, aborted_begin: why it has last proposed Abort, and the index of that Begin.
-        needed_levels: while it serves, the migrations that a program needs for its data. A switch
-            can still discard a migration, so there are none during one. Release 0.8 reports none.
+        needed_levels: while it serves or waits for Finish, the migrations that a program needs for
+            its data. Release 0.8 reports none.
     """
 
     preparation: str = Preparation.NONE
@@ -388,6 +388,12 @@ def kept_voters(label: str, group: Group) -> list[str]:
         if group.switches[name].label == label and not group.rollouts[name].preparation
     ]
     return kept if group.is_majority({*group.voters} - {*kept}) else []
+
+
+def can_discard_migrations(label: str, group: Group) -> bool:
+    """Return whether a label can replace an open switch without any of the serving voters."""
+    others = {*group.voters} - {*serving_voters(group), *kept_voters(label, group)}
+    return group.state.is_open and group.is_majority(others)
 
 
 def idle_voters(label: str, group: Group) -> list[str]:

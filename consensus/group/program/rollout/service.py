@@ -17,7 +17,7 @@ from consensus.group.program.switch.drops import Drops
 from consensus.group.program.switch.entries import digest_of
 from consensus.group.program.switch.gate import ProgramGate
 from consensus.group.program.switch.reports import SwitchReports
-from consensus.group.program.switch.rules import SwitchState
+from consensus.group.program.switch.rules import Levels, SwitchState
 from consensus.group.program.versions.activation import Activation
 from consensus.group.service import Service
 from consensus.node.parts import NodeParts
@@ -160,6 +160,8 @@ class RolloutService(Service):
         if self.reports.own.is_new:
             return ""
         group = self.reports.group()
+        if rules.can_discard_migrations(self._gate.label, group):
+            return ""
         causes = [
             self._gate.levels.why_outdated(group.rollouts[name].needed_levels)
             for name in rules.serving_voters(group)
@@ -255,12 +257,19 @@ class RolloutService(Service):
             has_release=gate.supports_rollouts or can_activate,
             is_paused=gate.is_settled and self._parts.applier.paused.is_set(),
             problem_code=min(codes.intersection(rules.OBSTRUCTING_CODES), default=""),
-            needed_levels=gate.levels.needed() if gate.is_settled else (),
+            needed_levels=self._needed_levels(),
         )
         if self.reports.publish(progress) or allows_trial != self.allows_trial:
             self.allows_trial = allows_trial
             self._exchange.request()
             gate.wake()
+
+    def _needed_levels(self) -> Levels:
+        """Before Finish, a migration counts once it is saved. Until then it may still fail."""
+        gate = self._gate
+        is_migrating = gate.state.value.awaits_finish and gate.is_current and not gate.is_blocked
+        is_saved = is_migrating and self._switches.own.levels == gate.levels.current()
+        return gate.levels.needed() if gate.is_settled or is_saved else ()
 
     # -- the status ----------------------------------------------------------------------------
 
