@@ -270,3 +270,18 @@ def test_a_startup_that_needs_another_restart_fails_once(words, ends):
 def test_a_stopped_group_without_rollouts_waits_for_its_last_member():
     wait = rules.why_not_ready("a", group_of("complete complete down", has_release=False))
     assert wait is Wait.UPGRADES and not wait.is_failure
+
+
+@pytest.mark.parametrize(
+    ("members", "can_discard"),
+    [
+        ("prepared current", False),
+        ("prepared kept current", False),
+        ("prepared prepared current", True),
+        ("prepared down current", True),
+    ],
+)
+def test_only_a_quorum_can_discard_the_migrations_of_an_open_switch(members, can_discard):
+    group = group_of(members, SETTLED._replace(is_migrating=True))
+    assert rules.can_discard_migrations("v2", group) is can_discard
+    assert not rules.can_discard_migrations("v2", group_of(members))
