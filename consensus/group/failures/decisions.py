@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from consensus.errors import StorageError
 from consensus.group.failures.notes import FILE, Note, Notes
@@ -119,6 +119,11 @@ class Decisions:
         sources = (self.notes.by_index.get(index), self.ballots.get(index))
         verdicts = [each.verdict for each in sources if each and each.verdict]
         return max(verdicts, key=lambda each: each.skips, default=None)
+
+    def result_of_others(self, index: int) -> dict[str, Any]:
+        """Return the result of a failed command that this member has not run."""
+        result = self.ballots.get(index, Ballot()).result
+        return result or {"refused": "the command failed on the other members; see their logs"}
 
     def skips(self, index: int) -> int:
         """Return how often an operator has decided about a command."""

@@ -41,7 +41,8 @@ class Note:
 
     Args:
         voted: the member may have said that it has never applied the command.
-        effect, result: of the failed attempt; the result is None if there was none.
+        effect, result: of the failed attempt; the result is None if there was none. After the
+            verdict ``FAILED``, a member without an attempt has the result of another member.
         skips: an operator has asked for the verdict with this ``Verdict.skips``.
     """
 

@@ -237,6 +237,8 @@ class Resolver:
             # Once ``_pass`` has stored the verdict, a replay no longer sees the skip as new.
             yield from self._states.outdate_steps(index, name)
             yield from self._await_agreement(index, effect, cause)  # the skip may be replaced now
+        if not (note.result or self.is_skipped(index)):
+            note.result = decisions.result_of_others(index)
         yield from self._pass(index, note)
         if failure is None:
             return ErrorResult(note.result or {"refused": "skipped: an operator has skipped it"})

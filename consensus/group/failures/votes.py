@@ -24,7 +24,7 @@ import hashlib
 import json
 from collections import Counter
 from collections.abc import Mapping
-from typing import Final
+from typing import Any, Final
 
 import attrs
 
@@ -71,6 +71,8 @@ class Vote:
         skips: for ``SKIPPED``, 1 for the first decision of an operator, 2 for the next.
         is_learner: whether this member is a learner.
         never_connected: the removed members to which this member has never been connected.
+        result: for ``FAILED``, the error, for members that do not run the command. It does not
+            affect the verdict. Releases before 0.9 neither send nor read it.
     """
 
     index: int
@@ -81,6 +83,7 @@ class Vote:
     skips: int = 0
     is_learner: bool = False
     never_connected: list[NodeId] = attrs.Factory(list)
+    result: dict[str, Any] | None = None
 
     def encode(self) -> bytes:
         return PREFIX + json.dumps(attrs.asdict(self)).encode()
@@ -112,6 +115,8 @@ class Ballot:
 
     def __init__(self) -> None:
         self.verdict: Verdict | None = None
+        self.result: dict[str, Any] | None = None
+        """The first error that a vote has included."""
         self.members: set[NodeId] = set()
         self._effects: dict[NodeId, str] = {}
         self._learners: set[NodeId] = set()
@@ -138,6 +143,7 @@ class Ballot:
                 self._unsure.add(vote.member)
             elif vote.outcome is Outcome.FAILED:
                 self._effects.setdefault(vote.member, vote.effect)
+                self.result = self.result or vote.result
             if self._effects and not self.silent and not self.unsure:
                 self.verdict = Verdict(Outcome.FAILED, self._common_effect(), at_index)
 
