@@ -268,7 +268,7 @@ class ClassTable:
             for name, value in {**module, **vars(base)}.items():
                 if name not in taken and is_wanted(value):
                     annotated.append(classes.setdefault(name, value))
-            annotated += [base, *filter(inspect.isfunction, vars(base).values())]
+            annotated += [base, *filter(inspect.isfunction, vars(base).copy().values())]
         return classes, annotated
 
     def _collect_ordinary(self) -> dict[str, type]:
@@ -283,7 +283,8 @@ class ClassTable:
 
     def _named_by(self, outer: Any) -> Iterator[type]:
         """Yield a class, the classes inside it and those in its annotations."""
-        members = vars(outer).values() if inspect.isclass(outer) else ()
+        # Another thread can add to a class at any time: even copying an instance does that.
+        members = vars(outer).copy().values() if inspect.isclass(outer) else ()
         inner = [member for member in members if issubclass(type(member), type)]
         return _classes_in([outer, *inner, *_annotations(outer)], self._is_declarable)
 
@@ -311,7 +312,7 @@ class ClassTable:
         for base in _searched_bases(self.machine):
             module = variables_of(sys.modules.get(base.__module__))
             pending += search.in_hints(filter(is_type_form, module.values()), base)
-            for annotated in base, *filter(inspect.isfunction, vars(base).values()):
+            for annotated in base, *filter(inspect.isfunction, vars(base).copy().values()):
                 pending += search.in_annotations(annotated)
         visited = set(known.values())
         for kind in known.values():

@@ -78,7 +78,7 @@ def slots_of(kind: type) -> dict[str, Any]:
     return {
         name: slot
         for base in reversed(kind.__mro__)
-        for name, slot in vars(base).items()
+        for name, slot in vars(base).copy().items()
         if type(slot) is types.MemberDescriptorType
         and not name.startswith(("__", "_raftyard", _HASH_CACHE))
     }
@@ -144,7 +144,9 @@ def _layout_of(kind: Any) -> Layout:
         or (models.is_struct(kind) and kind.__struct_config__.frozen)
     )
     slots = {name: slot for name, slot in slots_of(kind).items() if name not in fields}
-    members = {name: each for base in reversed(kind.__mro__) for name, each in vars(base).items()}
+    members = {
+        name: each for base in reversed(kind.__mro__) for name, each in vars(base).copy().items()
+    }
     managed = frozenset(
         name
         for name, member in members.items()

@@ -227,5 +227,5 @@ def _slots_of_record(kind: type, codec: ValueCodec) -> list[Any] | None:
     has_setters = not layout.managed.isdisjoint(layout.fields)
     if layout.runs_own_code and (has_setters or models.is_struct(kind)):
         return None
-    members = [member for base in kind.__mro__ for member in vars(base).values()]
+    members = [member for base in kind.__mro__ for member in vars(base).copy().values()]
     return [member for member in members if type(member) is MemberDescriptorType]

@@ -176,7 +176,9 @@ def _variables(machine: type, commands: Collection[str]) -> list[Variable]:
         elif _is_own_class(value, machine):
             owners.append(value)
             pending += value.__bases__
-            pending += (each for member in vars(value).values() for each in functions_of(member))
+            pending += (
+                each for member in vars(value).copy().values() for each in functions_of(member)
+            )
             for name, (_, factory) in declared_defaults(value).items():
                 pending.append(factory)
                 if type(factory) in (BuiltinMethodType, MethodWrapperType):

@@ -91,7 +91,9 @@ def migrations_of(kind: Any) -> dict[int, Migration]:
         raise TypeError(
             f"{kind.__name__} needs whole numbers with 1 <= oldest_version <= version <= 10000"
         )
-    members = {name: each for base in reversed(kind.__mro__) for name, each in vars(base).items()}
+    members = {
+        name: each for base in reversed(kind.__mro__) for name, each in vars(base).copy().items()
+    }
     for name, member in members.items():
         version, attribute = _declaration(name, member)
         if version > options.version:

@@ -184,7 +184,9 @@ def describe_exception(error: BaseException, table: MethodTable) -> dict[str, An
     names = [*vars(error), *(name for name in _BUILT_IN_ATTRIBUTES if getattr(error, name, None))]
     for kind in type(error).__mro__:
         if "__slots__" in vars(kind):
-            names += [name for name, each in vars(kind).items() if inspect.ismemberdescriptor(each)]
+            names += [
+                name for name, each in vars(kind).copy().items() if inspect.ismemberdescriptor(each)
+            ]
     values = {}
     for name in ("args", *names):
         with contextlib.suppress(Exception):
@@ -273,6 +275,6 @@ def _named_values(machine: type) -> Iterator[Any]:
     yield from vars(builtins).values()
     yield from declared
     for kind in reversed(own_bases(machine)):
-        yield from vars(kind).values()
+        yield from vars(kind).copy().values()
     for function in own_functions(machine):
         yield from referenced_values(function)

@@ -82,7 +82,7 @@ def own_functions(machine: type, names: Iterable[str] | None = None) -> list[Fun
     def attributes(wanted: Iterable[str]) -> list[Any]:
         return [vars(kind)[name] for name in wanted for kind in classes if name in vars(kind)]
 
-    pending = attributes(names or [name for kind in classes for name in vars(kind)])
+    pending = attributes(names or [name for kind in classes for name in vars(kind).copy()])
     if names:  # the decorator of a command or migration can be a class
         pending = [inspect.unwrap(value) if is_method(value) else value for value in pending]
     found: dict[FunctionType, None] = {}
@@ -139,7 +139,7 @@ def _usage_of(machine: type) -> Usage:
     classes = {"cls", "klass", "__class__", *(base.__name__ for base in bases)}
     methods = []
     for base in bases:
-        for name, member in vars(base).items():
+        for name, member in vars(base).copy().items():
             for function in functions_of(member):
                 if name not in _CONSTRUCTORS:
                     methods.append(function)

@@ -173,7 +173,7 @@ class CommandCode:
                 part = f"the special methods and validators of {base.__name__}"
                 self.modules.add(module)
                 self._trees.setdefault(part, [])
-                for name, member in vars(base).items():
+                for name, member in vars(base).copy().items():
                     if name.endswith("__") and not name.startswith("__annotate"):
                         self._add_functions(part, member)
                 for validator in validators_of(base):

@@ -71,7 +71,9 @@ def _find_places(kind: type) -> _Places:
     usage, slots, codec = usage_of(kind), slots_of(kind), CLASSLESS_CODEC
     declared = {*usage.initialized, *fields_of(kind), *slots} - caches_of(kind)
     members = {
-        name: value for base in reversed(own_bases(kind)) for name, value in vars(base).items()
+        name: value
+        for base in reversed(own_bases(kind))
+        for name, value in vars(base).copy().items()
     }
     copied, in_class, iterators = [], {}, {}
     for name, value in members.items():

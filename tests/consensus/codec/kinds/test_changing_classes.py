@@ -1,0 +1,46 @@
+"""Python adds ``__slotnames__`` or ``__annotations__`` to a class in whichever thread uses it."""
+
+import dataclasses
+import itertools
+import sys
+
+import pytest
+
+from consensus import MethodMachine, command
+from consensus.codec.kinds.classes import ClassTable
+from consensus.machines.source.code import own_functions
+
+SEARCHES = {
+    "classes": lambda machine: ClassTable(machine).by_name().keys(),
+    "functions": own_functions,
+}
+
+
+@pytest.mark.parametrize("search", SEARCHES.values(), ids=SEARCHES)
+def test_a_class_can_gain_an_attribute_after_any_line_of_a_search(search):
+    class Shop(MethodMachine):
+        @dataclasses.dataclass
+        class Order:
+            item: str
+
+        @command
+        def place(self, order: Order) -> None:
+            self.order = order
+
+    lengths = itertools.cycle(range(7))
+
+    def change_classes(frame, event, argument):
+        length = next(lengths)
+        for kind, number in itertools.product([Shop, Shop.Order], range(7)):
+            setattr(kind, f"__cache_{number}__", None)
+            if number >= length:
+                delattr(kind, f"__cache_{number}__")
+        return change_classes
+
+    expected, tracer = search(Shop), sys.gettrace()
+    sys.settrace(change_classes)
+    try:
+        found = search(Shop)
+    finally:
+        sys.settrace(tracer)
+    assert found and found == expected
