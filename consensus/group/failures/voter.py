@@ -21,8 +21,6 @@ import math
 from functools import partial
 from typing import Final
 
-import attrs
-
 from consensus.engine import Engine
 from consensus.errors import ConsensusError, StorageError, Unsupported
 from consensus.group.failures.decisions import Decisions
@@ -297,8 +295,7 @@ class Voter:
             skips,
             is_learner=self._marks_absent_members and is_learner(self._engine),
             never_connected=sorted(self._never_connected(index)),
-            result=self._decisions.note(index).result if outcome is Outcome.FAILED else None,
         )
-        if len(vote.encode()) > self._engine.command_bytes_max:
-            vote = attrs.evolve(vote, result=None)
+        if outcome is Outcome.FAILED and (result := self._decisions.note(index).result):
+            vote = vote.with_result(result, self._engine.command_bytes_max)
         await self._parts.proposals.propose_vote(vote.encode())

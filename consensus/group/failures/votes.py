@@ -28,6 +28,7 @@ from typing import Any, Final
 
 import attrs
 
+from consensus.machines.outcomes.results import is_failure, without_message
 from consensus.node.layer import VOTE_PREFIX
 from consensus.types import NodeId
 
@@ -35,6 +36,8 @@ PREFIX: Final = VOTE_PREFIX
 """Beginning of the entry. A JSON object with the fields of ``Vote`` follows."""
 QUESTION: Final = b"\xffRYp"
 """Asks the leader for the index about which members are voting, or 0. A vote may follow."""
+VOTE_BYTES_MAX: Final = 4096
+"""Limits a vote's error. Paused members repeat their votes, and large ones would stall the log."""
 
 NO_EFFECT: Final = ""
 """The effect of a command that has not run, or whose transaction was rolled back."""
@@ -85,8 +88,16 @@ class Vote:
     never_connected: list[NodeId] = attrs.Factory(list)
     result: dict[str, Any] | None = None
 
+    def with_result(self, result: dict[str, Any], command_bytes_max: int) -> Vote:
+        """Return the vote with an error, or with only the name of its class if it is too large."""
+        for candidate in result, without_message(result) if is_failure(result) else None:
+            vote = attrs.evolve(self, result=candidate)
+            if len(vote.encode()) <= min(VOTE_BYTES_MAX, command_bytes_max):
+                return vote
+        return self
+
     def encode(self) -> bytes:
-        return PREFIX + json.dumps(attrs.asdict(self)).encode()
+        return PREFIX + json.dumps(attrs.asdict(self, recurse=False)).encode()
 
     @classmethod
     def decode(cls, command: bytes) -> Vote:

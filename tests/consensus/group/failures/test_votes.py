@@ -3,8 +3,11 @@
 import pytest
 from structlog.testing import capture_logs
 
+from consensus import CommandFailed
 from consensus.group.failures.progress import LAST_COMMANDS, ReplayProgress
 from consensus.group.failures.votes import Ballot, Outcome, Vote
+from consensus.machines.outcomes.errors import EXCEPTION_KEY
+from consensus.machines.outcomes.results import failure_result, raise_error
 
 
 def verdict_of(*votes):
@@ -81,3 +84,17 @@ def test_a_removed_member_must_vote_if_any_member_has_connected_to_it():
     ballot.add(Vote(5, "a", "failed", "x", ["a", "b", "d"], never_connected=["d"]), 6)
     ballot.add(Vote(5, "b", "failed", "x", ["a", "b", "d"]), 7)
     assert (ballot.verdict, ballot.silent) == (None, ["d"])
+
+
+@pytest.mark.parametrize(
+    ("size", "command_bytes_max", "message"),
+    [(1000, 10**7, "too large"), (10**6, 10**7, ""), (1000, 1000, "")],
+)
+def test_a_vote_shortens_a_large_error(size, command_bytes_max, message):
+    details = {"classes": ["MemoryError"], "values": {"document": "x" * size}}
+    result = {**failure_result(MemoryError("too large")), EXCEPTION_KEY: details}
+    encoded = Vote(5, "a", "failed").with_result(result, command_bytes_max).encode()
+    assert len(encoded) <= min(4096, command_bytes_max)
+    with pytest.raises(CommandFailed) as raised:
+        raise_error(Vote.decode(encoded).result)
+    assert (raised.value.error, raised.value.message) == ("MemoryError", message)
