@@ -47,7 +47,7 @@ def hides_type(name: str, members: Mapping[str, Any], outer: Mapping[str, Any]) 
 def members_seen_by(owner: Any) -> Mapping[str, Any]:
     """Return the members of the class in which the annotations of a definition are evaluated."""
     if isinstance(owner, type):
-        return vars(owner)
+        return vars(owner).copy()
     cell = _cells_of(getattr(owner, "__annotate__", None)).get(_CLASS_CELL)
     return cell.cell_contents if cell else {}
 

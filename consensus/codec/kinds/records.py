@@ -104,7 +104,7 @@ def caches_of(kind: type) -> frozenset[str]:
     """Return the names of cached properties, which a query may fill on one member only."""
     names: set[str] = set()
     for base in kind.__mro__:
-        members = vars(base)
+        members = vars(base).copy()
         names.update(
             name for name in members if issubclass(type(members[name]), functools.cached_property)
         )

@@ -1,6 +1,7 @@
 """Python adds ``__slotnames__`` or ``__annotations__`` to a class in whichever thread uses it."""
 
 import dataclasses
+import functools
 import itertools
 import sys
 
@@ -8,11 +9,13 @@ import pytest
 
 from consensus import MethodMachine, command
 from consensus.codec.kinds.classes import ClassTable
+from consensus.codec.kinds.records import caches_of
 from consensus.machines.source.code import own_functions
 
 SEARCHES = {
     "classes": lambda machine: ClassTable(machine).by_name().keys(),
     "functions": own_functions,
+    "caches": caches_of,
 }
 
 
@@ -22,6 +25,10 @@ def test_a_class_can_gain_an_attribute_after_any_line_of_a_search(search):
         @dataclasses.dataclass
         class Order:
             item: str
+
+        @functools.cached_property
+        def item(self):
+            return self.order.item
 
         @command
         def place(self, order: Order) -> None:
