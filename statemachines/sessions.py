@@ -23,7 +23,8 @@ import attrs
 
 from consensus import Entry, InvalidCommand, Position, Refused, StateMachine, StateSnapshot
 from consensus.machines.adapter import adapter_of
-from consensus.machines.outcomes.results import is_failure, refusal_result, without_message
+from consensus.machines.outcomes.errors import without_message
+from consensus.machines.outcomes.results import is_failure, refusal_result
 from consensus.statemachine import Hashes, MachineIdentity, NodeContext, Step, Steps, run_steps
 from statemachines.checks import TTL_MS_MAX, check_integer
 from statemachines.rows_format import JoinedSnapshot, Rows, RowsSnapshot, read_rows

@@ -28,7 +28,7 @@ from typing import Any, Final
 
 import attrs
 
-from consensus.machines.outcomes.results import is_failure, without_message
+from consensus.machines.outcomes.errors import FAILED_KEY, without_message
 from consensus.node.layer import VOTE_PREFIX
 from consensus.types import NodeId
 
@@ -90,7 +90,7 @@ class Vote:
 
     def with_result(self, result: dict[str, Any], command_bytes_max: int) -> Vote:
         """Return the vote with an error, or with only the name of its class if it is too large."""
-        for candidate in result, without_message(result) if is_failure(result) else None:
+        for candidate in result, without_message(result) if FAILED_KEY in result else None:
             vote = attrs.evolve(self, result=candidate)
             if len(vote.encode()) <= min(VOTE_BYTES_MAX, command_bytes_max):
                 return vote

@@ -7,6 +7,7 @@ from typing import Any, Final
 from consensus.runtime import zones
 
 EXCEPTION_KEY: Final = "$exception"
+FAILED_KEY: Final = "failed"
 
 
 class UncertainFailure(Exception):
@@ -39,3 +40,11 @@ def portable(result: Any) -> Any:
         extended.traceback = result.traceback
         return extended
     return result
+
+
+def without_message(failure: dict[str, Any]) -> dict[str, Any]:
+    """Return a failure as it may be kept in replicated state.
+
+    Messages may differ between members: those of Python change with its version.
+    """
+    return {FAILED_KEY: {"error": failure[FAILED_KEY]["error"], "message": ""}}

@@ -19,7 +19,7 @@ from consensus.codec.state.copying import Copier, deep_copy
 from consensus.codec.table.view import VIEW_CLASSES, check_view, content_of
 from consensus.errors import CommandFailed, OutcomeUnknown, Refused
 from consensus.machines.calls.signatures import MethodTable
-from consensus.machines.outcomes.errors import EXCEPTION_KEY
+from consensus.machines.outcomes.errors import EXCEPTION_KEY, FAILED_KEY
 from consensus.machines.outcomes.errors import ErrorResult as ErrorResult
 from consensus.machines.outcomes.errors import portable as portable
 from consensus.machines.outcomes.exceptions import create_exception, describe_exception
@@ -29,7 +29,6 @@ from consensus.machines.outcomes.views import DICT_VIEWS, views_in
 MESSAGE_CHARACTERS_MAX: Final = 1000
 
 _ADDRESS: Final = re.compile(r" at 0x[0-9a-fA-F]+")
-_FAILED: Final = "failed"
 _ENCODED: Final = "$encoded"
 _UNKNOWN: Final = "$unknown"
 
@@ -115,7 +114,7 @@ def message_of(error: BaseException) -> str:
 def failure_result(error: BaseException) -> ErrorResult:
     """Return the result of a command that raised ``error``, without memory addresses."""
     message = _ADDRESS.sub("", message_of(error))[:MESSAGE_CHARACTERS_MAX]
-    return ErrorResult({_FAILED: {"error": type(error).__name__, "message": message}})
+    return ErrorResult({FAILED_KEY: {"error": type(error).__name__, "message": message}})
 
 
 def exception_result(error: BaseException, table: MethodTable) -> ErrorResult:
@@ -147,15 +146,15 @@ def with_traceback(result: ErrorResult) -> dict[str, Any]:
 
 def is_failure(result: Any) -> bool:
     """Return whether a result is one of ``failure_result``."""
-    if not isinstance(result, dict) or not _has_only(result, _FAILED):
+    if not isinstance(result, dict) or not _has_only(result, FAILED_KEY):
         return False
-    failure = result[_FAILED]
+    failure = result[FAILED_KEY]
     return isinstance(failure, dict) and failure.keys() == {"error", "message"}
 
 
 def error_name(result: Any) -> str:
     """Return the class of the exception that a command has raised; "" if none, or a refusal."""
-    return result[_FAILED]["error"] if type(result) is ErrorResult and is_failure(result) else ""
+    return result[FAILED_KEY]["error"] if type(result) is ErrorResult and is_failure(result) else ""
 
 
 def _has_only(result: dict[Any, Any], key: str) -> bool:
@@ -165,7 +164,7 @@ def _has_only(result: dict[Any, Any], key: str) -> bool:
 def raise_failure(result: Any) -> None:
     """Raise ``CommandFailed`` if a result is one of ``failure_result``."""
     if is_failure(result):
-        raise CommandFailed(result[_FAILED]["error"], result[_FAILED]["message"])
+        raise CommandFailed(result[FAILED_KEY]["error"], result[FAILED_KEY]["message"])
 
 
 def raise_error(result: Any, table: MethodTable | None = None) -> None:
@@ -175,7 +174,7 @@ def raise_error(result: Any, table: MethodTable | None = None) -> None:
     description = result.get(EXCEPTION_KEY) or getattr(result, "exception", None)
     error: Refused | CommandFailed
     if is_failure(result):
-        error = CommandFailed(result[_FAILED]["error"], result[_FAILED]["message"])
+        error = CommandFailed(result[FAILED_KEY]["error"], result[FAILED_KEY]["message"])
         description = description or {"classes": [error.error], "values": {}}
     elif _has_only(result, "refused"):
         error = Refused(result["refused"])
@@ -246,11 +245,3 @@ def load_result(text: str | None, codec: ValueCodec | None) -> Any:
         with contextlib.suppress(InvalidValue):
             return codec.loads(text) if codec else EncodedResult.of(text)
     return unknown_result("the call was applied before, but its result was not kept")
-
-
-def without_message(failure: dict[str, Any]) -> dict[str, Any]:
-    """Return a failure as it may be kept in replicated state.
-
-    Messages may differ between members: those of Python change with its version.
-    """
-    return {_FAILED: {"error": failure[_FAILED]["error"], "message": ""}}
