@@ -70,9 +70,12 @@ def simulate():
     from consensus.runtime import system
 
     system.IS_LINUX = False
+    from consensus.launcher import ports
     from consensus.runtime.system import forks, sockets
 
     forks.sys = sockets.sys = types.SimpleNamespace(**vars(sys) | {"platform": "darwin"})
+    # Concurrent tests search by the rules of Linux, which ignore the markers of reserved ports.
+    ports.PORTS = range(12_500, 14_000)
 
 
 simulate()
