@@ -17,7 +17,7 @@ from consensus.problems import Code
 from consensus.testing.lifecycle import History, Lifecycle, Result, Setup, Step, calls
 from consensus.testing.lifecycle.registry import operation
 from consensus.testing.lifecycle.run import Run
-from tests.lifecycle.hosts import Hosts
+from tests.lifecycle.hosts import Hosts, break_hosts
 from tests.lifecycle.machines import subjects
 from tests.waiting import wait_until_sync
 
@@ -92,6 +92,31 @@ def test_a_voter_keeps_its_effect_against_two_learners() -> None:
     assert result.violation is None, f"{result.violation}\n{result.history}"
     assert result.counts["error memory in a command"]
     assert not result.counts["outcome no voter has the state"]
+
+
+@operation(0)
+def fail_in_replay(run: Run) -> None:
+    """Only a applies a command. It crashes before b has its state, and fails in the replay."""
+
+    def needs_state(name: str) -> bool:
+        return "needs the state" in str(run.group.replicas[name].status().problems)
+
+    with patch.object(Driver, "_send_state"):
+        break_hosts(run, members=(1,))
+        calls.command(run, "Vault", "transfer", {"amount": 1}, timeout_s=30)()
+        wait_until_sync(lambda: needs_state("b"), 60)
+        run.group.stop("a", crash=True)
+        break_hosts(run, members=(0,))
+        run.start(run.members["a"])
+        wait_until_sync(lambda: needs_state("a"), 60)
+
+
+def test_paused_members_are_restarted_if_the_third_voter_needs_a_snapshot() -> None:
+    steps = [Step("stop", member=2, stay_down=True), *[TRANSFER] * 12]
+    steps += [Step("snapshot", member=0), Step("snapshot", member=1), Step("fail_in_replay")]
+    result = Lifecycle(SUBJECTS["Vault"]).replay(History(Setup(snapshot_entries=5), steps))
+    assert result.violation is None, f"{result.violation}\n{result.history}"
+    assert result.counts["outcome no voter has the state"]
 
 
 @operation(0)
