@@ -68,7 +68,7 @@ def deferred_without(owner: Any, hidden: set[str]) -> dict[str, Any] | None:
     cells = _cells_of(annotate)
     if _CLASS_CELL not in cells:
         return None
-    members = cells[_CLASS_CELL].cell_contents
+    members = dict(cells[_CLASS_CELL].cell_contents)
     cells[_CLASS_CELL] = types.CellType({k: v for k, v in members.items() if k not in hidden})
     copy = types.FunctionType(annotate.__code__, annotate.__globals__, closure=(*cells.values(),))
     return dict(copy(_VALUE_FORMAT))

@@ -43,7 +43,7 @@ _HARMLESS_BASES: Final = (
 )
 _BUILT_IN: Final[dict[str, type]] = {
     name: value
-    for name, value in vars(builtins).items()
+    for name, value in vars(builtins).copy().items()
     if isinstance(value, type) and issubclass(value, Exception)
 }
 

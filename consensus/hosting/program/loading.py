@@ -117,7 +117,7 @@ def _environment_hint(error: ImportError, module_name: str) -> str:
 def _classes(module: Any, kind: type) -> list[str]:
     return [
         name
-        for name, found in vars(module).items()
+        for name, found in vars(module).copy().items()
         if inspect.isclass(found) and issubclass(found, kind) and not inspect.isabstract(found)
     ]
 

@@ -272,7 +272,7 @@ def _named_values(machine: type) -> Iterator[Any]:
     for value in declared:
         if type(value) is ModuleType:
             yield from list(vars(value).values())
-    yield from vars(builtins).values()
+    yield from vars(builtins).copy().values()
     yield from declared
     for kind in reversed(own_bases(machine)):
         yield from vars(kind).copy().values()
