@@ -27,6 +27,7 @@ from consensus.machines.source.fingerprints import repeating
 from consensus.runtime.system import IS_LINUX
 from tests.gate.groups import shares_fixture
 from tests.leftovers import nothing_left
+from tests.ports import RESERVED
 
 if TYPE_CHECKING:
     from tests.forking.popen import Forking
@@ -137,6 +138,13 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
     """Decide about forks before the first fixture, which may belong to the module."""
     if forking := item.config.stash.get(_FORKING, None):
         forking.enabled = not item.get_closest_marker("new_interpreter")
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_runtest_teardown(item: pytest.Item, nextitem: pytest.Item | None) -> None:
+    """Release a module's ports. A module fixture would keep all of its tests in one process."""
+    if nextitem is None or nextitem.path != item.path:
+        RESERVED.release()
 
 
 @pytest.fixture

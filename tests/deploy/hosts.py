@@ -14,9 +14,8 @@ from pathlib import Path
 import httpx
 
 from consensus import SyncClient, proxy
-from consensus.launcher.ports import ReservedPorts
-from consensus.runtime.net.addresses import split_address
 from statemachines import Map
+from tests.ports import reserved_ports
 from tests.waiting import wait_until_sync
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -32,10 +31,7 @@ class Hosts(contextlib.ExitStack):
     def __init__(self, directory):
         super().__init__()
         self.directory = directory
-        # A host can be down for longer than ``free_ports`` keeps other tests away from its ports.
-        reserved = ReservedPorts()
-        self.callback(reserved.release)
-        self.ports = collections.defaultdict(lambda: split_address(reserved.reserve())[1])
+        self.ports = collections.defaultdict(lambda: reserved_ports(1)[0])
         self.processes = {}
         self.stdout = self.stderr = None
         self.unit = UNIT

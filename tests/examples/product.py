@@ -14,10 +14,10 @@ from concurrent.futures import ThreadPoolExecutor
 
 import httpx
 
-from consensus.launcher.ports import free_addresses
 from tests.docs.manual import ROOT
 from tests.examples.installs import Environment, copy_checkout, pip_arguments
 from tests.examples.reader import blocks
+from tests.ports import reserved_addresses
 from tests.waiting import wait_until_sync
 
 GUIDE = (ROOT / "docs/library/PRODUCT.md").read_text()
@@ -90,7 +90,7 @@ class Server:
         home.mkdir()
         self.home = home
         self.log = home / "server.log"
-        self.address, self.web_address = free_addresses(2)
+        self.address, self.web_address = reserved_addresses(2)
         self.process = None
         self._http = http
         self._settings = {

@@ -3,8 +3,8 @@
 import re
 import shutil
 
-from consensus.launcher.ports import free_ports
 from tests.docs.manual import ROOT, Shell
+from tests.ports import reserved_ports
 
 PORT = r"(?:(?<=:)|(?<=--port ))[78]0\d\d\b"
 
@@ -33,6 +33,8 @@ class Reader(Shell):
 
     def follow(self, page, title=None):
         def free(port):
-            return self.ports.setdefault(f":{port[0]}", f":{free_ports(1)[0]}")[1:]
+            if (original := f":{port[0]}") not in self.ports:
+                self.ports[original] = f":{reserved_ports(1)[0]}"
+            return self.ports[original][1:]
 
         return self.run(re.sub(PORT, free, "".join(blocks(page, title))))

@@ -14,10 +14,10 @@ import httpx
 import pytest
 
 from consensus import Replica
-from consensus.launcher.ports import free_addresses
 from statemachines.sqlite import export_database
 from tests.docs.manual import ROOT
 from tests.examples.reader import blocks
+from tests.ports import reserved_addresses
 from tests.waiting import wait_until_sync
 
 SECTION = "Embed the database in a Django product"
@@ -93,7 +93,7 @@ def release(directory, schema_version, last_step=None, lease_s=60):
 class Host:
     def __init__(self, home, http, other=None):
         self.home, self.http, self.log = home, http, home / "server.log"
-        self.address, self.client_address, self.web_address = free_addresses(3)
+        self.address, self.client_address, self.web_address = reserved_addresses(3)
         self.process = None
         Replica.create(home / "data", self.address, join=other and other.address, secret=SECRET)
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from consensus.launcher.ports import free_addresses
+from tests.ports import reserved_addresses
 from tests.upgrade.releases import PRESENT, previous_release
 from tests.waiting import wait_until_sync
 
@@ -26,7 +26,7 @@ an old member catches up from an upgraded leader."""
 def test_no_call_is_lost(tmp_path, monkeypatch, label):
     monkeypatch.setenv("LABEL", label)
     old = previous_release()
-    addresses = free_addresses(3)
+    addresses = reserved_addresses(3)
     members = {}
     acknowledged = set()
 

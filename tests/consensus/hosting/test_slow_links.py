@@ -5,9 +5,9 @@ import contextlib
 import pytest
 
 from consensus import Client, Replica, proxy
-from consensus.launcher.ports import free_addresses
 from statemachines import Counter
 from tests.consensus.hosting.slow_links import slow_link
+from tests.ports import reserved_addresses
 
 WAIT_S = 120
 
@@ -15,7 +15,7 @@ WAIT_S = 120
 @pytest.mark.slow
 @pytest.mark.timeout(400)
 async def test_a_distant_member_serves_calls_is_healthy_and_takes_the_leadership(tmp_path):
-    addresses = free_addresses(6)
+    addresses = reserved_addresses(6)
     peers, endpoints = dict(zip("abc", addresses, strict=False)), addresses[3:]
     async with contextlib.AsyncExitStack() as running:
         replicas, counters = {}, {}
