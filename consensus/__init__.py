@@ -93,7 +93,7 @@ if TYPE_CHECKING:
         UpdateMember,
     )
 
-__version__ = "0.9.0"
+__version__ = "0.10.0"
 
 __all__ = [
     "AddMember",

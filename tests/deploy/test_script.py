@@ -102,7 +102,7 @@ def test_one_package_upgrades_raftyard_and_the_program(units, release, tmp_path)
     with Load(units.endpoints) as load:
         assert load.price() == 1
         before = load.client.report()
-        assert before.active_release == "0.8"
+        assert before.active_release == "0.9"
 
         # Only the trial after Begin keeps a backup, so this release fails as late as possible.
         late = release(2, "assert not os.path.exists('shop/data/before-switch.backup')")
@@ -113,9 +113,9 @@ def test_one_package_upgrades_raftyard_and_the_program(units, release, tmp_path)
         wait_for(lambda: load.client.report().switch_index > before.switch_index)
         assert load.price() == 1
         deploy(units, old)
-        assert (load.price(), load.client.report().active_release) == (1, "0.8")
+        assert (load.price(), load.client.report().active_release) == (1, "0.9")
 
         deploy(units, release(3, PASSES))
         assert load.price() == 3
-        wait_for(lambda: load.client.report().active_release == "0.9")
+        wait_for(lambda: load.client.report().active_release == "0.10")
         load.verify(migrated=[2])

@@ -33,7 +33,8 @@ RELEASE_0_5: Final = "763847f"
 RELEASE_0_6: Final = "0577536"
 RELEASE_0_7: Final = "ed689ca"
 RELEASE_0_8: Final = "2733dfc"
-PREVIOUS_COMMIT: Final = RELEASE_0_8
+RELEASE_0_9: Final = "6abdff0"
+PREVIOUS_COMMIT: Final = RELEASE_0_9
 ALL_COMMITS: Final = (
     *RELEASES_0_1,
     RELEASE_0_2,
@@ -43,6 +44,7 @@ ALL_COMMITS: Final = (
     RELEASE_0_6,
     RELEASE_0_7,
     RELEASE_0_8,
+    RELEASE_0_9,
 )
 """Every release, in order."""
 

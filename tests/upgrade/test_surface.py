@@ -52,6 +52,7 @@ NEW_MODULES = {
     "0577536": [],
     "ed689ca": [],
     "2733dfc": [],
+    "6abdff0": [],
 }
 """The modules that have become public with each release."""
 
