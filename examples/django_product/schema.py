@@ -68,7 +68,7 @@ def middleware(get_response: View) -> View:
     def respond(request: HttpRequest) -> HttpResponse:
         try:
             check_version()
-        except WrongSchema as error:
+        except DatabaseError as error:  # the view has not run, so a retry is safe
             return HttpResponse(str(error), status=503)
         return get_response(request)
 

@@ -19,8 +19,8 @@ class Handler(BaseHTTPRequestHandler):
     def do_POST(self):
         try:
             self.answer(200, elements.add(self.path[1:], sync=True, timeout=3))
-        except SyncObjException as error:
-            self.answer(503, error.errorCode)
+        except SyncObjException as error:  # after a timeout, the element may still be added
+            self.answer(504, error.errorCode)
 
     def answer(self, status, value):
         self.send_response_only(status)

@@ -14,6 +14,8 @@ class Model:  # the correct behaviour, one call after the other
 
 
 class Visitors(ProgramWorkload):
+    refusals = (429,)  # an overloaded member has not applied the call
+
     def draw(self, process):  # a client's next call
         page = process.rng.choice(["home", "news", "shop"])
         method = process.rng.choice(["record", "total"])

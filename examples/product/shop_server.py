@@ -127,11 +127,20 @@ async def diagnosis() -> Any:
     return json.loads(json.dumps(content), object_hook=without_data)
 
 
+UNAVAILABLE = consensus.ProposalDropped, consensus.ReadFailed, consensus.Halted, consensus.Stopped
+
+
 @app.exception_handler(Refused)
 @app.exception_handler(ConsensusError)
 async def failed(request: Request, error: Exception) -> JSONResponse:
-    status = 409 if isinstance(error, Refused | ChangeRefused) else 503
-    return JSONResponse({"error": str(error)}, status)
+    body = {"error": str(error)}
+    if isinstance(error, consensus.QueueFull):  # the group is overloaded
+        return JSONResponse(body, 429, {"Retry-After": "1"})
+    if isinstance(error, consensus.OutcomeUnknown):  # retry only with the same Request-Id
+        return JSONResponse(body, 504)
+    if isinstance(error, UNAVAILABLE):
+        return JSONResponse(body, 503)
+    return JSONResponse(body, 409 if isinstance(error, Refused | ChangeRefused) else 500)
 
 
 app.include_router(admin)

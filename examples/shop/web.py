@@ -9,7 +9,7 @@ from fastapi import FastAPI, Header
 from fastapi.responses import JSONResponse
 from shop import Line, Shop
 
-from consensus import OutcomeUnknown, ProposalDropped, ReadFailed, Refused
+from consensus import OutcomeUnknown, ProposalDropped, QueueFull, ReadFailed, Refused
 from consensus import SyncClient, proxy, with_options
 
 client = SyncClient(os.environ["RAFTYARD_ENDPOINTS"], secret=os.environ.get("RAFTYARD_SECRET"))
@@ -35,6 +35,11 @@ async def orders(customer: str, after: str | None = None):
 @app.exception_handler(Refused)
 @app.exception_handler(ProposalDropped)
 @app.exception_handler(ReadFailed)
-@app.exception_handler(OutcomeUnknown)  # the key makes a retry safe
+@app.exception_handler(OutcomeUnknown)
 async def failed(request, error):
-    return JSONResponse({"error": str(error)}, 409 if isinstance(error, Refused) else 503)
+    body = {"error": str(error)}
+    if isinstance(error, QueueFull):  # the group is overloaded
+        return JSONResponse(body, 429, {"Retry-After": "1"})
+    if isinstance(error, OutcomeUnknown):  # retry only with the same Request-Id
+        return JSONResponse(body, 504)
+    return JSONResponse(body, 409 if isinstance(error, Refused) else 503)

@@ -5,7 +5,7 @@ import os
 from flask import Flask, redirect, render_template_string, request
 from tickets import Tickets
 
-from consensus import ProposalDropped, ReadFailed, Refused, SyncClient, proxy
+from consensus import ProposalDropped, QueueFull, ReadFailed, Refused, SyncClient, proxy
 
 PAGE = """<!doctype html>
 <title>Tickets</title>
@@ -47,5 +47,7 @@ def pay(seat):
 @app.errorhandler(ProposalDropped)
 @app.errorhandler(ReadFailed)
 def failed(error):
-    status = 409 if isinstance(error, Refused) else 503
-    return f"{error}\n", status, {"Content-Type": "text/plain"}
+    headers = {"Content-Type": "text/plain"}
+    if isinstance(error, QueueFull):
+        return f"{error}\n", 429, headers | {"Retry-After": "1"}
+    return f"{error}\n", 409 if isinstance(error, Refused) else 503, headers

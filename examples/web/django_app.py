@@ -14,7 +14,8 @@ from django.core.wsgi import get_wsgi_application
 from django.http import HttpRequest, JsonResponse
 from django.urls import path
 
-from consensus import ConsensusError, InvalidValue, Refused, SyncClient, proxy
+from consensus import ConsensusError, Refused, SyncClient, proxy
+from examples.web.errors import status_and_headers
 from examples.web.visits import Visits
 
 visits = proxy(SyncClient(os.environ["ENDPOINTS"].split(",")), Visits)
@@ -25,12 +26,9 @@ def page_visits(request: HttpRequest, page: str) -> JsonResponse:
         if request.method == "POST":
             return JsonResponse({"today": visits.record(page, date.today())})
         return JsonResponse({"total": visits.total(page)})
-    except Refused as error:
-        return JsonResponse({"error": str(error)}, status=409)
-    except ConsensusError as error:
-        # InvalidValue means that the call has run, so avoid 503, which clients would retry.
-        status = 500 if isinstance(error, InvalidValue) else 503
-        return JsonResponse({"error": str(error)}, status=status)
+    except (Refused, ConsensusError) as error:
+        status, headers = status_and_headers(error)
+        return JsonResponse({"error": str(error)}, status=status, headers=headers)
 
 
 urlpatterns = [path("visits/<page>", page_visits)]

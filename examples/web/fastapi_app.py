@@ -15,7 +15,8 @@ from datetime import date
 from fastapi import FastAPI, Request
 from fastapi.responses import JSONResponse
 
-from consensus import ConsensusError, InvalidValue, Refused, Replica
+from consensus import ConsensusError, Refused, Replica
+from examples.web.errors import status_and_headers
 from examples.web.visits import Visits
 
 replica = Replica(os.environ["ADDRESS"], os.environ["MEMBERS"].split(","))
@@ -42,12 +43,6 @@ async def total(page: str) -> dict[str, int]:
 
 
 @app.exception_handler(Refused)
-async def refused(_: Request, error: Refused) -> JSONResponse:
-    return JSONResponse({"error": str(error)}, status_code=409)
-
-
 @app.exception_handler(ConsensusError)
-async def unavailable(_: Request, error: ConsensusError) -> JSONResponse:
-    # InvalidValue means that the call has run, so avoid 503, which clients would retry.
-    status = 500 if isinstance(error, InvalidValue) else 503
-    return JSONResponse({"error": str(error)}, status_code=status)
+async def unavailable(_: Request, error: Exception) -> JSONResponse:
+    return JSONResponse({"error": str(error)}, *status_and_headers(error))

@@ -11,7 +11,8 @@ from datetime import date
 
 from flask import Flask
 
-from consensus import ConsensusError, InvalidValue, Refused, Replica
+from consensus import ConsensusError, Refused, Replica
+from examples.web.errors import status_and_headers
 from examples.web.visits import Visits
 
 replica = Replica(os.environ["ADDRESS"], os.environ["MEMBERS"].split(","))
@@ -32,12 +33,6 @@ def total(page: str) -> dict[str, int]:
 
 
 @app.errorhandler(Refused)
-def refused(error: Refused) -> tuple[dict[str, str], int]:
-    return {"error": str(error)}, 409
-
-
 @app.errorhandler(ConsensusError)
-def unavailable(error: ConsensusError) -> tuple[dict[str, str], int]:
-    # InvalidValue means that the call has run, so avoid 503, which clients would retry.
-    status = 500 if isinstance(error, InvalidValue) else 503
-    return {"error": str(error)}, status
+def unavailable(error: Exception) -> tuple[dict[str, str], int, dict[str, str]]:
+    return {"error": str(error)}, *status_and_headers(error)

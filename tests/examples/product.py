@@ -227,5 +227,5 @@ class Load(contextlib.ExitStack):
             with contextlib.suppress(httpx.TransportError):
                 answer = next(self._servers).request("POST", "/orders/ada", str(count), json=lines)
                 # uvicorn answers 500 to the requests that it cancels at its stop.
-                assert answer.status_code in (200, 500, 503), answer.text
+                assert answer.status_code in (200, 429, 500, 503, 504), answer.text
                 self.acknowledged += answer.is_success
