@@ -9,12 +9,14 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import time
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
 from typing import Any, Final
 
 from consensus.errors import ReadFailed
+from consensus.machines.queries.shedding import SKIPPED, Shedding
 from consensus.runtime.concurrency.threadpool import ThreadPool
 from consensus.statemachine import PendingAnswer
 
@@ -26,12 +28,21 @@ TOGETHER_MAX: Final = 200
 """The numbers of queries whose shortcuts share one view of the store."""
 
 
+class ThreadAnswer(PendingAnswer):
+    """The answer to a query of ``QueryThreads``. Its times are those of ``time.monotonic``."""
+
+    asked_s = 0.0
+    ends_s = math.inf
+    """Whoever sets this deadline must cancel the answer then, because a skipped query gets none."""
+
+
 class QueryThreads:
     """Calls ``answer`` in up to ``size`` threads, for the running event loop.
 
     Args:
         shortcut: returns the answer to a short query, or None.
         shared_view: the context in which several shortcuts see the same state.
+        method_of: returns what the queries of similar cost have in common; see ``Shedding``.
     """
 
     def __init__(
@@ -40,26 +51,30 @@ class QueryThreads:
         size: int,
         shortcut: Callable[[Any], Any] = lambda _: None,
         shared_view: Callable[[], contextlib.AbstractContextManager[Any]] = contextlib.nullcontext,
+        method_of: Callable[[Any], Hashable] = lambda _: None,
     ) -> None:
         self._answer = answer
         self._shortcut = shortcut
         self._shared_view = shared_view
+        self._method_of = method_of
+        self._shedding = Shedding()
         self._size = size
         self._loop = asyncio.get_running_loop()
         self._first = ThreadPool("queries", 1)
         """Taking turns with the other threads would empty the processor's caches."""
         self._others = ThreadPool("queries", size)
-        self._waiting: deque[tuple[PendingAnswer, Any]] = deque()
+        self._waiting: deque[tuple[ThreadAnswer, Any]] = deque()
         self._finished: deque[tuple[PendingAnswer, Any, Exception | None]] = deque()
         self._unanswered: set[PendingAnswer] = set()
         self._workers = 0
         self._is_stalled = False
         self._timer: asyncio.TimerHandle | None = None
 
-    def submit(self, request: Any) -> PendingAnswer:
+    def submit(self, request: Any) -> ThreadAnswer:
         if len(self._waiting) >= WAITING_MAX:
             raise ReadFailed(f"{WAITING_MAX} queries are waiting on this member")
-        future = PendingAnswer(loop=self._loop)
+        future = ThreadAnswer(loop=self._loop)
+        future.asked_s = time.monotonic()
         self._unanswered.add(future)
         self._waiting.append((future, request))
         if not self._workers:
@@ -88,7 +103,7 @@ class QueryThreads:
 
     def _take_shortcuts(self) -> None:
         """Answer the first queries up to one without a shortcut; put the others back."""
-        taken: deque[tuple[PendingAnswer, Any]] = deque()
+        taken: deque[tuple[ThreadAnswer, Any]] = deque()
         try:
             # They are taken first: a query that arrives later may need a later state.
             while self._waiting and len(taken) < TOGETHER_MAX:
@@ -109,20 +124,39 @@ class QueryThreads:
                 with contextlib.suppress(Exception):  # the query itself raises it below
                     self._take_shortcuts()
             while True:
-                future, request = self._waiting.popleft()
-                try:
-                    self._finished.append((future, future.done() or self._answer(request), None))
-                except StopIteration:  # a future refuses it
-                    self._finished.append(
-                        (future, None, RuntimeError("a query raised StopIteration"))
-                    )
-                except Exception as error:
-                    self._finished.append((future, None, error))
+                self._finished.append(self._outcome(*self._waiting.popleft()))
         except IndexError:
             pass
         finally:
             with contextlib.suppress(RuntimeError):  # the loop is closed
                 self._loop.call_soon_threadsafe(self._worker_ended)
+
+    def _outcome(
+        self, future: ThreadAnswer, request: Any
+    ) -> tuple[ThreadAnswer, Any, Exception | None]:
+        """Run a query, unless its caller has left or it is skipped."""
+        if future.done():
+            return future, None, None
+        shedding, began_s = self._shedding, time.monotonic()
+        if began_s < shedding.until_s and shedding.skips(
+            self._method_of(request), future.asked_s, future.ends_s, began_s
+        ):
+            return future, None, SKIPPED
+        try:
+            return future, self._answer(request), None
+        except StopIteration:  # a future refuses it
+            return future, None, RuntimeError("a query raised StopIteration")
+        except Exception as error:
+            return future, None, error
+        finally:
+            if future.done():
+                shedding.note_unanswered(
+                    self._method_of(request),
+                    future.asked_s,
+                    future.ends_s,
+                    began_s,
+                    time.monotonic(),
+                )
 
     def _worker_ended(self) -> None:
         self._workers -= 1
@@ -140,8 +174,11 @@ class QueryThreads:
     def _deliver(self) -> None:
         while self._finished:
             future, answer, error = self._finished.popleft()
-            self._unanswered.remove(future)
             self._is_stalled = False
+            if error is SKIPPED:
+                future.add_done_callback(self._unanswered.remove)
+                continue
+            self._unanswered.remove(future)
             if future.done():
                 continue
             if error is None:
