@@ -6,6 +6,7 @@ import contextlib
 import json
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import wait
+from functools import partial
 from typing import Any, NamedTuple
 
 from consensus.codec import dumps_json
@@ -20,6 +21,7 @@ from consensus.machines.outcomes.exceptions import RolledBack
 from consensus.machines.outcomes.results import dump_result, encoded_result, load_result
 from consensus.machines.overrides import bind_overrides
 from consensus.machines.queries.runner import QueryRunner
+from consensus.machines.queries.shedding import method_of
 from consensus.machines.queries.threads import QueryThreads
 from consensus.machines.short_calls import BYTES_MAX, NeedsThread, ShortCalls
 from consensus.machines.state.attribute_state import AttributeState
@@ -276,6 +278,7 @@ class DurableAdapter(MethodAdapter):
                 type(self.machine).query_threads,
                 self._run_shortcut,
                 self.store.quick_view,
+                partial(method_of, self.queries),
             )
         return self._readers.submit(request)
 
