@@ -33,7 +33,7 @@ class NotLeader(ProposalDropped):
 
 
 class QueueFull(ProposalDropped):
-    """The node has too many pending proposals. Nothing was sent; retry later."""
+    """The member is overloaded. The command was not applied; retry after a delay."""
 
 
 class FeatureUnavailable(ProposalDropped):

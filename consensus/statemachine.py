@@ -368,6 +368,14 @@ class StateMachine(abc.ABC):
     def _raftyard_postpone(self, by_ms: int) -> None:
         pass
 
+    # For built-in machines; see ``CommandKinds``. They run in the event loop, even during a batch.
+
+    def _raftyard_never_waits(self, command: bytes) -> bool:
+        return False
+
+    def _raftyard_is_never_shed(self, command: bytes) -> bool:
+        return False
+
 
 def apply_in_slices(apply: Callable[[Entry], Any], entries: Sequence[Entry]) -> Steps[list[Any]]:
     """Apply entries one by one, with a new step after each ``SLICE_S``."""

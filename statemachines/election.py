@@ -11,6 +11,7 @@ import json
 from typing import Any, Final
 
 from consensus import command, context, query
+from consensus.machines.calls.encoding import call_endings
 from statemachines.checks import check_text, check_ttl_ms, check_value
 from statemachines.holders import HolderMachine
 
@@ -36,6 +37,8 @@ class Elections(HolderMachine):
     ``heartbeat``, and a candidate must call ``campaign`` again, before its ``ttl_ms`` expires.
     """
 
+    _raftyard_renewals = call_endings("heartbeat")
+    _raftyard_releases = call_endings("resign", "withdraw")
     thing = "election"
     grant = "term"
 

@@ -14,6 +14,7 @@ import attrs
 
 from consensus import command, context, query
 from consensus.calls.wakeups import SIGNALLED
+from consensus.machines.calls.encoding import call_endings
 from statemachines.checks import DELAY_MS_MAX, TTL_MS_MAX, check_integer, check_text, check_ttl_ms
 from statemachines.holders import NAMES_MAX, HolderMachine
 from statemachines.rows import Rows
@@ -43,6 +44,8 @@ class Locks(HolderMachine):
     """
 
     thing = "lock"
+    _raftyard_renewals = call_endings("renew", "finish_run")
+    _raftyard_releases = call_endings("release", "cancel")
     _raftyard_wakeups: ClassVar = {"is_waiting": (SIGNALLED, ("name", "owner"))}
 
     def reset(self) -> None:

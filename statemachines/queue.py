@@ -10,6 +10,7 @@ import attrs
 
 from consensus import Refused, command, context, query
 from consensus.calls.wakeups import IN_LINE
+from consensus.machines.calls.encoding import call_endings
 from statemachines.checks import DELAY_MS_MAX, check_integer, check_text, check_ttl_ms, check_value
 from statemachines.rows import Rows
 from statemachines.timed import Key, TimedMachine
@@ -77,6 +78,7 @@ class Queue(TimedMachine):
     were pushed. A delayed item takes its place in that order when its delay ends.
     """
 
+    _raftyard_renewals = call_endings("extend", "ack", "release", "fail_item")
     _raftyard_wakeups: ClassVar = {"claimable": (IN_LINE, ())}
 
     def reset(self) -> None:

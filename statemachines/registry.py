@@ -8,6 +8,7 @@ from typing import Any, Final
 import attrs
 
 from consensus import Refused, command, context, query
+from consensus.machines.calls.encoding import call_endings
 from statemachines.checks import check_text, check_ttl_ms, check_value
 from statemachines.rows import Rows
 from statemachines.timed import Key, TimedMachine
@@ -47,6 +48,9 @@ class ServiceRegistry(TimedMachine):
     changes, but not on heartbeats. A crashed instance stays listed for up to ``ttl_ms``, so be
     prepared to try another instance.
     """
+
+    _raftyard_renewals = call_endings("heartbeat")
+    _raftyard_releases = call_endings("deregister")
 
     def reset(self) -> None:
         super().reset()

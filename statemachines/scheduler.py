@@ -15,6 +15,7 @@ from typing import Any, Final
 import attrs
 
 from consensus import Refused, command, context, query
+from consensus.machines.calls.encoding import call_endings
 from statemachines.checks import check_integer, check_text, check_ttl_ms, check_value
 from statemachines.rows import Rows
 from statemachines.timed import Key, TimedMachine
@@ -78,6 +79,9 @@ class Scheduler(TimedMachine):
     task has at most one worker and finishes once. It may be started more than once if a worker is
     slow or crashes, so its effects should be idempotent or check the attempt number.
     """
+
+    _raftyard_renewals = call_endings("heartbeat", "claim", "complete", "fail")
+    _raftyard_releases = call_endings("leave")
 
     def reset(self) -> None:
         super().reset()

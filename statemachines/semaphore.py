@@ -8,6 +8,7 @@ import attrs
 
 from consensus import Refused, command, context, query
 from consensus.calls.wakeups import SIGNALLED, signal
+from consensus.machines.calls.encoding import call_endings
 from statemachines.checks import TTL_MS_MAX, check_integer, check_text, check_ttl_ms
 from statemachines.rows import Rows
 from statemachines.timed import Key, TimedMachine
@@ -53,6 +54,8 @@ class Semaphores(TimedMachine):
     reduce the number of permits, the new limit takes effect as holders release theirs.
     """
 
+    _raftyard_renewals = call_endings("renew")
+    _raftyard_releases = call_endings("release", "cancel")
     _raftyard_wakeups: ClassVar = {"is_waiting": (SIGNALLED, ("name", "owner"))}
 
     def reset(self) -> None:

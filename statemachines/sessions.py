@@ -219,6 +219,12 @@ class SessionMachine(StateMachine):
     def _raftyard_due_commands(self, now_ms: int) -> list[bytes]:
         return [encode_plain(each) for each in adapter_of(self.inner).due_commands(now_ms)]
 
+    def _raftyard_never_waits(self, command: bytes) -> bool:
+        return self.inner._raftyard_never_waits(command[_HEADER.size :])
+
+    def _raftyard_is_never_shed(self, command: bytes) -> bool:
+        return self.inner._raftyard_is_never_shed(command[_HEADER.size :])
+
     def _raftyard_next_due_ms(self) -> int | None:
         return adapter_of(self.inner).next_due_ms()
 

@@ -93,6 +93,10 @@ class Route(abc.ABC):
     def failed(self, link: Link) -> None:
         """Prefer another member from now on."""
 
+    def may_leave_overloaded(self, timeout_s: float) -> bool:
+        """Return whether a call that got ``QueueFull`` should try another member."""
+        return False
+
     async def pause(self, seconds: float) -> None:
         """Wait between two attempts."""
         await asyncio.sleep(seconds)

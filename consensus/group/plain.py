@@ -23,6 +23,7 @@ from consensus.group.service import answer_request
 from consensus.machines.adapter import Adapter
 from consensus.machines.outcomes.errors import UncertainFailure
 from consensus.machines.state.machine_record import MachineRecord
+from consensus.node.flow_control import CommandKinds
 from consensus.node.layer import Layer
 from consensus.node.parts import NodeParts
 from consensus.statemachine import StateMachine, Step, Steps, failed_entry
@@ -147,6 +148,19 @@ def plain_files(adapter: Adapter, record: MachineRecord) -> PlainFiles:
     return (_OwnFiles if adapter.is_durable else PlainFiles)(adapter, record)
 
 
+class PlainKinds(CommandKinds):
+    """Asks a plain machine about its commands."""
+
+    def __init__(self, machine: StateMachine) -> None:
+        self._machine = machine
+
+    def never_waits(self, command: bytes) -> bool:
+        return self._machine._raftyard_never_waits(command)
+
+    def is_never_shed(self, command: bytes) -> bool:
+        return self._machine._raftyard_is_never_shed(command)
+
+
 class PlainMember(Layer):
     """Attaches a plain machine to a node; see ``Layer``."""
 
@@ -161,6 +175,7 @@ class PlainMember(Layer):
         self.adapter = self.machine
         self.prepare = machine.prepare_command if self.adapter.own.prepare_command else None
         self._resources = contextlib.ExitStack()
+        parts.proposals.flow.kinds = PlainKinds(machine)
 
     def open(self) -> None:
         self._files = plain_files(self.adapter, MachineRecord(self._parts.engine.data_directory))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import ssl
 import time
 from collections.abc import Sequence
@@ -49,6 +50,7 @@ class _Current:
 
     def __init__(self, endpoints: Sequence[str]) -> None:
         self.place = 0
+        self.left_overloaded_s = -math.inf
         self.histories = [EndpointHistory(endpoint) for endpoint in endpoints]
 
 
@@ -96,6 +98,14 @@ class Endpoints(Route):
         place = self._current.place
         if self._dialers[place].link is link:
             self._leave(place)
+
+    def may_leave_overloaded(self, timeout_s: float) -> bool:
+        """Allow it once per timeout. Moving at each rejection would fill every member's queue."""
+        current, now_s = self._current, time.monotonic()
+        if now_s < current.left_overloaded_s + timeout_s:
+            return False
+        current.left_overloaded_s = now_s
+        return True
 
     async def diagnose(self, endpoint: str, error: Exception, began_s: float) -> Failure:
         """Classify the error of a request, and find out if a closed connection is a refusal."""

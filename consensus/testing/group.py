@@ -469,7 +469,7 @@ class ReplicaGroup:
             return
         if problem.code is Code.LABEL_DIFFERS and self._switches_itself():
             return  # the last member of a rolling restart has that problem
-        if problem.code is Code.DISK_LOW:  # it says nothing about the tested program
+        if problem.code in (Code.DISK_LOW, Code.OVERLOADED):  # the host can be the cause
             return
         if problem.code is Code.LABEL_INCOMPLETE:  # tests often subclass a labelled machine
             return

@@ -77,10 +77,18 @@ groups:
           summary: "The disk of {{ $labels.instance }} is nearly full"
           description: A full disk halts the member. Free up space or inodes on that disk, or enlarge it.
 
+      - alert: RaftyardOverloaded
+        expr: sum by (job, kind) (rate(raftyard_calls_rejected_total{job=~"raftyard.*"}[1m])) > 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} is overloaded, and rejects calls of the kind {{ $labels.kind }}"
+          description: Send fewer calls, or make them faster. raftyard_command_seconds_total shows which commands take the time.
+
       - alert: RaftyardWarning
         expr: |
           max by (job, code) (raftyard_problem{job=~"raftyard.*", severity="warning",
-            code!~"member-unreachable|redundancy-lost|timer-failing|consumer-stuck|backup-overdue|switch-open|rollout-open|rollout-paused|disk-low"}) > 0
+            code!~"member-unreachable|redundancy-lost|timer-failing|consumer-stuck|backup-overdue|switch-open|rollout-open|rollout-paused|disk-low|overloaded"}) > 0
         for: 30m
         labels: { severity: warning }
         annotations:

@@ -14,6 +14,7 @@ from consensus.errors import (
     ConsensusError,
     InvalidCommand,
     ProposalDropped,
+    QueueFull,
     Refused,
     SwitchUnderWay,
 )
@@ -82,7 +83,7 @@ class CallRoutes:
             return await node.propose(command, timeout_s, leader_timeout_s=0)
         except ProposalDropped as error:
             left_s = timeout_s - (perf_counter() - began_s)
-            if isinstance(error, SwitchUnderWay) or left_s <= 0:
+            if isinstance(error, SwitchUnderWay | QueueFull) or left_s <= 0:
                 raise
         leader_timeout_s = min(left_s, node.engine.scaled_timeout_s(LEADER_TIMEOUT_S))
         return await node.propose(command, round(left_s, 2), leader_timeout_s=leader_timeout_s)

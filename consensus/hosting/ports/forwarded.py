@@ -21,7 +21,7 @@ from consensus.hosting.ports.call_routes import PROPOSE_PATH, CallRoutes
 from consensus.hosting.ports.routing import Attempt, HttpRouter, Response
 from consensus.hosting.ports.shared_machines import SharedMachines
 from consensus.remote import wire
-from consensus.remote.server import CallServer, encode_any_error
+from consensus.remote.server import CallServer, encode_any_error, spare_time_s
 from consensus.runtime.security.rights import Right, needed_by, require
 
 PREFIX: Final = b"\xffRYf"
@@ -57,6 +57,8 @@ class ForwardedCall(NamedTuple):
     @property
     def leader_timeout_s(self) -> float:
         """The time within which the leader answers."""
+        if self.operation == "propose":
+            return self.timeout_s + spare_time_s(self.fields)
         if self.operation != "poll":
             return self.timeout_s
         return POLL_S if Poll(*self.fields).waits else max(POLL_S, self.timeout_s)

@@ -126,6 +126,11 @@ def encode_call(method: str, arguments: Mapping[str, Any], *, checked: bool = Fa
     return dumps_in_pieces(call, _ENCODER).encode()
 
 
+def call_endings(*methods: str) -> tuple[bytes, ...]:
+    """Return the bytes with which the logged calls of these methods end."""
+    return tuple(f'"method":{_quote(method)}}}'.encode() for method in methods)
+
+
 def decode_call(data: bytes) -> Call:
     """Return the call that ``encode_call`` or ``Call.encode`` encoded.
 

@@ -63,6 +63,9 @@ class SyncObjMachine(StateMachine):
     def apply(self, entry: Entry) -> None:
         self.apply_command(entry.command)
 
+    def _raftyard_never_waits(self, command: bytes) -> bool:
+        return True  # each node already limits its batches of calls
+
     def apply_command(self, command: bytes) -> None:
         """Apply a batch of calls, unless it is a duplicate.
 

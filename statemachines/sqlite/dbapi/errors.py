@@ -88,4 +88,6 @@ def translated(
         )
     if commits and isinstance(error, OutcomeUnknown):
         return CommitUnknown(f"the transaction may have been committed: {error}")
-    return Unavailable(f"the database is not available: {error}")
+    unavailable = Unavailable(f"the database is not available: {error}")
+    unavailable.__cause__ = error  # so that an application can recognize ``QueueFull``
+    return unavailable

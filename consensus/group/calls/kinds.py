@@ -1,0 +1,103 @@
+"""Tells flow control which calls must not wait, and which methods are slow.
+
+Calls are recognized by their logged bytes, which end with the name of the method. So the renewals
+of older clients and of HTTP callers count too.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection
+from itertools import repeat
+from operator import itemgetter
+from typing import Final
+
+from consensus.errors import ConsensusError, InvalidCommand, SwitchUnderWay
+from consensus.group.calls import headers
+from consensus.group.events.consumers import CONSUMERS
+from consensus.group.gate import Gate
+from consensus.machines.calls.encoding import call_endings
+from consensus.machines.commands.versions import is_activation
+from consensus.machines.method_adapter import MethodAdapter
+from consensus.machines.router import Router
+from consensus.node.flow_control import CommandKinds
+from consensus.node.window import APPLY_S, START
+
+UNKNOWN_S: Final = APPLY_S / START
+"""The assumed duration of a command that this member has not applied yet."""
+
+_CONSUMER_RENEWAL: Final = call_endings("advance")
+_CONSUMER_RELEASE: Final = call_endings("release")
+_METHOD_KEYS: Final = repeat(b'"method":')
+_end_of: Final = itemgetter(slice(-100, None))
+_last_of: Final = itemgetter(2)
+
+
+class CallKinds(CommandKinds):
+    """The kinds of commands in a log whose commands can have headers and name a machine."""
+
+    def __init__(self, router: Router, gate: Gate) -> None:
+        self._router = router
+        self._gate = gate
+        self._methods: dict[bytes, list[_Duration]] = {}
+        """The commands of all machines, by the bytes after ``"method":`` in their calls."""
+        for adapter in router.with_methods.values():
+            for method in adapter.table:
+                if method.mark.kind == "command":
+                    duration = _Duration(adapter, method.name)
+                    for ending in call_endings(method.name, *method.mark.former_names):
+                        self._methods.setdefault(ending.partition(b":")[2], []).append(duration)
+
+    def never_waits(self, command: bytes) -> bool:
+        name, call = self._route(command)
+        if (adapter := self._router.adapters.get(name)) is None:
+            return name == CONSUMERS and call.endswith(_CONSUMER_RENEWAL)
+        return adapter.machine._raftyard_never_waits(call) or is_activation(call)
+
+    def is_never_shed(self, command: bytes) -> bool:
+        name, call = self._route(command)
+        if (adapter := self._router.adapters.get(name)) is None:
+            return name == CONSUMERS and call.endswith(_CONSUMER_RELEASE)
+        return bool(adapter.machine._raftyard_is_never_shed(call))
+
+    def _route(self, command: bytes) -> tuple[str, bytes]:
+        try:
+            return self._router.route_logged(headers.split(command)[1])
+        except InvalidCommand:  # a caller of ``propose_batch`` has not checked it
+            return "", b""
+
+    def expected_s(self, commands: Collection[bytes]) -> float:
+        """Add up the recent durations of the called methods.
+
+        The window learns the cost of commands only when it has applied them. If many cheap calls
+        have opened it, a burst of calls to a slow method would fit into it completely. This runs
+        for each command under load, so its loops over the commands are those of builtins.
+        """
+        ends = map(bytes.rpartition, map(_end_of, commands), _METHOD_KEYS)
+        seconds = 0.0
+        for key, calls in Counter(map(_last_of, ends)).items():
+            if durations := self._methods.get(key):
+                seconds += calls * max(map(_Duration.recent_s, durations))
+        return seconds
+
+    def obstacle(self) -> ConsensusError | None:
+        """A member logs commands only while it runs its group's program."""
+        return None if self._gate.is_settled else SwitchUnderWay(self._gate.problem().text)
+
+
+class _Duration:
+    """How long one command of one machine has taken recently."""
+
+    def __init__(self, adapter: MethodAdapter, method: str) -> None:
+        self._adapter = adapter
+        self._method = method
+        self._calls, self._seconds = 0, 0.0
+        self._recent_s = UNKNOWN_S
+
+    def recent_s(self) -> float:
+        """Return the mean of the calls since the previous estimate, because arguments change."""
+        stats = self._adapter.stats.get(self._method)
+        if stats is not None and (calls := stats.calls) > self._calls:
+            self._recent_s = (stats.seconds - self._seconds) / (calls - self._calls)
+            self._calls, self._seconds = calls, stats.seconds
+        return self._recent_s

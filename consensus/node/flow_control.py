@@ -1,0 +1,289 @@
+"""Lets the commands that do not fit into a member's ``Window`` wait in front of the log.
+
+Invariants:
+
+1. A command that leaves through ``fail`` or ``remove`` was never sent, so it is never applied.
+2. Waiting commands are sent in the order of their arrival. Only those for which ``never_waits`` is
+   true overtake them: a renewal that waited behind other work would lose its lock.
+3. If the engine drops a command, the commands that wait behind it fail with the same error.
+   Otherwise they would overtake its retry.
+4. Commands are shed only after one has been rejected, so a burst that fits into its timeout is
+   applied completely. To *shed* a command is to skip it because it has too little time left. Under
+   a lasting overload, the first command in the queue is always about to time out, and its caller
+   would not get the result.
+5. A command that was shed fails only at its deadline. An earlier error would make its caller retry.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections import OrderedDict
+from collections.abc import Callable, Collection, Mapping, Sequence
+from time import monotonic
+from typing import Final, NamedTuple
+
+from consensus.engine import Engine
+from consensus.errors import ConsensusError, ProposalDropped, QueueFull
+from consensus.node.overload import Overload
+from consensus.node.window import APPLY_S, SENT_S, Window
+from consensus.types import Committed, NodeId
+
+WAITING_BYTES_MAX: Final = 64 << 20
+POLL_S: Final = 0.05
+"""While commands wait, the member checks this often whether it can send them."""
+NEW_LEADER_S: Final = 0.25
+"""The engine has this much time to report the commands that a change of leader has dropped."""
+PROGRESS_S: Final = 1.0
+"""A member that has applied no own command for so long is waiting for its group."""
+MARGIN_S: Final = 1.0
+"""A command is shed if it has less time left than this plus twice the latency of a command."""
+BUSY_SHARE: Final = 0.85
+"""While a member sheds commands, its machine works for this share of the time. A member that is
+behind catches up only during the rest."""
+REST_S_MAX: Final = 1.0
+"""A member rests at most this long, even if other members keep its machine busy."""
+
+
+class CommandKinds:
+    """What the layer knows about a command before it is logged. The default is nothing."""
+
+    def never_waits(self, command: bytes) -> bool:
+        """Return whether a command is sent even if the window is full. Their number must be low."""
+        return False
+
+    def is_never_shed(self, command: bytes) -> bool:
+        """Return whether a command waits for its turn, but is then sent however late it is."""
+        return False
+
+    def expected_s(self, commands: Collection[bytes]) -> float:
+        """Return how long applying the commands will probably take; 0 if that is unknown."""
+        return 0.0
+
+    def obstacle(self) -> ConsensusError | None:
+        """Return the error for waiting commands if this member must no longer send them."""
+        return None
+
+
+class Waiting(NamedTuple):
+    """A command that was not sent yet."""
+
+    command: bytes
+    since_s: float
+    timeout_s: float
+
+
+class FlowControl:
+    """The waiting commands of one node, by their sequence numbers.
+
+    Args:
+        engine: reports who leads.
+        window: counts the commands that were sent.
+        fail: gives a command's caller an error.
+        wake: makes the node call ``admit`` soon.
+    """
+
+    def __init__(
+        self,
+        engine: Engine,
+        window: Window,
+        fail: Callable[[int, ConsensusError], None],
+        wake: Callable[[], None],
+    ) -> None:
+        self._engine = engine
+        self._window = window
+        self._fail = fail
+        self._wake = wake
+        self.kinds = CommandKinds()
+        self.overload = Overload()
+        self.waiting: OrderedDict[int, Waiting] = OrderedDict()
+        self.shed: set[int] = set()
+        self._bytes = 0
+        self._dropped: ConsensusError | None = None
+        self._leadership: tuple[int, NodeId | None] | None = None
+        self._leadership_s = self._progress_s = self._sent_s = self._rest_until_s = -math.inf
+        self._poll: asyncio.TimerHandle | None = None
+
+    def admit(
+        self, new: dict[int, bytes], timeouts_s: Mapping[int, float], exempt: Collection[int]
+    ) -> dict[int, bytes]:
+        """Return the commands to send now. The other ``new`` commands wait, or are rejected.
+
+        Args:
+            new: the commands that have arrived since the last call.
+            timeouts_s: the timeout of each new command; one that is absent is never shed.
+            exempt: the framework's own commands, which never wait.
+        """
+        window, now_s = self._window, monotonic()
+        window.review(now_s)
+        if not self.waiting and len(new) <= window.room():
+            window.expect(len(new), self.kinds.expected_s(new.values()))
+            if len(new) <= window.room():
+                window.note_sending(len(new), next(reversed(new), 0), now_s)
+                return new
+        if not self._has_leader(now_s):
+            return new  # the engine drops them, so that their callers can go elsewhere
+        urgent = {}
+        for sequence, command in new.items():
+            if sequence in exempt or self.kinds.never_waits(command):
+                urgent[sequence] = command
+            else:
+                self.waiting[sequence] = Waiting(command, now_s, timeouts_s.get(sequence, math.inf))
+                self._bytes += len(command)
+        taken = self._take(now_s)
+        while self._bytes > WAITING_BYTES_MAX and len(self.waiting) > 1:
+            self.overload.note_rejection()
+            text = f"more than {WAITING_BYTES_MAX >> 20} MiB of commands are waiting on this member"
+            self._fail(self._pop(last=True)[0], QueueFull(text))
+        window.note_sending(len(taken) + len(urgent), next(reversed(taken or urgent), 0), now_s)
+        return dict(sorted((taken | urgent).items())) if taken and urgent else taken or urgent
+
+    def check_waiting(self) -> None:
+        """Fail the waiting commands if they must not be sent."""
+        error, self._dropped = self._dropped or self.kinds.obstacle(), None
+        if error is not None:
+            self.fail_waiting(error)
+
+    def poll(self, loop: asyncio.AbstractEventLoop) -> None:
+        """Wake the node again soon. A pause or a rest can end without a command being applied."""
+        if self._poll is None:
+            rest_s = self.rest_s()
+            self._poll = loop.call_later(min(rest_s or POLL_S, POLL_S), self._end_poll)
+
+    def _end_poll(self) -> None:
+        self._poll = None
+        if self.waiting:
+            self._wake()
+
+    def _has_leader(self, now_s: float) -> bool:
+        """Return whether a leader is known, and stop counting commands that are probably lost."""
+        status = self._engine.status()
+        if (status.term, status.leader) != self._leadership:
+            self._leadership, self._leadership_s = (status.term, status.leader), now_s
+        if status.leader is None:
+            return False
+        is_reported = now_s > self._leadership_s + NEW_LEADER_S
+        self._window.forget_sent(max(now_s - SENT_S, self._leadership_s if is_reported else 0))
+        return True
+
+    def _take(self, now_s: float) -> dict[int, bytes]:
+        """Remove and return the first waiting commands that fit into the window."""
+        window, taken = self._window, dict[int, Waiting]()
+        is_shedding = now_s < self.overload.sheds_until_s
+        if self.rest_s() and now_s < self._sent_s + REST_S_MAX:
+            return {}
+        room, needed_s = window.room(), MARGIN_S + 2 * window.latency_s
+        while self.waiting and len(taken) < room:
+            sequence, each = self._pop()
+            # Recent commands are never shed, so the member keeps working with any timeout.
+            latest_s = each.since_s + max(each.timeout_s - needed_s, each.timeout_s / 4)
+            if is_shedding and now_s > latest_s and not self.kinds.is_never_shed(each.command):
+                self.shed.add(sequence)
+                self.overload.note_rejection()
+            else:
+                taken[sequence] = each
+        if taken:
+            self._sent_s = now_s
+            commands = [each.command for each in taken.values()]
+            window.expect(len(commands), self.kinds.expected_s(commands))
+        for _ in range(len(taken) - max(0, window.room())):
+            sequence, self.waiting[sequence] = taken.popitem()
+            self.waiting.move_to_end(sequence, last=False)
+            self._bytes += len(self.waiting[sequence].command)
+        return {sequence: each.command for sequence, each in taken.items()}
+
+    def _pop(self, *, last: bool = False) -> tuple[int, Waiting]:
+        sequence, each = self.waiting.popitem(last)
+        self._bytes -= len(each.command)
+        return sequence, each
+
+    def rest_s(self) -> float:
+        """Return for how long the member should log no further work, so that others catch up."""
+        return min(max(0.0, self._rest_until_s - monotonic()), REST_S_MAX)
+
+    def waited_s(self) -> float:
+        """Return for how long the first waiting command has waited."""
+        first = next(iter(self.waiting.values()), None)
+        return monotonic() - first.since_s if first else 0.0
+
+    @property
+    def is_shedding(self) -> bool:
+        """Whether the member has rejected a command a moment ago."""
+        return monotonic() < self.overload.sheds_until_s
+
+    @property
+    def is_progressing(self) -> bool:
+        """Whether the member has applied one of its own commands recently, while others waited."""
+        return monotonic() < self._progress_s + PROGRESS_S
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether commands wait for the machine, and not for a quorum or a disk."""
+        return bool(self._window.unapplied or self.rest_s()) or self.is_progressing
+
+    def committed(self, run: Committed) -> None:
+        """Take note of own commands that the engine has delivered."""
+        self._window.committed(run)
+        if self.waiting:
+            self._wake()
+
+    def applied(self, batch: Sequence[Committed], commands: int, seconds: float) -> None:
+        """Take note of a batch with the commands of any members."""
+        own = self._window.applied(batch, commands, seconds)
+        if not self.waiting:
+            return
+        now_s = monotonic()
+        if now_s < self.overload.sheds_until_s:
+            # Each batch adds its duration and its share of rest. The limits keep the balance to
+            # about one window, so that all members that shed commands rest at the same time.
+            began_s = max(self._rest_until_s, now_s - seconds - APPLY_S)
+            self._rest_until_s = min(began_s + seconds / BUSY_SHARE, now_s + seconds + 2 * APPLY_S)
+        if own:
+            self._progress_s = now_s
+            self._wake()
+
+    def dropped(self, sequence: int, error: ConsensusError) -> None:
+        """Take note of an own command that the engine does not deliver."""
+        self._window.sent.pop(sequence, None)
+        if self.waiting:
+            is_retried = isinstance(error, ProposalDropped) and not isinstance(error, QueueFull)
+            if is_retried and sequence < next(iter(self.waiting)):
+                self._dropped = error
+            self._wake()
+
+    def remove(self, sequence: int, *, is_rejection: bool = True) -> bool:
+        """Remove a command whose caller no longer waits; return False if it was not here."""
+        if sequence in self.shed:
+            self.shed.remove(sequence)
+        elif (each := self.waiting.pop(sequence, None)) is not None:
+            self._bytes -= len(each.command)
+            if is_rejection and monotonic() > each.since_s + APPLY_S and self.is_busy:
+                self.overload.note_rejection()
+        else:
+            return False
+        if not self.waiting:
+            self._dropped = None
+        return True
+
+    def expire(self, sequence: int, timeout_s: float) -> ProposalDropped | None:
+        """Remove a command at its deadline, and return its error; None if it was not here."""
+        is_overload = sequence in self.shed or self.is_busy
+        if not self.remove(sequence):
+            return None
+        if is_overload:
+            return QueueFull(
+                f"the member is overloaded: the command waited for {timeout_s:g} s behind other "
+                "commands, and was not applied"
+            )
+        return ProposalDropped(
+            f"the command was not applied: earlier commands were not committed in {timeout_s:g} s"
+        )
+
+    def fail_waiting(self, error: ConsensusError) -> None:
+        """Fail the commands that wait or were shed, in their order."""
+        sequences = sorted([*self.shed, *self.waiting])
+        self.shed.clear()
+        self.waiting.clear()
+        self._bytes, self._dropped = 0, None
+        for sequence in sequences:
+            self._fail(sequence, error)
