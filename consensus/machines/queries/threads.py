@@ -34,6 +34,7 @@ class ThreadAnswer(PendingAnswer):
     asked_s = 0.0
     ends_s = math.inf
     """Whoever sets this deadline must cancel the answer then, because a skipped query gets none."""
+    on_skip: Callable[[], None] | None = None
 
 
 class QueryThreads:
@@ -64,8 +65,8 @@ class QueryThreads:
         """Taking turns with the other threads would empty the processor's caches."""
         self._others = ThreadPool("queries", size)
         self._waiting: deque[tuple[ThreadAnswer, Any]] = deque()
-        self._finished: deque[tuple[PendingAnswer, Any, Exception | None]] = deque()
-        self._unanswered: set[PendingAnswer] = set()
+        self._finished: deque[tuple[ThreadAnswer, Any, Exception | None]] = deque()
+        self._unanswered: set[ThreadAnswer] = set()
         self._workers = 0
         self._is_stalled = False
         self._timer: asyncio.TimerHandle | None = None
@@ -177,6 +178,8 @@ class QueryThreads:
             self._is_stalled = False
             if error is SKIPPED:
                 future.add_done_callback(self._unanswered.remove)
+                if future.on_skip is not None:
+                    future.on_skip()
                 continue
             self._unanswered.remove(future)
             if future.done():

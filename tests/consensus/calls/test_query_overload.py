@@ -10,6 +10,7 @@ import httpx
 import pytest
 
 from consensus import Client, MethodMachine, ReadFailed, proxy, query, with_options
+from consensus.problems import Code
 from statemachines import SqliteMachine
 
 QUERY_S = 0.1
@@ -108,6 +109,7 @@ async def test_the_queries_that_run_reach_their_callers(start_members, machine, 
     assert 2 * len(answered & OVERLOADED) >= max(len(begun), 6)
     assert 3 * len(cheap & OVERLOADED) >= 2 * len(OVERLOADED)
     assert max(BEGUN.values()) == 1
+    assert Code.OVERLOADED in [each.code for each in member.replica.status().problems]
     assert await member.ledger.report.aio(-1) == -1
 
 
