@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from typing import Any
 
@@ -19,6 +20,7 @@ class UserCalls:
 
     certificate_name = ""
     """Certificates do not identify users here: a browser also sends them for other sites."""
+    ends_s = math.inf
 
     def __init__(
         self, registry: Registry, status_of: StatusOf, token: bytes, client_host: str
@@ -68,6 +70,7 @@ class _Stream:
         self.metadata = calls.metadata
         self.client_host = calls.client_host
         self.certificate_name = calls.certificate_name
+        self.ends_s = calls.ends_s
         self._method = method
         self._requests = requests
         self._on_response = on_response

@@ -23,6 +23,15 @@ Outcome = bytes | Exception | None
 class PendingCall(Protocol):
     """A call that a ``Shortcut`` has taken."""
 
+    ends_s: float
+    """The deadline (``time.monotonic``), at which the call ends by itself; it may be infinite."""
+    on_abort: Callable[[], object] | None
+    """Called if the client leaves or the deadline passes before ``finish``."""
+
+    @property
+    def has_ended(self) -> bool:
+        """Whether the client has left, or the deadline has passed."""
+
     @property
     def info(self) -> Call:
         """Identifies the client. Calls of one connection with the same headers share the object."""
@@ -50,7 +59,7 @@ class CallBatches(Generic[Item, Result]):
         outcome_of: Callable[[Result], Outcome],
     ) -> None:
         self._run_items = run
-        self._outcome_of = outcome_of
+        self._to_outcome = outcome_of
         self._items: list[Item] = []
         self._calls: list[PendingCall] = []
         self._tasks: dict[int, asyncio.Task[None]] = {}
@@ -70,16 +79,21 @@ class CallBatches(Generic[Item, Result]):
     async def _run(self) -> None:
         items, calls, self._items, self._calls = self._items, self._calls, [], []
         try:
-            results = await self._run_items(items)
-        except Exception as error:
-            for call in calls:
-                call.finish(_as_outcome, error)
-        else:
-            for call, result in zip(calls, results, strict=True):
-                call.finish(self._outcome_of, result)
+            await self._answer(items, calls)
         finally:
             del self._tasks[id(items)]
 
+    async def _answer(self, items: list[Item], calls: list[PendingCall]) -> None:
+        try:
+            results = await self._run_items(items)
+        except Exception as error:
+            for call in calls:
+                call.finish(as_outcome, error)
+        else:
+            for call, result in zip(calls, results, strict=True):
+                call.finish(self._to_outcome, result)
 
-def _as_outcome(error: Exception) -> Outcome:
+
+def as_outcome(error: Exception) -> Outcome:
+    """Return an error as the outcome of a call."""
     return error

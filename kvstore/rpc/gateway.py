@@ -9,7 +9,9 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Awaitable, Sequence
+import math
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from typing import Any, Final
 
 from google.protobuf.message import Message
@@ -28,7 +30,7 @@ from kvstore.rpc.http import (
     compact_json,
     respond,
 )
-from kvstore.rpc.jsonbody import Body, ClientDisconnected
+from kvstore.rpc.jsonbody import Body, ClientDisconnected, cancel_if_disconnected
 from kvstore.rpc.jsonmessages import Converter, bad_request
 from kvstore.rpc.registry import Kind, Metadata, Method, Registry
 from kvstore.rpc.status import StatusOf, handler_status
@@ -132,6 +134,7 @@ class GatewayCall:
         send: Send,
         headers: tuple[Header, ...],
         converter: Converter,
+        is_overloaded: Callable[[], bool],
     ) -> None:
         prefix, sent = METADATA_PREFIX, scope["headers"]
         prefixed = {name.removeprefix(prefix): v for name, v in sent if name.startswith(prefix)}
@@ -139,7 +142,9 @@ class GatewayCall:
         self.client_host = client_host(scope)
         self.started = False
         """Whether the response headers of a stream were sent."""
+        self.ends_s = math.inf
         self._method = method
+        self._is_overloaded = is_overloaded
         self._body = body
         self._send = send
         self._headers = headers
@@ -162,19 +167,11 @@ class GatewayCall:
 
     async def _cancel_if_disconnected(self, handler: Awaitable[Any]) -> Any:
         """Return the handler's result; one that may wait is canceled if the client disconnects."""
-        if self._method.path not in WAITING_CALLS:
+        method = self._method
+        is_queued = method.kind is Kind.UNARY and self._is_overloaded()
+        if not (is_queued or method.path in WAITING_CALLS):
             return await handler
-        tasks = (
-            asyncio.ensure_future(handler),
-            asyncio.ensure_future(self._body.wait_disconnected()),
-        )
-        try:
-            await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-            return tasks[0].result() if tasks[0].done() else tasks[1].result()
-        finally:
-            for task in tasks:
-                task.cancel()
-            await asyncio.gather(*tasks, return_exceptions=True)
+        return await cancel_if_disconnected(handler, self._body.wait_disconnected())
 
     async def __aiter__(self) -> AsyncIterator[Message]:
         """Yield the request's JSON objects as messages."""
@@ -227,17 +224,20 @@ class GatewayCall:
 
 
 @contextlib.asynccontextmanager
-async def _deadline(metadata: Metadata) -> AsyncIterator[None]:
+async def _deadline(call: GatewayCall) -> AsyncIterator[None]:
     """Cancel the block when the call's deadline expires.
 
     Raises:
         EtcdError: DEADLINE_EXCEEDED, or INVALID_ARGUMENT if the timeout is malformed.
     """
-    value = metadata.get(b"grpc-timeout")
+    value = call.metadata.get(b"grpc-timeout")
     try:
-        timeout = asyncio.timeout(None if value is None else timeout_s(value))
+        left_s = None if value is None else timeout_s(value)
     except EtcdError as error:
         raise bad_request(error.status.message) from None
+    if left_s is not None:
+        call.ends_s = time.monotonic() + left_s
+    timeout = asyncio.timeout(left_s)
     try:
         async with timeout:
             yield
@@ -253,9 +253,17 @@ class Gateway:
     Args:
         max_request_bytes: as for gRPC; the limit for JSON is a third larger, because of base64.
         status_of: returns the status for an expected error of a handler.
+        is_overloaded: returns whether a write would wait in the node's queue.
     """
 
-    def __init__(self, registry: Registry, max_request_bytes: int, status_of: StatusOf) -> None:
+    def __init__(
+        self,
+        registry: Registry,
+        max_request_bytes: int,
+        status_of: StatusOf,
+        is_overloaded: Callable[[], bool] = bool,
+    ) -> None:
+        self._is_overloaded = is_overloaded
         self._methods = {path: registry.methods[target] for path, target in ROUTES.items()}
         self._limit = (max_request_bytes + OVERHEAD_BYTES) * 4 // 3
         self._status_of = status_of
@@ -285,7 +293,7 @@ class Gateway:
             await respond(send, 405, b"Method Not Allowed\n", TEXT, (NOSNIFF, *headers))
             return
         body = Body(receive, self._limit)
-        call = GatewayCall(method, scope, body, send, headers, self._converter)
+        call = GatewayCall(method, scope, body, send, headers, self._converter, self._is_overloaded)
         if self._closing:
             await call.send_error(SERVER_STOPPED)
             return
@@ -294,7 +302,7 @@ class Gateway:
         self._tasks.add(task)
         method.stats.started += 1
         try:
-            async with _deadline(call.metadata):
+            async with _deadline(call):
                 response = await call.run()
         except ClientDisconnected:
             method.stats.finish(Code.CANCELED)

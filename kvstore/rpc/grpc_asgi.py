@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import time
 from collections.abc import AsyncIterator, Mapping, Sequence
 from functools import partial
@@ -77,6 +78,7 @@ class GrpcCall:
         """Whether the response headers were sent."""
         self.end_status: Status | None = None
         """Why ``abort`` has canceled the call."""
+        self.ends_s = math.inf
         self._scope = scope
         self._send = send
         self._task: asyncio.Task[Any] | None = None
@@ -102,8 +104,8 @@ class GrpcCall:
         if timeout is not None:
             expire = partial(self.abort, DEADLINE_EXCEEDED)
             now_s = time.monotonic()
-            left_s = deadline_s(timeout, self._scope.get("received_s", now_s)) - now_s
-            self._deadline = deadlines.add(left_s, expire)
+            self.ends_s = deadline_s(timeout, self._scope.get("received_s", now_s))
+            self._deadline = deadlines.add(self.ends_s - now_s, expire)
 
     def abort(self, status: Status) -> None:
         """Cancel the call's task, unless it is being canceled already, and report ``status``."""

@@ -7,12 +7,14 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import AsyncIterator
-from typing import Final
+from collections.abc import AsyncIterator, Awaitable
+from typing import Final, TypeVar
 
 from kvstore.rpc.framing import too_large
 from kvstore.rpc.http import Receive
 from kvstore.rpc.jsonmessages import bad_request
+
+T = TypeVar("T")
 
 OBJECTS_PER_ITERATION: Final = 50
 """JSON objects that one event loop iteration processes: about a millisecond."""
@@ -26,6 +28,21 @@ _INSIDE_STRING: Final = re.compile(rb'["\\]')
 
 class ClientDisconnected(Exception):
     """The client has closed its connection."""
+
+
+async def cancel_if_disconnected(handler: Awaitable[T], disconnected: Awaitable[None]) -> T:
+    """Return the handler's result. If ``disconnected`` ends first, raise ``ClientDisconnected``."""
+    handling, watching = asyncio.ensure_future(handler), asyncio.ensure_future(disconnected)
+    try:
+        await asyncio.wait((handling, watching), return_when=asyncio.FIRST_COMPLETED)
+        if handling.done():
+            return handling.result()
+        watching.result()
+        raise ClientDisconnected
+    finally:
+        handling.cancel()
+        watching.cancel()
+        await asyncio.gather(handling, watching, return_exceptions=True)
 
 
 class Body:

@@ -6,12 +6,15 @@ whose token this member does not accept now, and each read that is not permitted
 
 from __future__ import annotations
 
-from collections.abc import Awaitable
+import asyncio
+import time
+from functools import partial
+from itertools import groupby
 from typing import Final
 
 import lmdb
 
-from consensus.errors import ConsensusError, ProposalDropped
+from consensus.errors import ConsensusError, ProposalDropped, QueueFull
 from consensus.types import Applied
 from kvstore.apply.quota import PUT_OVERHEAD_BYTES
 from kvstore.apply.single_puts import PUT, TXN, single_put
@@ -23,11 +26,14 @@ from kvstore.mvcc.ranges import encoded_get
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.pb.command_pb2 import Command
 from kvstore.pb.fields import BytesField
-from kvstore.rpc.batches import CallBatches, Outcome, PendingCall
+from kvstore.rpc.batches import CallBatches, Outcome, PendingCall, as_outcome
 from kvstore.rpc.context import OUTDATED_CALLER, RAFT_ENVELOPE_BYTES, ServerContext
+from kvstore.rpc.overload import reported_error, timeout_before
 
 KEY_BYTES_MAX: Final = 127
 """The length of such a key takes one byte of a request."""
+WITHDRAW_S: Final = 0.01
+"""Canceled writes leave the node's queue together after this time, with one pass over it."""
 
 _KEY: Final = BytesField(pb.RangeRequest.KEY_FIELD_NUMBER)
 _CALLER: Final = BytesField(Command.CALLER_FIELD_NUMBER)
@@ -42,7 +48,7 @@ class KVShortcuts:
     def __init__(self, context: ServerContext) -> None:
         self._context = context
         self._reads = CallBatches(self._confirm_reads, self._read)
-        self._writes = CallBatches(self._replicate, self._outcome_of)
+        self._writes = WriteBatches(context)
 
     def range(self, request: bytes, call: PendingCall) -> bool:
         """Take a Range that has only a key."""
@@ -112,14 +118,66 @@ class KVShortcuts:
         except lmdb.Error as error:
             raise storage_error(machine.store.path, error) from error
 
-    def _replicate(self, commands: list[bytes]) -> Awaitable[list[Applied | ConsensusError]]:
-        return self._context.node.propose_batch(commands, self._context.request_timeout_s)
+
+class WriteBatches(CallBatches[bytes, Applied | ConsensusError]):
+    """Replicates the commands of calls. For those that must wait, see ``kvstore.rpc.overload``."""
+
+    def __init__(self, context: ServerContext) -> None:
+        super().__init__(
+            lambda commands: context.node.propose_batch(commands, context.request_timeout_s),
+            self._outcome_of,
+        )
+        self._context = context
+        self._canceled: list[bytes] = []
+
+    async def _answer(self, items: list[bytes], calls: list[PendingCall]) -> None:
+        context = self._context
+        if not context.must_wait(len(items)):
+            await super()._answer(items, calls)
+            return
+        writes = [each for each in zip(items, calls, strict=True) if not each[1].has_ended]
+        for command, call in writes:
+            call.on_abort = partial(self._withdraw_soon, command)
+        # Only neighbours share a timeout, so that the commands keep their order.
+        runs = groupby(
+            writes, lambda each: timeout_before(each[1].ends_s, context.request_timeout_s)
+        )
+        await asyncio.gather(*(self._answer_queued([*run], timeout_s) for timeout_s, run in runs))
+
+    async def _answer_queued(
+        self, writes: list[tuple[bytes, PendingCall]], timeout_s: float
+    ) -> None:
+        context, began_s = self._context, time.monotonic()
+        try:
+            results = await context.node.propose_batch([each for each, _ in writes], timeout_s)
+        except Exception as error:
+            for _, call in writes:
+                call.finish(as_outcome, error)
+            return
+        for (_, call), result in zip(writes, results, strict=True):
+            if isinstance(result, ConsensusError) and not call.has_ended:
+                reported = reported_error(result, began_s, timeout_s, context.request_timeout_s)
+                if reported is not result:
+                    context.proposals_failed += 1
+                    if reported is not None:
+                        call.finish(as_outcome, reported)
+                    continue
+            call.finish(self._outcome_of, result)
+
+    def _withdraw_soon(self, command: bytes) -> None:
+        if not self._canceled:
+            self._loop.call_later(WITHDRAW_S, self._withdraw)
+        self._canceled.append(command)
+
+    def _withdraw(self) -> None:
+        canceled, self._canceled = self._canceled, []
+        self._context.node._proposals.withdraw(canceled)
 
     def _outcome_of(self, applied: Applied | ConsensusError) -> Outcome:
         """Pass on a command that had no effect, but may succeed with a leader or a caller."""
         context = self._context
         if isinstance(applied, ConsensusError):
-            if isinstance(applied, ProposalDropped):
+            if isinstance(applied, ProposalDropped) and not isinstance(applied, QueueFull):
                 return None
             context.proposals_failed += 1
             return applied

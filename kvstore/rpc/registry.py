@@ -52,6 +52,10 @@ class Call(authenticator.Call, Protocol):
     def client_host(self) -> str:
         """The client's address without its port; empty if it is unknown."""
 
+    @property
+    def ends_s(self) -> float:
+        """When its deadline cancels the call (``time.monotonic``); infinite without a deadline."""
+
 
 class Stream(Call, Protocol[RequestT_co]):
     """A streaming call. One task may receive requests while another one sends responses."""

@@ -43,11 +43,15 @@ DEADLINE_STEP_S: Final = 0.01
 
 
 class CallInfo(NamedTuple):
-    """The ``Call`` that all requests of a connection with the same headers share."""
+    """The ``Call`` that all requests of a connection with the same headers share.
+
+    A handler gets a copy if its call has a deadline.
+    """
 
     metadata: Metadata
     certificate_name: str
     client_host: str
+    ends_s: float = math.inf
 
 
 class Serialized(list[bytes]):
@@ -131,7 +135,7 @@ class UnaryCalls:
             _refuse(stats, responder, handler_status(error, route.method.path, self.status_of))
             return
         stats.received += 1
-        call = UnaryCall(self, route, responder, payload)
+        call = UnaryCall(self, route, responder, payload, ends_s)
         if (route.shortcut is not None and route.shortcut(payload, call)) or call.run_handler():
             responder.on_abort = call.abort
             self.waiting[call] = ends_s
@@ -156,11 +160,22 @@ class UnaryCalls:
 class UnaryCall:
     """One call with its encoded request."""
 
-    __slots__ = ("_awaited", "_calls", "_coroutine", "_payload", "_responder", "_route")
+    __slots__ = (
+        "_awaited",
+        "_calls",
+        "_coroutine",
+        "_payload",
+        "_responder",
+        "_route",
+        "ends_s",
+        "on_abort",
+    )
 
     def __init__(
-        self, calls: UnaryCalls, route: _Route, responder: Responder, payload: bytes
+        self, calls: UnaryCalls, route: _Route, responder: Responder, payload: bytes, ends_s: float
     ) -> None:
+        self.ends_s = ends_s
+        self.on_abort: Callable[[], object] | None = None
         self._calls = calls
         self._route = route
         self._responder = responder
@@ -173,6 +188,11 @@ class UnaryCall:
     def info(self) -> CallInfo:
         """Identifies the client."""
         return self._route.info
+
+    @property
+    def has_ended(self) -> bool:
+        """Whether the shortcut that has taken the call need not answer it."""
+        return self._payload is None
 
     def finish(self, outcome_of: Callable[[Result], Outcome], result: Result) -> None:
         """Continue with the outcome of the shortcut, unless the call has ended meanwhile."""
@@ -194,8 +214,9 @@ class UnaryCall:
         """Start the handler; return whether it waits."""
         route, payload, self._payload = self._route, self._payload, None
         assert payload is not None
+        info = route.info if self.ends_s == math.inf else CallInfo(*route.info[:3], self.ends_s)
         try:
-            self._coroutine = route.handler(route.method.decode(payload), route.info)
+            self._coroutine = route.handler(route.method.decode(payload), info)
         except Exception as error:
             self._fail(error)
         return self.resume()
@@ -228,6 +249,8 @@ class UnaryCall:
                 self._coroutine.close()
         elif self._payload is None:
             return
+        elif self.on_abort is not None:
+            self.on_abort()
         self._end()
         if status is None:
             self._route.stats.finish(Code.CANCELED)

@@ -9,19 +9,20 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 from collections.abc import AsyncGenerator, Coroutine, Iterator
 from typing import Any, Final, TypeVar
 
 import attrs
 
-from consensus.errors import ConsensusError, ProposalDropped, ReadFailed
+from consensus.errors import ConsensusError, ProposalDropped, QueueFull, ReadFailed
 from kvstore.errors import Code, EtcdError, Status
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.pb import mvccpb_pb2 as mvcc
 from kvstore.rpc.context import ServerContext
 from kvstore.rpc.kv import KVService
 from kvstore.rpc.lease import LeaseService
-from kvstore.rpc.registry import Call
+from kvstore.rpc.registry import Call, Metadata
 from kvstore.watch import WatchHub, WatchStream
 
 T = TypeVar("T")
@@ -32,6 +33,8 @@ RENEWAL_S: Final = 20.0
 READ_RETRIES_S: Final = 30.0
 """Time for which a waiting call repeats a read: longer than elections and restarts of members."""
 RETRY_DELAY_S: Final = 0.2
+REMOVAL_ATTEMPTS: Final = 100
+"""How often an overloaded member tries to remove the entry of a canceled call."""
 
 
 @attrs.frozen(slots=True)
@@ -46,6 +49,16 @@ class Entry:
     owns_lease: bool
     """Whether the lease was created for this entry."""
     header: pb.ResponseHeader
+
+
+@attrs.frozen(slots=True)
+class _Detached:
+    """The client of a call, for writes that continue after the call's deadline."""
+
+    metadata: Metadata
+    certificate_name: str
+    client_host: str
+    ends_s: float = math.inf
 
 
 class WaitQueue:
@@ -75,7 +88,8 @@ class WaitQueue:
         Returns:
             The entry, and the response header of the last read.
         """
-        adding = self._start(self._add(name, lease, value, call))
+        detached = _Detached(call.metadata, call.certificate_name, call.client_host)
+        adding = self._start(self._add(name, lease, value, detached))
         try:
             entry = await asyncio.shield(adding)
             renewing = self._start(self._renew(entry.lease)) if entry.owns_lease else None
@@ -85,7 +99,7 @@ class WaitQueue:
                 if renewing is not None:
                     renewing.cancel()
         except BaseException:
-            self._start(self._remove(adding, call))
+            self._start(self._remove(adding, detached))
             raise
 
     async def changes(
@@ -203,7 +217,13 @@ class WaitQueue:
             unchanged = pb.Compare(
                 target=pb.Compare.MOD, key=entry.key, mod_revision=entry.mod_revision
             )
-            await self.txn(pb.TxnRequest(compare=[unchanged], success=[delete(entry.key)]), call)
+            removal = pb.TxnRequest(compare=[unchanged], success=[delete(entry.key)])
+            # The client may keep its lease alive, and the entry would then block all later ones.
+            for _ in range(REMOVAL_ATTEMPTS):
+                with contextlib.suppress(QueueFull):
+                    await self.txn(removal, call)
+                    return
+                await asyncio.sleep(RETRY_DELAY_S)
 
 
 def entries_by_age(name: bytes) -> pb.RangeRequest:

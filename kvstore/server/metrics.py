@@ -87,6 +87,9 @@ HELP: Final = {
     "etcd_debugging_mvcc_watch_stream_total": "Total number of watch streams.",
     "etcd_debugging_mvcc_watcher_total": "Total number of watchers.",
     "etcd_debugging_mvcc_events": "Total number of events sent by this member.",
+    "raftyard_proposals_rejected": (
+        "Writes that this member has rejected without applying them, because it was overloaded."
+    ),
     "raftyard_watchers_fell_behind": ("How often a watcher was too slow and became unsynced."),
     "grpc_server_started": "Total number of RPCs started on the server.",
     "grpc_server_msg_received": "Total number of RPC stream messages received on the server.",
@@ -174,6 +177,8 @@ class ServerCollector(Collector):
         yield gauge("etcd_server_health_failures", context.health_failures)
         yield counter("etcd_server_slow_apply", context.machine.slow_applies)
         yield counter("etcd_server_proposals_failed", context.proposals_failed)
+        rejected = context.node._proposals.flow.overload.rejected["command"]
+        yield counter("raftyard_proposals_rejected", rejected)
         yield label("etcd_server_id", "server_id", f"{context.identity.member_id:x}")
         yield label("etcd_server_version", "server_version", ETCD_VERSION)
         cluster = cluster_version(context).rpartition(".")[0]

@@ -72,7 +72,9 @@ class Services:
         registry = Registry(map(timed, checked) if config.extensive_metrics else checked)
         self.grpc = GrpcApp(registry, config.max_request_bytes, self._status_of)
         self._gateway = (
-            Gateway(registry, config.max_request_bytes, self._status_of) if config.gateway else None
+            Gateway(registry, config.max_request_bytes, self._status_of, context.must_wait)
+            if config.gateway
+            else None
         )
         self._v2: V2App | None = None
         if config.enable_v2:

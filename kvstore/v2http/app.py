@@ -141,7 +141,8 @@ async def _send_status(request: Request, status: Status) -> None:
     elif status in NO_ACCESS:
         await _send_error(request, V2Error(errors.UNAUTHORIZED, "Insufficient credentials"))
     elif request.path.startswith(PREFIX):
-        code = errors.INVALID_FIELD if status.code in CLIENT_ERRORS else errors.RAFT_INTERNAL
+        is_invalid = status.code in CLIENT_ERRORS and status != v3.TOO_MANY_REQUESTS
+        code = errors.INVALID_FIELD if is_invalid else errors.RAFT_INTERNAL
         await _send_error(request, V2Error(code, status.message))
     else:
         http_status = 409 if status == v3.PEER_URL_EXISTS else HTTP_CODES.get(status.code, 500)

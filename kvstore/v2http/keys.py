@@ -5,6 +5,7 @@ from __future__ import annotations
 import attrs
 
 from kvstore.pb import etcdserverpb_pb2 as pb
+from kvstore.rpc.jsonbody import cancel_if_disconnected
 from kvstore.rpc.lease import LeaseService
 from kvstore.v2 import errors
 from kvstore.v2.errors import V2Error
@@ -25,7 +26,10 @@ async def serve_keys(request: Request, hub: WatchHub) -> None:
     if options.wait:
         await serve_watch(request, options, hub)
         return
-    event = await _run(request, options)
+    if request.method not in ("GET", "HEAD") and request.context.must_wait():
+        event = await cancel_if_disconnected(_run(request, options), request.wait_disconnected())
+    else:
+        event = await _run(request, options)
     writes = request.method in ("PUT", "POST")
     brief = writes and options.no_value
     body = {"action": event.action} if brief else await encode_event(request, event)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping
 from typing import Any
 from urllib.parse import unquote_to_bytes
@@ -26,6 +27,7 @@ class Request:
 
     certificate_name = ""
     """Certificates identify no user, as in the JSON gateway."""
+    ends_s = math.inf
 
     def __init__(
         self,
