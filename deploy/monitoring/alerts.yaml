@@ -43,6 +43,14 @@ groups:
           summary: "Writes are failing on {{ $labels.instance }}"
           description: The cluster is overloaded or has no stable leader.
 
+      - alert: KvstoreOverloaded
+        expr: rate(raftyard_proposals_rejected_total{job=~"kvstore.*"}[2m]) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} rejects writes because it cannot apply them fast enough"
+          description: Find the clients that send many or expensive writes, and slow them down.
+
       - alert: KvstoreRequestsFailing
         expr: |
           sum by (job, instance) (rate(grpc_server_handled_total{job=~"kvstore.*", grpc_type="unary",

@@ -38,6 +38,7 @@ SERIES = {
     "NoLeader": {"etcd_server_has_leader": ("1", "0")},
     "FrequentElections": {"etcd_server_leader_changes_seen_total": ("9", "0+1")},
     "ProposalsFailing": {"etcd_server_proposals_failed_total": ("0+1", "0+100")},
+    "Overloaded": {"raftyard_proposals_rejected_total": ("5", "0+1")},
     "RequestsFailing": {
         'grpc_server_handled_total grpc_type="unary",grpc_code="OK"': ("0+100", "0+100"),
         'grpc_server_handled_total grpc_type="unary",grpc_code="Unavailable"': ("0+1", "0+10"),
