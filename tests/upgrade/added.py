@@ -4,6 +4,7 @@ import importlib
 import json
 
 from consensus import __version__
+from consensus.runtime.releases import parse_release
 from docs.tools.added import FILE, RELEASES, release_of
 from docs.tools.public import MODULES
 from tests.upgrade.releases import previous_release
@@ -19,16 +20,21 @@ def new_names(former, modules):
     return [name for name in names if name not in former]
 
 
+def by_release(releases):
+    """Return the sorted names of each release, oldest release first."""
+    listed = {release: [] for release in sorted(set(releases.values()), key=parse_release)}
+    for name, release in sorted(releases.items()):
+        listed[release].append(name)
+    return listed
+
+
 def main():
     for name in [name for name, release in RELEASES.items() if release == PRESENT]:
         del RELEASES[name]
     for name in new_names(surface_of(previous_release().tree, MODULES)["names"], MODULES):
         if release_of(name) != PRESENT:
             RELEASES[name] = PRESENT
-    listed = {}
-    for name, release in sorted(RELEASES.items()):
-        listed.setdefault(release, []).append(name)
-    FILE.write_text(json.dumps(listed, indent=1, sort_keys=True) + "\n")
+    FILE.write_text(json.dumps(by_release(RELEASES), indent=1) + "\n")
 
 
 if __name__ == "__main__":

@@ -74,6 +74,11 @@ def test_everything_that_a_release_offered_is_still_there(commit: str) -> None:
         assert undated == [], "run python -m tests.upgrade.added"
 
 
+def test_new_names_are_listed_in_the_order_of_their_releases() -> None:
+    listed = added.by_release({"c": "0.10", "b": "0.9", "a": "0.10", "d": "0.2"})
+    assert list(listed.items()) == [("0.2", ["d"]), ("0.9", ["b"]), ("0.10", ["a", "c"])]
+
+
 @pytest.mark.parametrize(
     ("old", "told"),
     [

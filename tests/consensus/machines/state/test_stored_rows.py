@@ -96,7 +96,9 @@ def test_changed_classes_and_those_with_own_code_are_decoded():
         ("0.7.0", "0.8.0", {"Größe"}),  # release 0.7 may have left its rows in a former shape
         ("0.8.0", "0.9.0", set()),
         ("0.8.1", "0.8.0", set()),
+        ("0.9.0", "0.10.0", set()),
         ("0.9.0", "0.8.0", None),
+        ("0.10.0", "0.9.0", None),
         ("0.6.0", "0.8.0", None),
         (None, "0.8.0", None),
     ],
