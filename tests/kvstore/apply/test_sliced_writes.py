@@ -70,8 +70,8 @@ class Scenario:
         steps = self.machine.apply_steps(
             [Entry(1, index, 0, each.SerializeToString()) for index, each in batch]
         )
-        next(steps)
-        while self.machine.store.uncommitted < 10:
+        store = self.machine.store
+        while not store.writing_in_slices or store.uncommitted < 10:
             next(steps)
         return steps
 

@@ -65,7 +65,7 @@ def test_the_store_is_usable_and_reports_only_what_is_synced(driver, disk, tmp_p
 def test_entries_wait_when_two_commits_are_in_memory(driver, disk, monkeypatch) -> None:
     monkeypatch.setattr(persistence, "COMMIT_RECORDS", 5)
     steps = start(driver, *(Command(put=pb.PutRequest(key=b"k%d" % n)) for n in range(30)))
-    assert next(steps) is next(steps) is not None
+    assert next(filter(None, steps)) is next(steps)
     assert driver.range(b"k", b"l").count == 10
     disk.set()
     assert len(run_to_end(steps)) == driver.range(b"k", b"l").count == 30
