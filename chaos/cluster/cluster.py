@@ -33,6 +33,7 @@ from chaos.cluster.process import ManagedProcess
 from chaos.cluster.proxies import Proxies
 from chaos.cluster.proxyserver import ProxyServer
 from chaos.cluster.rpc import CallFailed
+from chaos.cluster.slow_commands import with_slow_commands
 from chaos.cluster.sockets import accepts_connections, connections
 from chaos.cluster.targets.base import Control, Feature, Layout, MemberAddresses, Target
 from chaos.toxid.registry import LinkState
@@ -108,6 +109,8 @@ class Cluster:
         self.processes: dict[str, ManagedProcess] = {}
         self.disks: dict[str, LossyDisk] = {}
         self.clocks: dict[str, Path] = {}
+        self.costs_directory = directory / "costs"
+        """See ``chaos.cluster.slow_commands``."""
         self.hosts: Hosts | None = None
         self.is_stopped = False
         self.start_s = 0.0
@@ -187,7 +190,7 @@ class Cluster:
 
     def remove_data(self) -> None:
         """Delete the members' data; logs remain."""
-        for name in ("data", "disks", "clocks", "hosts"):
+        for name in ("data", "disks", "clocks", "costs", "hosts"):
             shutil.rmtree(self.directory / name, ignore_errors=True)
 
     def data_directory(self, member: str) -> Path:
@@ -251,6 +254,8 @@ class Cluster:
         try:
             launch = self.target.launch(member, layout)
             command = launch.command
+            if Feature.SLOW_COMMANDS in self._wants:
+                command = with_slow_commands(command, self.costs_directory)
             self._control[member] = self.target.control(own.client, CONTROL_TIMEOUT_S)
         except Exception as error:
             raise ClusterFailed(f"cannot start {member}: {_with_line(error)}") from error

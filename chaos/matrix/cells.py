@@ -50,6 +50,8 @@ SMOKE: Final = (
     ("native", "compaction", "kill-majority"),
     ("native", "membership", "churn"),
     ("native", "snapshot", "bad-messages"),
+    ("native", "register", "burst"),
+    (REPLICA, "queue", "burst"),
     ("pysyncobj", "register", "kill"),
     ("pysyncobj", "append", "partition"),
     ("pysyncobj", "cas", "kill-all"),
@@ -92,6 +94,8 @@ class MatrixCell:
     def applies(self) -> bool:
         """Whether the target has the features that the workload and the faults need."""
         wanted = self.kind.wants.union(*(PACKAGES[name].wants for name in self.faults))
+        if Feature.SLOW_COMMANDS in wanted and not self.kind._can_burst:
+            return False
         return wanted <= self.target().provides | {Feature.TOXID, Feature.LOSSY_DISK}
 
 

@@ -421,6 +421,14 @@ _TYPES: Final = (
         _ONE,
         wants=_MEMBERSHIP,
     ),
+    _fault(
+        "load.burst",
+        "Commands are slow on all members, and the target gets far more calls than it can apply.",
+        ("all", *ROLES[:-1]),
+        wants=frozenset({Feature.SLOW_COMMANDS}),
+        calls=Option(2000, "number of calls, spread over the fault's duration", low=1, high=20_000),
+        apply_ms=Option(50, "added to each command, milliseconds", low=1, high=200),
+    ),
 )
 
 FAULT_TYPES: Final[Mapping[str, FaultType]] = {one.kind: one for one in _TYPES}

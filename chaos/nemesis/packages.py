@@ -252,6 +252,11 @@ _PACKAGES: Final = (
     _package(
         "membership", "members join and leave", Variant("member.remove"), Variant("member.add")
     ),
+    _package(
+        "burst",
+        "far more calls than the group can apply",
+        Variant("load.burst", ("all", *_ONE), duration_s=(3.0, 4.0)),
+    ),
     Package(
         "churn",
         "members join and are removed while others are killed, paused or isolated",

@@ -19,9 +19,11 @@ from chaos.nemesis.aims import Aim, AimedIsolation, AimedPause
 from chaos.nemesis.availability import STARTS_ALLOWED, AvailabilityMonitor
 from chaos.nemesis.injectors import INJECTORS
 from chaos.nemesis.injectors.base import Injector
+from chaos.nemesis.injectors.bursts import Burst
 from chaos.nemesis.packages import PAUSE_S
 from chaos.nemesis.plan import Plan, PlanError, PlannedFault
 from chaos.nemesis.rollout import Rollout
+from chaos.workloads.bursts import BurstCallers
 from chaos.workloads.error_paths import ErrorPaths
 
 POLL_S: Final = 0.05
@@ -47,6 +49,7 @@ class Nemesis:
             overlap no other fault; see ``aims``.
         rollout: advances before the first fault and before each fault that waits for the cluster
             to serve, because no other fault is active then. It finishes after the last fault.
+        callers: make the calls of bursts; needed only for a plan with a burst.
     """
 
     def __init__(
@@ -58,6 +61,7 @@ class Nemesis:
         availability: AvailabilityMonitor | None = None,
         error_paths: ErrorPaths | None = None,
         rollout: Rollout | None = None,
+        callers: BurstCallers | None = None,
     ) -> None:
         self._cluster = cluster
         self._plan = plan
@@ -66,6 +70,7 @@ class Nemesis:
         self._availability = availability
         self._error_paths = error_paths
         self._rollout = rollout
+        self._callers = callers
         self._used_aims: set[type[Aim]] = set()
         self._prolonged_s = 0.0
         """The time that aims have added, which does not count towards ``seconds``."""
@@ -135,6 +140,9 @@ class Nemesis:
                 record(fault.kind, "effect", [fault.target], str(error)[:200], False, number)
                 return
             injector = INJECTORS[fault.kind](self._cluster, fault, targets, rng, self._recorder)
+            if isinstance(injector, Burst):
+                assert self._callers is not None
+                injector.callers = self._callers
             aim = self._take_aim(number, injector)
             chosen = time.monotonic()
             await aim.prepare()

@@ -36,6 +36,7 @@ from chaos.report.checks import Report, check_history
 from chaos.report.page import write_report
 from chaos.runner.origin import Origin, origin_of
 from chaos.workloads.base import Setting, Workload, WorkloadFailed, WorkloadOptions, workload_errors
+from chaos.workloads.bursts import BurstCallers
 from chaos.workloads.error_paths import ANSWER_WITHIN_S, RECOVER_WITHIN_S
 from chaos.workloads.modelled import ModelCheck
 from chaos.workloads.program import error_paths_of
@@ -157,6 +158,11 @@ class CellOptions:
             names = ", and ".join(sorted(feature.value for feature in missing))
             reason = f" ({no_disks})" if Feature.LOSSY_DISK in missing else ""
             raise TargetUnavailable(f"{self.name} on {self.target.name} needs {names}{reason}")
+        if Feature.SLOW_COMMANDS in needed and not find_workload(self.workload)._can_burst:
+            raise TargetUnavailable(
+                f"the workload {self.workload} cannot make the thousands of concurrent calls of a "
+                "burst; choose another --workload"
+            )
         declared = declaration_of(self.target.engine)
         if declared and not declared.replicated and any(map(_affects_peer_links, plan.faults)):
             raise TargetUnavailable(
@@ -425,9 +431,9 @@ async def _run_load(
     rollout = Rollout(cluster, recorder, environment, options.seed) if environment else None
     complete = options.given_plan is not None or rollout is not None
     paths = error_paths_of(workload)
-    nemesis = Nemesis(
-        cluster, plan, recorder, None if complete else options.seconds, monitor, paths, rollout
-    )
+    callers = BurstCallers(workload)
+    seconds = None if complete else options.seconds
+    nemesis = Nemesis(cluster, plan, recorder, seconds, monitor, paths, rollout, callers)
     clients = asyncio.create_task(_guarded(workload.run))
     observer = asyncio.create_task(observe_members(cluster, recorder))
     tasks: list[asyncio.Future[Any]] = [clients, observer]
@@ -462,6 +468,7 @@ async def _run_load(
         if paths is not None and all_serve and not options.is_control:
             progress("waiting until every member answers each method")
             await _continue_during(paths.check_recovery(cluster.members, "the last fault"), clients)
+        await _continue_during(callers.finish(), clients)
         await _wait_for_progress(workload, clients)
         await check_removed_members(cluster, recorder)
         await asyncio.sleep(SETTLE_TIME_S)
@@ -475,6 +482,7 @@ async def _run_load(
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
+        await callers.close()
 
 
 async def _recover(cluster: Cluster, recorder: Recorder) -> bool:

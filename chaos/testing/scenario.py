@@ -30,7 +30,10 @@ from consensus import SyncClient
 
 TIMEOUT_S: Final = 60.0
 
-_PLANNED_FEATURES: Final = {Feature.CLOCK, Feature.HOSTS, Feature.LOSSY_DISK, Feature.MEMBERSHIP}
+_PLANNED_FEATURES: Final = {
+    *(Feature.CLOCK, Feature.HOSTS, Feature.LOSSY_DISK),
+    *(Feature.MEMBERSHIP, Feature.SLOW_COMMANDS),
+}
 """A cluster prepares these before its start, so only a plan can use them."""
 
 T = TypeVar("T")

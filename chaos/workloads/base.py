@@ -274,6 +274,12 @@ class Workload(abc.ABC, Generic[C]):
     Such workloads exist to test the checkers.
     """
 
+    _can_burst: ClassVar[bool] = True
+    """Whether hundreds of steps can run at the same time, and then send as many commands."""
+
+    _burst_timeout_s: ClassVar[float] = 0.0
+    """The shortest timeout with which the callers of a burst see the members' rejections."""
+
     def __init__(self, setting: Setting) -> None:
         self.setting = setting
         """The members' addresses, the recorder of the history, and the run's random generator."""

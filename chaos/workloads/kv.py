@@ -38,6 +38,7 @@ class KvWorkload(Workload[AsyncClient]):
     """Base class for workloads that use the etcd API."""
 
     api = Api.KV
+    _burst_timeout_s = 8.0  # This outlasts the server's own timeout for a waiting write.
 
     def __init__(self, setting: Setting) -> None:
         super().__init__(setting)

@@ -54,6 +54,7 @@ class LockWorkload(KvWorkload):
     defaults = WorkloadOptions(clients=4, rate=60.0)
     floor = LoadFloor(ok_per_s=1.0, writes=5, reads=0, rate_applies=False)
     fenced: ClassVar[bool] = True
+    _can_burst = False
 
     def __init__(self, setting: Setting) -> None:
         super().__init__(setting)

@@ -63,6 +63,7 @@ class OwnApiWorkload(Workload[Any]):
     api = Api.OWN
     defaults = WorkloadOptions(clients=4, rate=80.0)
     floor = LoadFloor(ok_per_s=1.0, reads=0)
+    _can_burst = False
 
     errors: ClassVar[tuple[type[Exception], ...]] = ()
     """The client exceptions that mean that a call may or may not have been applied.

@@ -122,6 +122,7 @@ class LargeValueWorkload(RegisterWorkload):
     operations = ("put", "get", "cas")
     defaults = WorkloadOptions(clients=3, rate=25.0, timeout_s=3.0)
     floor = LoadFloor(ok_per_s=1.0, writes=5, reads=5)
+    _can_burst = False  # A burst would need gigabytes.
     sizes: ClassVar[Sequence[int]] = (64 * 1024, 64 * 1024, 256 * 1024, 1024 * 1024 - 512)
 
     def encode(self, value: str) -> bytes:

@@ -31,6 +31,7 @@ SETUP_TIMEOUT_S: Final = 30.0
 class _SqlWorkload(MachineWorkload):
     machine = "statemachines:Database"
     defaults = WorkloadOptions(rate=40.0, timeout_s=4.0, keys=4)
+    _can_burst = False
 
     schema: ClassVar[str]
     isolation_levels: ClassVar[Sequence[str | None]] = ("DEFERRED", "IMMEDIATE")

@@ -48,6 +48,7 @@ class Feature(enum.Enum):
     MEMBERSHIP = "membership changes (etcd's API on an engine with membership_change and learners)"
     HOSTS = "members in network namespaces (the native engine, etcd)"
     WORKERS = "kvstore with worker processes (--workers 2)"
+    SLOW_COMMANDS = "members whose commands can be slowed down (this kvstore, --machine)"
 
 
 @attrs.frozen(slots=True)

@@ -50,7 +50,8 @@ class KvstoreTarget(Target):
 
     @property
     def provides(self) -> frozenset[Feature]:
-        return super().provides.union([Feature.WORKERS] if self.workers else [])
+        features = super().provides.union([Feature.WORKERS] if self.workers else [])
+        return features if self.program else features | {Feature.SLOW_COMMANDS}
 
     def check(self) -> None:
         super().check()

@@ -22,6 +22,7 @@ from chaos.cluster.rpc import CallFailed, MemberStatus
 from chaos.cluster.targets.base import (
     Api,
     Control,
+    Feature,
     Launch,
     Layout,
     Target,
@@ -50,6 +51,7 @@ _CAUSED_BY_THE_RUN: Final = (
     Code.MEMBER_UNREACHABLE,
     Code.REDUNDANCY_LOST,
     Code.NO_LEADER,
+    Code.OVERLOADED,
 )
 """Faults, upgrades or a busy host cause these problems. Other checks find a lasting outage."""
 
@@ -171,6 +173,10 @@ class MachineTarget(Target):
     @property
     def settings(self) -> dict[str, Any]:
         return {"next_release": self._next_release} if self._next_release else {}
+
+    @property
+    def provides(self) -> frozenset[Feature]:
+        return super().provides | {Feature.SLOW_COMMANDS}
 
     def check(self) -> None:
         super().check()

@@ -8,6 +8,7 @@ from typing import Final
 from chaos.nemesis.faults import FAULT_TYPES
 from chaos.nemesis.injectors.admin import Compact, Defragment, Snapshot, Transfer
 from chaos.nemesis.injectors.base import Injector
+from chaos.nemesis.injectors.bursts import Burst
 from chaos.nemesis.injectors.clocks import Skew, SkewedRestart, Strobe
 from chaos.nemesis.injectors.disks import Damage, FailingDisk, PowerLoss, Wipe
 from chaos.nemesis.injectors.hosts import BadAnswers, DeadHost, DroppedPackets, HangingName
@@ -55,6 +56,7 @@ _CLASSES: Final[Mapping[str, type[Injector]]] = {
     "admin.transfer": Transfer,
     "member.add": AddMember,
     "member.remove": RemoveMember,
+    "load.burst": Burst,
     **dict.fromkeys(FailingDisk.SETTINGS, FailingDisk),
 }
 

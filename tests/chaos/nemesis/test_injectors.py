@@ -624,7 +624,8 @@ def test_every_fault_type_is_tested() -> None:
     import sys
 
     source = inspect.getsource(sys.modules[__name__])
-    source += Path(__file__).with_name("test_availability.py").read_text()
+    for name in ("test_availability.py", "test_bursts.py"):
+        source += Path(__file__).with_name(name).read_text()
     untested = [
         kind for kind in FAULT_TYPES if f'"{kind}"' not in source and not kind.startswith("admin.")
     ]
