@@ -22,9 +22,8 @@ from consensus.testing.lifecycle import Lifecycle
 from consensus.testing.lifecycle.registry import OPERATIONS
 from consensus.testing.lifecycle.search import PATIENCE_S, SEEDS_PER_EXAMPLES
 from tests.lifecycle import refactorings
+from tests.lifecycle.bursts import RolloutsWithBursts, SwitchesWithBursts, WithBursts
 from tests.lifecycle.machines import subjects
-from tests.lifecycle.rollouts.search import Rollouts
-from tests.lifecycle.switches.search import Switches
 
 HANG_S = 900
 REFACTORING_EVERY = 10
@@ -33,6 +32,8 @@ SWITCHES_EVERY = 5
 """One of so many histories of ``--seeds`` has switches between programs."""
 ROLLOUTS_EVERY = 5
 """One of so many histories deploys its programs by rolling restarts."""
+BURSTS_EVERY = 3
+"""One of so many histories has bursts."""
 
 
 class Report(NamedTuple):
@@ -47,17 +48,17 @@ class Report(NamedTuple):
 @functools.cache
 def lifecycle(machines: str, without: str, patience_s: float) -> Lifecycle:
     chosen = [each for each in subjects() if not machines or each.name in machines.split(",")]
-    return Lifecycle(*chosen, without=without.split(",") if without else (), patience_s=patience_s)
+    return WithBursts(*chosen, without=without.split(",") if without else (), patience_s=patience_s)
 
 
 @functools.cache
 def switches(without: str, patience_s: float) -> Lifecycle:
-    return Switches(without=without.split(",") if without else (), patience_s=patience_s)
+    return SwitchesWithBursts(without=without.split(",") if without else (), patience_s=patience_s)
 
 
 @functools.cache
 def rollouts(without: str, patience_s: float) -> Lifecycle:
-    return Rollouts(without=without.split(",") if without else (), patience_s=patience_s)
+    return RolloutsWithBursts(without=without.split(",") if without else (), patience_s=patience_s)
 
 
 def has_all_kinds(options: argparse.Namespace) -> bool:
@@ -65,12 +66,15 @@ def has_all_kinds(options: argparse.Namespace) -> bool:
 
 
 def lifecycle_of(seed: int, options: argparse.Namespace) -> Lifecycle:
+    without = options.without
+    if seed % BURSTS_EVERY and not options.bursts:
+        without = f"{without},burst".lstrip(",")
     if options.rollouts or (has_all_kinds(options) and seed % ROLLOUTS_EVERY == 3):
-        return rollouts(options.without, options.patience)
+        return rollouts(without, options.patience)
     is_sample = not options.machines and seed in options.seeds and seed % SWITCHES_EVERY == 2
     if options.switches or is_sample:
-        return switches(options.without, options.patience)
-    return lifecycle(options.machines, options.without, options.patience)
+        return switches(without, options.patience)
+    return lifecycle(options.machines, without, options.patience)
 
 
 def run_refactoring(seed: int) -> Report:
@@ -199,6 +203,7 @@ def main() -> int:
     add("--machines", default="", metavar="A,B", help="use only these machines")
     add("--switches", action="store_true", help="run only histories with switches")
     add("--rollouts", action="store_true", help="run only histories with rolling restarts")
+    add("--bursts", action="store_true", help="add bursts to all histories")
     add("--without", default="", metavar="A,B", help="omit these operations")
     options = parser.parse_args()
     if not (options.seeds or options.from_commit):

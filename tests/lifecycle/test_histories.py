@@ -10,7 +10,7 @@ import pytest
 
 from consensus.testing.lifecycle import History, Lifecycle, Setup, Step
 from consensus.testing.lifecycle.registry import OPERATIONS
-from tests.lifecycle import refactorings
+from tests.lifecycle import bursts, refactorings  # noqa: F401  (the runner reports bursts)
 from tests.lifecycle.machines import subjects
 from tests.lifecycle.switches import operations  # noqa: F401  (the runner reports them too)
 

@@ -107,6 +107,9 @@ class _Observer:
     records: Records
     has_applied: bool = False
 
+    def cost_s(self) -> float:
+        return self.run.command_cost_s
+
     def applying(self, entries: Sequence[Entry]) -> None:
         self.has_applied = True
         if isinstance(adapter := adapter_of(self.machine), MethodAdapter):
@@ -159,6 +162,8 @@ class Run:
         """The arguments of ``delay``."""
         self.silent: set[tuple[str, str]] = set()
         """The senders and receivers of the lasting ``silence``."""
+        self.command_cost_s = 0.0
+        """The time for which each command sleeps on the members, so that callers overload them."""
         self.overlapping: set[str] = set()
         """The operations during which the current step takes effect."""
         self.has_ended = False

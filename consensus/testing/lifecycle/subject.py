@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 import inspect
 import re
+import time
 import types
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, Protocol, cast
@@ -25,6 +26,9 @@ Release = type[StateMachine] | functools.partial[Any]
 
 class Observer(Protocol):
     """Is told what a member does with a machine."""
+
+    def cost_s(self) -> float:
+        """Return the time for which the member sleeps before each entry."""
 
     def applying(self, entries: Sequence[Entry]) -> None: ...
 
@@ -166,8 +170,17 @@ def _observed_class(kind: Any) -> Any:
 def _reporting(kind: Any, key: Callable[[Any], int]) -> list[Callable[..., Any]]:
     def apply_steps(self: StateMachine, entries: Sequence[Entry]) -> Any:
         if observer := OBSERVERS.get(key(self)):
+            if observer.cost_s():
+                return apply_slowly(self, entries, observer)
             observer.applying(entries)
         return kind.apply_steps(self, entries)
+
+    def apply_slowly(self: StateMachine, entries: Sequence[Entry], observer: Observer) -> Any:
+        for _ in entries:
+            time.sleep(observer.cost_s())
+            yield None
+        observer.applying(entries)
+        return (yield from kind.apply_steps(self, entries))
 
     def discard(self: StateMachine) -> None:
         if observer := OBSERVERS.get(key(self)):

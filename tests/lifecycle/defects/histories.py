@@ -107,6 +107,7 @@ OLD_READ_INDEX = History(
     Setup(),
     [_command("Shop", "order", customer="a"), Step("settle"), Step("query_during_old_read_index")],
 )
+BURST = History(Setup(), [Step("burst", machine="Shop", method="order")])
 SLOW_FAILING_TRIAL = History(
     Setup(("Till",)),
     [

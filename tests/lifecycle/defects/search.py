@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import NamedTuple
 
 from consensus.testing.lifecycle import History, Lifecycle, Subject, Violation
+from tests.lifecycle.bursts import WithBursts
 from tests.lifecycle.defects.histories import Ledger
 from tests.lifecycle.machines import subjects
 from tests.lifecycle.rollouts.search import Rollouts
@@ -23,12 +24,13 @@ PATIENCE_S = 20
 
 TESTS: dict[str, Callable[[], Lifecycle]] = {
     "shop": functools.cache(lambda: Lifecycle(Subject(Shop), patience_s=PATIENCE_S)),
+    "bursts": functools.cache(lambda: WithBursts(Subject(Shop), patience_s=PATIENCE_S)),
     "ledger": functools.cache(lambda: Lifecycle(Subject(Ledger), patience_s=PATIENCE_S)),
     "machines": functools.cache(lambda: Lifecycle(*subjects(), patience_s=PATIENCE_S)),
     "switches": functools.cache(lambda: Switches(patience_s=PATIENCE_S)),
     "rollouts": functools.cache(lambda: Rollouts(patience_s=PATIENCE_S)),
 }
-"""``check_lifecycle`` with two machines, and three kinds of ``python -m tests.lifecycle``."""
+"""``check_lifecycle`` with two machines, and four kinds of ``python -m tests.lifecycle``."""
 
 
 class Finding(NamedTuple):

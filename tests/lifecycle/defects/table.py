@@ -17,10 +17,16 @@ from consensus.group.time.schedule import Schedule
 from consensus.machines.commands import row_migrations
 from consensus.machines.commands.runner import CommandRunner
 from consensus.machines.timers.pending import Timers
+from consensus.node.flow_control import FlowControl
 from consensus.node.reads import LinearizableReads
 from consensus.testing.lifecycle import History, Setup, Step
 from statemachines.sqlite.store.scripts import Scripts
-from tests.lifecycle.defects.histories import OLD_READ_INDEX, SLOW_FAILING_TRIAL, UNSTORABLE_ROW
+from tests.lifecycle.defects.histories import (
+    BURST,
+    OLD_READ_INDEX,
+    SLOW_FAILING_TRIAL,
+    UNSTORABLE_ROW,
+)
 from tests.lifecycle.rollouts import histories
 from tests.mutation import Mutant
 
@@ -287,5 +293,16 @@ DEFECTS = [
         ),
         "ledger",
         history=UNSTORABLE_ROW,
+    ),
+    Defect(
+        "overload",
+        Mutant(
+            "a command that was rejected is sent anyway",
+            FlowControl.expire,
+            "not self.remove(sequence)",
+            "sequence not in self.waiting and not self.remove(sequence)",
+        ),
+        "bursts",
+        history=BURST,
     ),
 ]
