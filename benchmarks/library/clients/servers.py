@@ -99,6 +99,11 @@ class Servers(abc.ABC):
     def stop(self) -> None:
         stop_all(self._processes, self.stop_signal)
 
+    @property
+    def pids(self) -> list[int]:
+        """The main process of each server."""
+        return [process.pid for process in self._processes]
+
     def cpu_s(self) -> list[float]:
         """Return each server's CPU time. A child that has ended counts with its last known time."""
         for process, times_s in zip(self._processes, self._cpu_s, strict=True):

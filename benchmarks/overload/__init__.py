@@ -1,0 +1,1 @@
+"""Successful calls and latency when callers offer more than a system can do."""
