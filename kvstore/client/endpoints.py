@@ -167,7 +167,8 @@ class Dialer:
 
     async def _new_link(self, endpoint: Endpoint, timeout_s: float) -> Link:
         dial = self._dials.get(endpoint)
-        if dial is None:
+        # Awaiting a dial that has failed would not suspend, so retries would block the event loop.
+        if dial is None or (dial.done() and not dial.cancelled() and dial.exception()):
             self._dialed_s[endpoint] = time.monotonic()
             dial = asyncio.create_task(self._dial(endpoint))
             self._dials[endpoint] = dial
@@ -180,7 +181,8 @@ class Dialer:
             raise Unreachable(f"no connection within {timeout_s:.3g} s") from None
 
     def _dialed(self, endpoint: Endpoint, dial: asyncio.Task[Link]) -> None:
-        self._dials.pop(endpoint, None)
+        if self._dials.get(endpoint) is dial:
+            del self._dials[endpoint]
         if not dial.cancelled():
             dial.exception()  # retrieved, so that asyncio does not log it
 

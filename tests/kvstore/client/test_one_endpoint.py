@@ -7,6 +7,8 @@ import pytest
 
 from consensus.launcher.ports import free_addresses
 from kvstore.client import AsyncClient
+from kvstore.client.endpoints import Dialer, Endpoint
+from kvstore.client.failover import Unreachable
 from kvstore.embed import EmbeddedMember
 from tests.balancers import HiddenCluster, Relays
 from tests.kvstore.processes import program_of
@@ -63,3 +65,22 @@ async def test_a_write_dials_again_while_a_balancer_chooses_a_lost_member(gatewa
     async with AsyncClient(gateway.endpoint, timeout_s=60, dial_timeout_s=10) as client:
         await client.put("a", "1")
         assert (await client.get("a")).version == 1
+
+
+async def test_a_call_does_not_join_a_dial_that_has_just_failed(monkeypatch):
+    """It would fail without suspending, and its retries would block the event loop."""
+    dialer, endpoint, dials = Dialer(None, 1), Endpoint.parse("127.0.0.1:1", False), []
+    later = []
+
+    async def fail(_):
+        dials.append(endpoint)
+        if not later:  # it starts before the callbacks of this task
+            later.append(asyncio.create_task(dialer.connect(endpoint, 30)))
+        raise Unreachable("silent")
+
+    monkeypatch.setattr(dialer, "_dial", fail)
+    with pytest.raises(Unreachable):
+        await dialer.connect(endpoint, 30)
+    with pytest.raises(Unreachable):
+        await later[0]
+    assert len(dials) == 2
