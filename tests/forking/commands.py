@@ -84,4 +84,5 @@ def parse(words, directory, environment):
     if any(Path(each, "sitecustomize.py").exists() for each in path):
         return None
     trees = (Path(each) for each in path if Path(each, "consensus", "__init__.py").exists())
-    return Command(target, argv, IMPORTS[target.partition(":")[0]], next(trees, ROOT), path)
+    tree = next(trees, ROOT).resolve()  # a later test can link the same path to another release
+    return Command(target, argv, IMPORTS[target.partition(":")[0]], tree, path)
