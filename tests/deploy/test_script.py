@@ -2,10 +2,11 @@
 
 import pytest
 
+from consensus.runtime.releases import NEWEST_RELEASE, release_name
 from tests.deploy.releases import PASSES, RAISES, Load, Releases
 from tests.deploy.systemd import Units
 from tests.deploy.waiting import wait_for
-from tests.upgrade.releases import previous_release
+from tests.upgrade.releases import RELEASE_0_8, RELEASE_0_9, released
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 
@@ -95,14 +96,15 @@ def test_a_failure_on_the_third_host_and_then_a_crash_of_all_members(units, rele
         load.verify(migrated=[2])
 
 
-def test_one_package_upgrades_raftyard_and_the_program(units, release, tmp_path):
+@pytest.mark.parametrize(("commit", "active"), [(RELEASE_0_8, "0.8"), (RELEASE_0_9, "0.9")])
+def test_one_package_upgrades_raftyard_and_the_program(units, release, tmp_path, commit, active):
     old = release(1)
-    (old / "library").symlink_to(previous_release().tree)
+    (old / "library").symlink_to(released(commit).tree)
     deploy(units, old)
     with Load(units.endpoints) as load:
         assert load.price() == 1
         before = load.client.report()
-        assert before.active_release == "0.9"
+        assert before.active_release == active
 
         # Only the trial after Begin keeps a backup, so this release fails as late as possible.
         late = release(2, "assert not os.path.exists('shop/data/before-switch.backup')")
@@ -113,9 +115,9 @@ def test_one_package_upgrades_raftyard_and_the_program(units, release, tmp_path)
         wait_for(lambda: load.client.report().switch_index > before.switch_index)
         assert load.price() == 1
         deploy(units, old)
-        assert (load.price(), load.client.report().active_release) == (1, "0.9")
+        assert (load.price(), load.client.report().active_release) == (1, active)
 
         deploy(units, release(3, PASSES))
         assert load.price() == 3
-        wait_for(lambda: load.client.report().active_release == "0.10")
+        wait_for(lambda: load.client.report().active_release == release_name(NEWEST_RELEASE))
         load.verify(migrated=[2])

@@ -11,7 +11,7 @@ import pytest
 from consensus import ProposalDropped, SyncClient, proxy
 from consensus.launcher.ports import free_addresses
 from statemachines import Counter
-from tests.upgrade.releases import PRESENT, previous_release
+from tests.upgrade.releases import PRESENT, PREVIOUS_COMMIT, RELEASE_0_8, released
 
 WAIT_S = 90
 PROGRAM = """
@@ -36,10 +36,11 @@ with replica:
 @pytest.mark.slow
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("has_old_leader", [True, False])
-def test_calls_to_an_unchanged_machine_are_forwarded(tmp_path, has_old_leader):
+@pytest.mark.parametrize("commit", [RELEASE_0_8, PREVIOUS_COMMIT])
+def test_calls_to_an_unchanged_machine_are_forwarded(tmp_path, commit, has_old_leader):
     addresses = free_addresses(4)
     peers, ports = addresses[:2], addresses[2:]
-    releases = [previous_release(), PRESENT] if has_old_leader else [PRESENT, previous_release()]
+    releases = [released(commit), PRESENT] if has_old_leader else [PRESENT, released(commit)]
 
     def start(number, label, names):
         tree = releases[number].tree

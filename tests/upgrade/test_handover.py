@@ -8,7 +8,7 @@ import sys
 import pytest
 
 from consensus.launcher.ports import free_addresses
-from tests.upgrade.releases import PRESENT, previous_release
+from tests.upgrade.releases import PRESENT, PREVIOUS_COMMIT, RELEASE_0_8, released
 
 PROGRAM = """
 import sys
@@ -42,7 +42,8 @@ replica.stop()
 
 @pytest.mark.slow
 @pytest.mark.timeout(300)
-def test_a_leader_of_the_previous_release_supplies_the_state(tmp_path):
+@pytest.mark.parametrize("commit", [RELEASE_0_8, PREVIOUS_COMMIT])
+def test_a_leader_of_an_earlier_release_supplies_the_state(tmp_path, commit):
     addresses = free_addresses(3)
 
     def start(number, release, label):
@@ -65,7 +66,7 @@ def test_a_leader_of_the_previous_release_supplies_the_state(tmp_path):
         return member.stdout.readline().strip()
 
     with contextlib.ExitStack() as stack:
-        old = start(0, previous_release(), "v1")
+        old = start(0, released(commit), "v1")
         others = [start(number, PRESENT, "v1") for number in (1, 2)]
         assert ask(old, "shop.sell()") == "v1"
         for number in (1, 2):

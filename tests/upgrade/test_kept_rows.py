@@ -18,7 +18,7 @@ SHOP = """
 from datetime import datetime
 from uuid import UUID
 from pydantic import BaseModel
-from consensus import MethodMachine, Table, command, context
+from consensus import MethodMachine, Table, command, context, migration
 
 class Line(BaseModel):
     item: str
@@ -50,6 +50,18 @@ NEXT_SHOP = (
     .replace("item: str", "item: str; price: int | None = None")
     .replace("placed: datetime", "placed: datetime; gift: bool = False; tags: list[str] = []")
 )
+ROW_MIGRATION = """
+    @staticmethod
+    @migration(2, rows="orders")
+    def add_gift(key: UUID, order: Order) -> Order:
+        order.gift = order.customer == "ann"
+        return order
+
+    @command
+    def gifts(self) -> int:
+        return sum(order.gift for order in self.orders.values())
+"""
+MIGRATING_SHOP = NEXT_SHOP.replace('"v2"', '"v2", version=2') + ROW_MIGRATION
 TIMER_HASHES = r"""
 from dataclasses import dataclass
 from datetime import date
@@ -81,9 +93,13 @@ class Shop(MethodMachine):
     @command
     def fill(self, first: int, end: int) -> list[str]: ...
 
+    @command
+    def gifts(self) -> int: ...
+
 
 @pytest.mark.timeout(300)
-def test_both_releases_agree_after_a_restart_and_after_a_switch_with_new_fields(tmp_path):
+@pytest.mark.parametrize("migrates", [False, True], ids=["defaults", "row-migration"])
+def test_both_releases_agree_after_a_restart_and_after_a_switch_with_new_fields(tmp_path, migrates):
     (tmp_path / "shop.py").write_text(SHOP)
     environment = {"PYTHONPATH": str(tmp_path), "PYTHONDONTWRITEBYTECODE": "1"}
     program = attrs.evolve(Program.serve("shop:Shop", ROOT), environment=environment)
@@ -113,9 +129,11 @@ def test_both_releases_agree_after_a_restart_and_after_a_switch_with_new_fields(
         shop.fill(300, 310)
         assert_agreement()
         client.begin_switch("v2", 60)
-        (tmp_path / "shop.py").write_text(NEXT_SHOP)
+        (tmp_path / "shop.py").write_text(MIGRATING_SHOP if migrates else NEXT_SHOP)
         restart(*cluster.members)
         assert "gift" in shop.fill(310, 320)
+        if migrates:
+            assert shop.gifts() == 306
         assert_agreement()
 
 

@@ -8,7 +8,14 @@ import sys
 import pytest
 
 from consensus.launcher.ports import free_addresses
-from tests.upgrade.releases import PRESENT, RELEASE_0_6, RELEASE_0_7, RELEASE_0_8, released
+from tests.upgrade.releases import (
+    PRESENT,
+    RELEASE_0_6,
+    RELEASE_0_7,
+    RELEASE_0_8,
+    RELEASE_0_9,
+    released,
+)
 
 PROGRAM = """
 import contextlib, os, sys, time
@@ -55,6 +62,7 @@ replica.stop()
         (RELEASE_0_6, 1, "fails-early"),
         (RELEASE_0_7, 3, "fails-early"),
         (RELEASE_0_8, 1, "fails-late"),
+        (RELEASE_0_9, 1, "fails-late"),
     ],
 )
 def test_the_old_package_starts_again_and_a_corrected_one_serves(tmp_path, commit, size, bad_label):
