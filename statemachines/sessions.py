@@ -220,10 +220,10 @@ class SessionMachine(StateMachine):
         return [encode_plain(each) for each in adapter_of(self.inner).due_commands(now_ms)]
 
     def _raftyard_never_waits(self, command: bytes) -> bool:
-        return self.inner._raftyard_never_waits(command[_HEADER.size :])
+        return self.inner._raftyard_never_waits(command)  # only the end of a call matters
 
     def _raftyard_is_never_shed(self, command: bytes) -> bool:
-        return self.inner._raftyard_is_never_shed(command[_HEADER.size :])
+        return self.inner._raftyard_is_never_shed(command)
 
     def _raftyard_next_due_ms(self) -> int | None:
         return adapter_of(self.inner).next_due_ms()

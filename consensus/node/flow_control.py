@@ -7,10 +7,10 @@ Invariants:
    true overtake them: a renewal that waited behind other work would lose its lock.
 3. If the engine drops a command, the commands that wait behind it fail with the same error.
    Otherwise they would overtake its retry.
-4. Commands are shed only after one has been rejected, so a burst that fits into its timeout is
-   applied completely. To *shed* a command is to skip it because it has too little time left. Under
-   a lasting overload, the first command in the queue is always about to time out, and its caller
-   would not get the result.
+4. To *shed* a command is to skip it because it has little time left. Without that, the first
+   command in the queue would always be about to time out, and no caller would get a result. The
+   member sheds only once a command has failed or can no longer succeed, so a burst that fits into
+   its timeout is applied completely.
 5. A command that was shed fails only at its deadline. An earlier error would make its caller retry.
 """
 
@@ -20,12 +20,13 @@ import asyncio
 import math
 from collections import OrderedDict
 from collections.abc import Callable, Collection, Mapping, Sequence
+from itertools import compress, islice, repeat
 from time import monotonic
-from typing import Final, NamedTuple
+from typing import Final
 
 from consensus.engine import Engine
 from consensus.errors import ConsensusError, ProposalDropped, QueueFull
-from consensus.node.overload import Overload
+from consensus.node.overload import SHEDDING_S, Overload
 from consensus.node.window import APPLY_S, SENT_S, Window
 from consensus.types import Committed, NodeId
 
@@ -34,14 +35,14 @@ POLL_S: Final = 0.05
 """While commands wait, the member checks this often whether it can send them."""
 NEW_LEADER_S: Final = 0.25
 """The engine has this much time to report the commands that a change of leader has dropped."""
-PROGRESS_S: Final = 1.0
+PROGRESS_S: Final = 2.0
 """A member that has applied no own command for so long is waiting for its group."""
 MARGIN_S: Final = 1.0
 """A command is shed if it has less time left than this plus twice the latency of a command."""
 BUSY_SHARE: Final = 0.85
 """While a member sheds commands, its machine works for this share of the time. A member that is
 behind catches up only during the rest."""
-REST_S_MAX: Final = 1.0
+REST_S_MAX: Final = 2.0
 """A member rests at most this long, even if other members keep its machine busy."""
 
 
@@ -63,14 +64,6 @@ class CommandKinds:
     def obstacle(self) -> ConsensusError | None:
         """Return the error for waiting commands if this member must no longer send them."""
         return None
-
-
-class Waiting(NamedTuple):
-    """A command that was not sent yet."""
-
-    command: bytes
-    since_s: float
-    timeout_s: float
 
 
 class FlowControl:
@@ -96,7 +89,9 @@ class FlowControl:
         self._wake = wake
         self.kinds = CommandKinds()
         self.overload = Overload()
-        self.waiting: OrderedDict[int, Waiting] = OrderedDict()
+        self.waiting: OrderedDict[int, bytes] = OrderedDict()
+        self._arrivals: dict[int, tuple[float, float]] = {}
+        """When each waiting command arrived, and its timeout."""
         self.shed: set[int] = set()
         self._bytes = 0
         self._dropped: ConsensusError | None = None
@@ -116,25 +111,22 @@ class FlowControl:
         """
         window, now_s = self._window, monotonic()
         window.review(now_s)
-        if not self.waiting and len(new) <= window.room():
+        if not self.waiting and len(new) < window.room():
             window.expect(len(new), self.kinds.expected_s(new.values()))
-            if len(new) <= window.room():
+            if len(new) < window.room():
                 window.note_sending(len(new), next(reversed(new), 0), now_s)
                 return new
         if not self._has_leader(now_s):
             return new  # the engine drops them, so that their callers can go elsewhere
-        urgent = {}
-        for sequence, command in new.items():
-            if sequence in exempt or self.kinds.never_waits(command):
-                urgent[sequence] = command
-            else:
-                self.waiting[sequence] = Waiting(command, now_s, timeouts_s.get(sequence, math.inf))
-                self._bytes += len(command)
+        renewals = compress(new, map(self.kinds.never_waits, new.values()))
+        urgent = {each: new.pop(each) for each in sorted({*renewals, *(new.keys() & exempt)})}
+        self._add(new, timeouts_s)
         taken = self._take(now_s)
         while self._bytes > WAITING_BYTES_MAX and len(self.waiting) > 1:
             self.overload.note_rejection()
             text = f"more than {WAITING_BYTES_MAX >> 20} MiB of commands are waiting on this member"
-            self._fail(self._pop(last=True)[0], QueueFull(text))
+            self._pop([last := next(reversed(self.waiting))])
+            self._fail(last, QueueFull(text))
         window.note_sending(len(taken) + len(urgent), next(reversed(taken or urgent), 0), now_s)
         return dict(sorted((taken | urgent).items())) if taken and urgent else taken or urgent
 
@@ -168,34 +160,51 @@ class FlowControl:
 
     def _take(self, now_s: float) -> dict[int, bytes]:
         """Remove and return the first waiting commands that fit into the window."""
-        window, taken = self._window, dict[int, Waiting]()
-        is_shedding = now_s < self.overload.sheds_until_s
-        if self.rest_s() and now_s < self._sent_s + REST_S_MAX:
+        window = self._window
+        if window.room() <= 0 or (self.rest_s() and now_s < self._sent_s + REST_S_MAX):
             return {}
-        room, needed_s = window.room(), MARGIN_S + 2 * window.latency_s
-        while self.waiting and len(taken) < room:
-            sequence, each = self._pop()
-            # Recent commands are never shed, so the member keeps working with any timeout.
-            latest_s = each.since_s + max(each.timeout_s - needed_s, each.timeout_s / 4)
-            if is_shedding and now_s > latest_s and not self.kinds.is_never_shed(each.command):
-                self.shed.add(sequence)
-                self.overload.note_rejection()
-            else:
-                taken[sequence] = each
-        if taken:
-            self._sent_s = now_s
-            commands = [each.command for each in taken.values()]
-            window.expect(len(commands), self.kinds.expected_s(commands))
-        for _ in range(len(taken) - max(0, window.room())):
-            sequence, self.waiting[sequence] = taken.popitem()
-            self.waiting.move_to_end(sequence, last=False)
-            self._bytes += len(self.waiting[sequence].command)
-        return {sequence: each.command for sequence, each in taken.items()}
+        if self.is_shedding or self._is_first_lost(now_s):
+            self._shed_late(window.room(), now_s)
+        first = [*islice(self.waiting.values(), window.room())]
+        window.expect(len(first), self.kinds.expected_s(first))
+        self._sent_s = now_s
+        return self._pop([*islice(self.waiting, max(0, window.room()))])
 
-    def _pop(self, *, last: bool = False) -> tuple[int, Waiting]:
-        sequence, each = self.waiting.popitem(last)
-        self._bytes -= len(each.command)
-        return sequence, each
+    def _is_first_lost(self, now_s: float) -> bool:
+        """Return whether the first waiting command would time out even if it were sent now."""
+        if not self.waiting:
+            return False
+        since_s, timeout_s = self._arrivals[next(iter(self.waiting))]
+        # One slow command can have delayed a probe, so this relies on the faster of two.
+        return since_s + timeout_s - now_s < 0.9 * min(*self._window.latencies_s, MARGIN_S)
+
+    def _shed_late(self, wanted: int, now_s: float) -> None:
+        """Shed the commands that are in front of the first ``wanted`` ones with enough time."""
+        needed_s, late = MARGIN_S + 2 * self._window.latencies_s[-1], list[int]()
+        for place, (sequence, command) in enumerate(self.waiting.items()):
+            if place - len(late) == wanted:
+                break
+            since_s, timeout_s = self._arrivals[sequence]
+            # Recent commands are never shed, so the member keeps working with any timeout.
+            is_late = now_s > since_s + max(timeout_s - needed_s, timeout_s / 4)
+            if is_late and not self.kinds.is_never_shed(command):
+                late.append(sequence)
+        if late:
+            self.shed.update(self._pop(late))
+            self.overload.sheds_until_s = now_s + SHEDDING_S
+
+    def _add(self, commands: dict[int, bytes], timeouts_s: Mapping[int, float]) -> None:
+        """Like ``_pop``, it avoids a loop in Python, because a large burst passes through it."""
+        self.waiting.update(commands)
+        arrivals = zip(repeat(monotonic()), map(timeouts_s.get, commands, repeat(math.inf)))
+        self._arrivals.update(zip(commands, arrivals, strict=True))  # type: ignore[arg-type]
+        self._bytes += sum(map(len, commands.values()))
+
+    def _pop(self, sequences: Sequence[int]) -> dict[int, bytes]:
+        commands = dict(zip(sequences, map(self.waiting.pop, sequences), strict=True))
+        [*map(self._arrivals.pop, sequences)]
+        self._bytes -= sum(map(len, commands.values()))
+        return commands
 
     def rest_s(self) -> float:
         """Return for how long the member should log no further work, so that others catch up."""
@@ -203,8 +212,7 @@ class FlowControl:
 
     def waited_s(self) -> float:
         """Return for how long the first waiting command has waited."""
-        first = next(iter(self.waiting.values()), None)
-        return monotonic() - first.since_s if first else 0.0
+        return monotonic() - self._arrivals[next(iter(self.waiting))][0] if self.waiting else 0.0
 
     @property
     def is_shedding(self) -> bool:
@@ -255,10 +263,13 @@ class FlowControl:
         """Remove a command whose caller no longer waits; return False if it was not here."""
         if sequence in self.shed:
             self.shed.remove(sequence)
-        elif (each := self.waiting.pop(sequence, None)) is not None:
-            self._bytes -= len(each.command)
-            if is_rejection and monotonic() > each.since_s + APPLY_S and self.is_busy:
+            if is_rejection:
                 self.overload.note_rejection()
+        elif sequence in self.waiting:
+            has_waited = monotonic() > self._arrivals[sequence][0] + APPLY_S
+            if is_rejection and has_waited and self.is_busy:
+                self.overload.note_rejection()
+            self._pop([sequence])
         else:
             return False
         if not self.waiting:
@@ -267,10 +278,11 @@ class FlowControl:
 
     def expire(self, sequence: int, timeout_s: float) -> ProposalDropped | None:
         """Remove a command at its deadline, and return its error; None if it was not here."""
-        is_overload = sequence in self.shed or self.is_busy
-        if not self.remove(sequence):
+        was_shed = sequence in self.shed
+        if not self.remove(sequence, is_rejection=False):
             return None
-        if is_overload:
+        if was_shed or self.is_busy:
+            self.overload.note_rejection()
             return QueueFull(
                 f"the member is overloaded: the command waited for {timeout_s:g} s behind other "
                 "commands, and was not applied"
@@ -281,9 +293,8 @@ class FlowControl:
 
     def fail_waiting(self, error: ConsensusError) -> None:
         """Fail the commands that wait or were shed, in their order."""
-        sequences = sorted([*self.shed, *self.waiting])
+        sequences = sorted([*self.shed, *self._pop([*self.waiting])])
         self.shed.clear()
-        self.waiting.clear()
-        self._bytes, self._dropped = 0, None
+        self._dropped = None
         for sequence in sequences:
             self._fail(sequence, error)

@@ -72,6 +72,8 @@ class Dialer:
         self._redial_s = REDIAL_S
         self._failure: Failure | None = None
         self._replaced: list[ClientConnection] = []
+        self.last_waiter: asyncio.Future[None] | None = None
+        """While calls are in ``connect``, this is done when the last of them returns."""
 
     def current(self) -> RemoteLink | None:
         """Return the link, unless it is closed or retired."""
@@ -84,7 +86,23 @@ class Dialer:
         return link if time.monotonic() < link.created_s + HTTP_ONLY_S else None
 
     async def connect(self, timeout_s: float) -> RemoteLink:
-        """Return a new link, or else a retired one that answers; raise ``NotLeader`` otherwise."""
+        """Return a new link, or else a retired one that answers; raise ``NotLeader`` otherwise.
+
+        Calls get the link in the order in which they asked for it, so their commands keep it too.
+        """
+        earlier = self.last_waiter
+        own = self.last_waiter = asyncio.get_running_loop().create_future()
+        try:
+            link = await self._find_link(timeout_s)
+            if earlier is not None and not earlier.done():
+                await asyncio.wait([earlier], timeout=REPLACE_TIMEOUT_S)
+            return link
+        finally:
+            own.set_result(None)
+            if self.last_waiter is own:
+                self.last_waiter = None
+
+    async def _find_link(self, timeout_s: float) -> RemoteLink:
         self._adopt_successor()
         if self.current() is None:
             if (retired := self._answering()) is None:

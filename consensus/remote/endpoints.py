@@ -85,7 +85,8 @@ class Endpoints(Route):
         place = self._current.place
         dialer = self._dialers[place]
         try:
-            return dialer.current() or await dialer.connect(timeout_s)
+            link = dialer.current() if dialer.last_waiter is None else None
+            return link or await dialer.connect(timeout_s)
         except NotLeader as error:
             self._leave(place)
             # The last attempt may have met a member that is down, which says least about the cause.

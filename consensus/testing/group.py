@@ -570,7 +570,8 @@ async def _apply_due_commands(node: Node) -> int | None:
     while time.monotonic() < ends_s:
         await node.read_index(TIMEOUT_S)
         try:
-            if not await node.timers.propose_due():
+            is_held = bool(node.group.parts.proposals.flow.waiting)  # they go before the timers
+            if not (await node.timers.propose_due() or is_held):
                 next_ms = node.timers.next_timer_ms()
                 return None if next_ms is None else next_ms - node.clock_ms()
         except (ProposalDropped, OutcomeUnknown):

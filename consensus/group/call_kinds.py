@@ -47,8 +47,18 @@ class CallKinds(CommandKinds):
                     duration = _Duration(adapter, method.name)
                     for ending in call_endings(method.name, *method.mark.former_names):
                         self._methods.setdefault(ending.partition(b":")[2], []).append(duration)
+        machines = [adapter.machine for adapter in router.adapters.values()]
+        self._ordinary = tuple(
+            ending
+            for ending in (b'"method":' + key for key in self._methods)
+            if not any(machine._raftyard_never_waits(ending) for machine in machines)
+            and not (is_activation(ending) or ending in _CONSUMER_RENEWAL)
+        )
+        """The ends of calls that wait whichever machine they are for, and so need no routing."""
 
     def never_waits(self, command: bytes) -> bool:
+        if command.endswith(self._ordinary):
+            return False
         name, call = self._route(command)
         if (adapter := self._router.adapters.get(name)) is None:
             return name == CONSUMERS and call.endswith(_CONSUMER_RENEWAL)
