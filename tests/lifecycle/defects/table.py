@@ -299,8 +299,8 @@ DEFECTS = [
         Mutant(
             "a command that was rejected is sent anyway",
             FlowControl.expire,
-            "not self.remove(sequence)",
-            "sequence not in self.waiting and not self.remove(sequence)",
+            "not self.remove(sequence, is_rejection=False)",
+            "sequence not in self.waiting and not self.remove(sequence, is_rejection=False)",
         ),
         "bursts",
         history=BURST,
