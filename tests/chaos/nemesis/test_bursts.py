@@ -211,11 +211,13 @@ async def test_the_outage_without_the_gate_is_found(system, plant, tmp_path):
 @pytest.mark.timeout(300)
 async def test_a_rejected_command_that_is_sent_anyway_is_found(plant, tmp_path):
     plant(
+        "from consensus import QueueFull\n"
         "from consensus.node.flow_control import FlowControl\n"
-        "remove = FlowControl.remove\n"
-        "FlowControl.remove = lambda self, sequence, **options: (\n"
-        "    sequence in self.waiting or remove(self, sequence, **options)\n"
-        ")\n"
+        "def reject_and_keep(self, wanted, now_s):\n"
+        "    for sequence in [*self.waiting][:wanted]:\n"
+        "        self._fail(sequence, QueueFull('rejected'))\n"
+        "assert FlowControl._shed_late\n"
+        "FlowControl._shed_late = reject_and_keep\n"
     )
     queue = MachineTarget("statemachines:Queue"), "queue"
     result = await run(queue, tmp_path, burst(calls=400))

@@ -298,9 +298,9 @@ DEFECTS = [
         "overload",
         Mutant(
             "a command that was rejected is sent anyway",
-            FlowControl.expire,
-            "not self.remove(sequence, is_rejection=False)",
-            "sequence not in self.waiting and not self.remove(sequence, is_rejection=False)",
+            FlowControl._shed_late,
+            "self.shed.update(self._pop(late))",
+            "[self._fail(each, QueueFull('')) for each in late]",
         ),
         "bursts",
         history=BURST,
