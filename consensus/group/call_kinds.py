@@ -39,14 +39,14 @@ class CallKinds(CommandKinds):
     def __init__(self, router: Router, gate: Gate) -> None:
         self._router = router
         self._gate = gate
-        self._methods: dict[bytes, list[_Duration]] = {}
+        self._methods: dict[bytes, _Duration] = {}
         """The commands of all machines, by the bytes after ``"method":`` in their calls."""
         for adapter in router.with_methods.values():
             for method in adapter.table:
                 if method.mark.kind == "command":
-                    duration = _Duration(adapter, method.name)
                     for ending in call_endings(method.name, *method.mark.former_names):
-                        self._methods.setdefault(ending.partition(b":")[2], []).append(duration)
+                        duration = self._methods.setdefault(ending.partition(b":")[2], _Duration())
+                        duration.methods.append((adapter, method.name))
         machines = [adapter.machine for adapter in router.adapters.values()]
         self._ordinary = tuple(
             ending
@@ -86,8 +86,8 @@ class CallKinds(CommandKinds):
         ends = map(bytes.rpartition, map(_end_of, commands), _METHOD_KEYS)
         seconds = 0.0
         for key, calls in Counter(map(_last_of, ends)).items():
-            if durations := self._methods.get(key):
-                seconds += calls * max(map(_Duration.recent_s, durations))
+            if duration := self._methods.get(key):
+                seconds += calls * duration.recent_s()
         return seconds
 
     def obstacle(self) -> ConsensusError | None:
@@ -96,18 +96,20 @@ class CallKinds(CommandKinds):
 
 
 class _Duration:
-    """How long one command of one machine has taken recently."""
+    """How long the commands with one name have taken recently, in any machine."""
 
-    def __init__(self, adapter: MethodAdapter, method: str) -> None:
-        self._adapter = adapter
-        self._method = method
+    def __init__(self) -> None:
+        self.methods: list[tuple[MethodAdapter, str]] = []
         self._calls, self._seconds = 0, 0.0
         self._recent_s = UNKNOWN_S
 
     def recent_s(self) -> float:
         """Return the mean of the calls since the previous estimate, because arguments change."""
-        stats = self._adapter.stats.get(self._method)
-        if stats is not None and (calls := stats.calls) > self._calls:
-            self._recent_s = (stats.seconds - self._seconds) / (calls - self._calls)
-            self._calls, self._seconds = calls, stats.seconds
+        calls, seconds = 0, 0.0
+        for adapter, method in self.methods:
+            if stats := adapter.stats.get(method):
+                calls, seconds = calls + stats.calls, seconds + stats.seconds
+        if calls > self._calls:
+            self._recent_s = (seconds - self._seconds) / (calls - self._calls)
+            self._calls, self._seconds = calls, seconds
         return self._recent_s

@@ -514,11 +514,10 @@ class Runner:
                 await self._supervising
                 if not self._failure:
                     self.node.group.rollout.note_clean_stop()
+                await self.node.group.parts.proposals.finish_waiting()  # a transfer would drop them
                 if not self.node.group.gate.state.value.is_open:  # in a switch, all members stop
                     await transfer_before_stop(self.node)
                 self.node.group.admission.end_switch_waits()  # the ports wait for their calls
-                if (proposals := self.node.group.parts.proposals).flow.is_shedding:
-                    proposals.fail_waiting()
 
     async def _stop_ports(self) -> None:
         stops = [port.stop() for port in self.ports]

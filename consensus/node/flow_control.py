@@ -5,12 +5,13 @@ Invariants:
 1. A command that leaves through ``fail`` or ``remove`` was never sent, so it is never applied.
 2. Waiting commands are sent in the order of their arrival. Only those for which ``never_waits`` is
    true overtake them: a renewal that waited behind other work would lose its lock.
-3. If the engine drops a command, the commands that wait behind it fail with the same error.
-   Otherwise they would overtake its retry.
+3. If the engine drops or loses a command, the commands that wait behind it fail too, and are
+   retried. Otherwise they would overtake its retry.
 4. To *shed* a command is to skip it because it has little time left. Without that, the first
    command in the queue would always be about to time out, and no caller would get a result. The
-   member sheds only once a command has failed or can no longer succeed, so a burst that fits into
-   its timeout is applied completely.
+   member sheds only once a command has failed or can no longer succeed, so a burst is not shed
+   while it fits into its timeout. Shedding itself prolongs the shedding, because each interruption
+   would end in another window of unknown outcomes.
 5. A command that was shed fails only at its deadline. An earlier error would make its caller retry.
 """
 
@@ -25,7 +26,7 @@ from time import monotonic
 from typing import Final
 
 from consensus.engine import Engine
-from consensus.errors import ConsensusError, ProposalDropped, QueueFull
+from consensus.errors import ConsensusError, NotLeader, ProposalDropped, QueueFull
 from consensus.node.overload import SHEDDING_S, Overload
 from consensus.node.window import APPLY_S, SENT_S, Window
 from consensus.types import Committed, NodeId
@@ -44,6 +45,8 @@ BUSY_SHARE: Final = 0.85
 behind catches up only during the rest."""
 REST_S_MAX: Final = 2.0
 """A member rests at most this long, even if other members keep its machine busy."""
+
+_BEHIND_FAILED: Final = "the command was not applied, because the command before it has failed"
 
 
 class CommandKinds:
@@ -128,6 +131,7 @@ class FlowControl:
             self._pop([last := next(reversed(self.waiting))])
             self._fail(last, QueueFull(text))
         window.note_sending(len(taken) + len(urgent), next(reversed(taken or urgent), 0), now_s)
+        window.overtaking.update(urgent)
         return dict(sorted((taken | urgent).items())) if taken and urgent else taken or urgent
 
     def check_waiting(self) -> None:
@@ -197,7 +201,7 @@ class FlowControl:
         """Like ``_pop``, it avoids a loop in Python, because a large burst passes through it."""
         self.waiting.update(commands)
         arrivals = zip(repeat(monotonic()), map(timeouts_s.get, commands, repeat(math.inf)))
-        self._arrivals.update(zip(commands, arrivals, strict=True))  # type: ignore[arg-type]
+        self._arrivals.update(zip(commands, arrivals, strict=True))
         self._bytes += sum(map(len, commands.values()))
 
     def _pop(self, sequences: Sequence[int]) -> dict[int, bytes]:
@@ -252,23 +256,28 @@ class FlowControl:
 
     def dropped(self, sequence: int, error: ConsensusError) -> None:
         """Take note of an own command that the engine does not deliver."""
-        self._window.sent.pop(sequence, None)
+        self._window.forget(sequence)
         if self.waiting:
-            is_retried = isinstance(error, ProposalDropped) and not isinstance(error, QueueFull)
-            if is_retried and sequence < next(iter(self.waiting)):
-                self._dropped = error
+            if sequence < next(iter(self.waiting)):
+                # The waiting commands get an error that their callers retry immediately.
+                is_retried = type(error) in (NotLeader, ProposalDropped)
+                self._dropped = error if is_retried else ProposalDropped(_BEHIND_FAILED)
             self._wake()
 
-    def remove(self, sequence: int, *, is_rejection: bool = True) -> bool:
-        """Remove a command whose caller no longer waits; return False if it was not here."""
+    def cancel(self, sequence: int) -> None:
+        """Remove a command, if it is here, because its caller has left before the deadline."""
+        arrival = self._arrivals.get(sequence)
+        if sequence in self.shed:
+            self.overload.note_rejection()
+        elif arrival and monotonic() > arrival[0] + APPLY_S and self.is_busy:
+            self.overload.note_cancellation()
+        self.remove(sequence)
+
+    def remove(self, sequence: int) -> bool:
+        """Remove a command; return False if it was not here."""
         if sequence in self.shed:
             self.shed.remove(sequence)
-            if is_rejection:
-                self.overload.note_rejection()
         elif sequence in self.waiting:
-            has_waited = monotonic() > self._arrivals[sequence][0] + APPLY_S
-            if is_rejection and has_waited and self.is_busy:
-                self.overload.note_rejection()
             self._pop([sequence])
         else:
             return False
@@ -279,7 +288,7 @@ class FlowControl:
     def expire(self, sequence: int, timeout_s: float) -> ProposalDropped | None:
         """Remove a command at its deadline, and return its error; None if it was not here."""
         was_shed = sequence in self.shed
-        if not self.remove(sequence, is_rejection=False):
+        if not self.remove(sequence):
             return None
         if was_shed or self.is_busy:
             self.overload.note_rejection()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections import deque
 from time import monotonic
 from typing import Final
 
@@ -16,6 +17,8 @@ SHEDDING_S: Final = 2.0
 REPORTED_S: Final = 10.0
 """For so long after a rejection, the member's status has the warning ``overloaded``."""
 LOG_INTERVAL_S: Final = 60.0
+CANCELLED_MAX: Final = 16
+"""More cancellations of waiting commands within ``SHEDDING_S`` count as rejections."""
 
 
 class Overload:
@@ -26,6 +29,7 @@ class Overload:
         self.sheds_until_s = -math.inf
         self._rejected_s: dict[str, float] = {}
         self._logged_s = -math.inf
+        self._cancelled_s = deque([-math.inf], maxlen=CANCELLED_MAX)
 
     def note_rejection(self, kind: str = "command") -> None:
         """Count a command or query that the member has not run, because it had too many."""
@@ -36,6 +40,13 @@ class Overload:
         if now_s > self._logged_s + LOG_INTERVAL_S:
             self._logged_s = now_s
             log.warning(_problem(kind).text, code=Code.OVERLOADED.value)
+
+    def note_cancellation(self) -> None:
+        """Note a caller that has given up waiting. It may be using its own timeout."""
+        now_s = monotonic()
+        if now_s < self._cancelled_s[0] + SHEDDING_S:
+            self.note_rejection()
+        self._cancelled_s.append(now_s)
 
     def problems(self) -> list[Problem]:
         """Return the warning for the member's status, if it is due."""

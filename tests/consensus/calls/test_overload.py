@@ -268,8 +268,9 @@ async def test_cancelled_calls_leave_the_queue(group, is_remote):
     assert await mill.cheap.aio() < 200
 
 
-async def test_calls_that_were_started_before_a_shutdown_are_applied(group):
-    name = follower_of(group)
+@pytest.mark.parametrize("on_leader", [True, False])
+async def test_calls_that_were_started_before_a_shutdown_are_applied(group, on_leader):
+    name = group.leader() if on_leader else follower_of(group)
     flow, mill = node_of(group, name)._proposals.flow, group.callers[name][0]
     calls = asyncio.gather(*map(mill.work.aio, range(50)))
     await wait_until(lambda: bool(flow.waiting))

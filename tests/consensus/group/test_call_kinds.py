@@ -4,6 +4,7 @@ import pytest
 
 from consensus import MachineSet, MethodMachine, Node, command
 from consensus.engines.local import LocalEngine
+from consensus.group.call_kinds import UNKNOWN_S
 from consensus.group.calls import headers
 from consensus.group.events import consumers
 from consensus.machines.calls.encoding import encode_call
@@ -61,3 +62,12 @@ def test_only_the_calls_of_built_in_machines_are_special(logged, kind):
         kind == "never waits",
         kind == "is never shed",
     )
+
+
+async def test_an_unused_machine_does_not_make_a_method_of_the_same_name_look_slow():
+    async with Node(MachineSet(used=Shop(), unused=Shop()), LocalEngine()) as node:
+        kinds, logged = node._proposals.flow.kinds, b"used " + Shop.encode("ack")
+        assert kinds.expected_s([logged] * 100) == pytest.approx(100 * UNKNOWN_S)
+        await node.propose(logged)
+        took_s = node.group.command_stats()["used", "ack"][-1]
+        assert kinds.expected_s([logged] * 100) == pytest.approx(100 * took_s)

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import functools
 import time
 from collections import Counter
 from concurrent.futures import Future
@@ -37,6 +38,16 @@ def simulate(main):
         for module in time, flow_control, overload, proposals, window:
             stack.enter_context(mock.patch.object(module, "monotonic", runner.get_loop().time))
         return runner.run(main)
+
+
+def simulated(test):
+    """Make a coroutine function a test that runs in simulated time."""
+
+    @functools.wraps(test)
+    def run(*args, **named):
+        simulate(test(*args, **named))
+
+    return run
 
 
 class Worker(StateMachine):

@@ -13,8 +13,7 @@ from consensus.node.window import START
 from consensus.problems import Code
 from consensus.statemachine import run_steps
 from tests.consensus.node.scripted import ScriptedEngine
-from tests.consensus.node.simulated import Group, Worker
-from tests.consensus.node.test_window import simulated
+from tests.consensus.node.simulated import Group, Worker, simulated
 
 
 class Stalled:
@@ -112,6 +111,45 @@ async def test_without_a_leader_a_new_command_does_not_wait_for_the_window():
         with pytest.raises(NotLeader):
             await task
         assert member.node.status().pending_proposals == START + 1
+
+
+@simulated
+async def test_the_commands_behind_a_lost_one_return_to_their_caller_with_it():
+    async with Stalled() as member:
+        batch = asyncio.create_task(member.node.propose_batch([b"last 0"]))
+        await asyncio.sleep(0.01)
+        member.engine.refuse(OutcomeUnknown("the leader did not answer"))
+        assert [*map(type, await batch)] == [ProposalDropped]
+        assert await member.sent() == []
+
+
+@pytest.mark.parametrize(("cancelled", "is_overloaded"), [(1, False), (100, True)])
+@simulated
+async def test_only_many_cancellations_count_as_an_overload(cancelled, is_overloaded):
+    async with Group() as group:
+        burst = asyncio.ensure_future(group.gather(130, 0.05))
+        await asyncio.sleep(1)
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(group.gather(cancelled, 0, timeout_s=60), 3.5)
+        assert bool(group.nodes[0].status().problems) == is_overloaded
+        assert (await burst == {"Applied": 130}) != is_overloaded
+
+
+@pytest.mark.slow_variants
+@pytest.mark.parametrize(
+    ("rate", "commit_s", "count", "seconds"),
+    [(20, 0.3, 20, 0.2), (100, 0.03, 20, 0.1), (600, 0.03, 1, 0.5)],
+)
+@simulated
+async def test_renewals_do_not_starve_slow_commands(rate, commit_s, count, seconds):
+    async with Group(1, commit_s) as group:
+        proposals = group.nodes[0]._proposals
+        proposals.flow.kinds.expected_s = lambda each: sum(float(it.split()[1]) for it in each)
+        renewals = asyncio.create_task(group.offer(rate, 8, 0, kind="renew"))
+        await asyncio.sleep(1.001)
+        assert await group.gather(count, seconds) == {"Applied": count}
+        await renewals
+        assert not (proposals.window.overtaking or proposals.window.unapplied)
 
 
 @simulated

@@ -8,15 +8,7 @@ import sys
 import pytest
 
 from consensus.node.window import Window
-from tests.consensus.node.simulated import Group, simulate
-
-
-def simulated(test):
-    @functools.wraps(test)
-    def run(*args, **named):
-        simulate(test(*args, **named))
-
-    return run
+from tests.consensus.node.simulated import Group, simulated
 
 
 @pytest.mark.slow_variants
