@@ -13,7 +13,7 @@ from functools import partial
 from typing import Any, Final
 
 from consensus.calls.proxies import channel_of, with_options
-from consensus.errors import ConsensusError, InvalidCommand, Refused, Stopped
+from consensus.errors import ConsensusError, InvalidCommand, QueueFull, Refused, Stopped
 from consensus.runtime.concurrency.threads import Flag
 from consensus.runtime.logs import get_logger
 from consensus.types import Consistency
@@ -268,7 +268,7 @@ class Request(abc.ABC):
 
     async def _pause_after(self, error: ConsensusError) -> None:
         """Wait before the next attempt; raise ``error`` if the group may not exist."""
-        if not (self._answered or awaits_rollout(error)):
+        if not (self._answered or awaits_rollout(error) or isinstance(error, QueueFull)):
             raise error
         if awaits_rollout(error) and self._outage.begins():
             log.warning("a lock waits for the switch", lock=self.what, reason=str(error))

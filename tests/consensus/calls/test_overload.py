@@ -235,6 +235,15 @@ async def test_grants_outlast_an_overload_of_their_member(group):
     assert await jobs.pop.aio() is None
 
 
+async def test_a_lock_is_requested_again_after_a_rejection(group):
+    mill, locks = group.proxy(Mill, member="a"), group.proxy(Locks, member="a")
+    burst = asyncio.gather(*map(mill.work.aio, range(80)))
+    await wait_until(lambda: bool(node_of(group, "a")._proposals.flow.waiting))
+    async with hold(with_options(locks, timeout_s=1), "report", timeout_s=60):
+        assert node_of(group, "a")._proposals.flow.overload.rejected["command"]
+    await burst
+
+
 async def test_a_burst_that_needs_most_of_its_timeout_keeps_its_order_through_a_client(group):
     async with Client(endpoints_of(group)) as connected:
         mill = proxy(connected, Mill, timeout_s=20)

@@ -27,6 +27,18 @@ async def test_a_group_keeps_serving_at_five_times_its_capacity(seconds, members
 
 
 @simulated
+async def test_members_that_share_the_load_keep_the_backlog_short():
+    """Linearizable reads, and so the readiness checks, wait for that backlog."""
+    async with Group(3, commit_s=0.15) as group:
+        loads = asyncio.gather(*(group.offer(30, 20, 0.05, member=n) for n in range(3)))
+        await asyncio.sleep(6)
+        for _ in range(100):
+            await asyncio.sleep(0.1)
+            assert sum(len(run.commands) for run in group.nodes[0].unapplied()) * 0.05 < 0.8
+        await loads
+
+
+@simulated
 async def test_without_the_window_the_same_load_is_an_outage(monkeypatch):
     monkeypatch.setattr(Window, "room", lambda self: sys.maxsize)
     async with Group() as group:
