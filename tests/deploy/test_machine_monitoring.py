@@ -54,7 +54,9 @@ SERIES = {
         problem("disk-low", "warning"): (None, "1"),
         problem("clock-differs", "warning"): ("1", None),
     },
+    "Overloaded": {"raftyard_calls_rejected_total": ("500", "0+10")},
     "Warning": {
+        problem("overloaded", "warning"): ("1", None),
         problem("disk-low", "warning"): ("1", None),
         problem("clock-differs", "warning"): (None, "1"),
         problem("timer-failing", "warning"): ("1", None),

@@ -68,16 +68,16 @@ OLDER_RELEASES = set(ALL_COMMITS) - {PREVIOUS_COMMIT}
 def rotates(item):
     if not item.get_closest_marker("slow"):
         return False
-    if _uses_older_release(item):
+    if _uses_release(item, OLDER_RELEASES):
         return True
-    if item.nodeid.startswith(NOT_ROTATING):
+    if item.nodeid.startswith(NOT_ROTATING) or _uses_release(item, {PREVIOUS_COMMIT}):
         return False
     return item.nodeid.startswith(ROTATING) or "pysyncobj" in item.nodeid.lower()
 
 
-def _uses_older_release(item):
+def _uses_release(item, commits):
     parameters = item.callspec.params.values() if hasattr(item, "callspec") else ()
-    return any(isinstance(value, str) and value in OLDER_RELEASES for value in parameters)
+    return any(isinstance(value, str) and value in commits for value in parameters)
 
 
 def part_of(item):
