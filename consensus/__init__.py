@@ -59,6 +59,7 @@ if TYPE_CHECKING:
         UnknownMember,
         Unsupported,
     )
+    from consensus.group.descriptions.findings import Finding
     from consensus.group.node import Node
     from consensus.hosting.program.release_check import check_release
     from consensus.machines.durable_machine import DurableMethodMachine
@@ -121,6 +122,7 @@ __all__ = [
     "EventsCompacted",
     "Fault",
     "FeatureUnavailable",
+    "Finding",
     "GroupReport",
     "GroupStatus",
     "GroupUnhealthy",

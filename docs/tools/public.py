@@ -63,7 +63,9 @@ class Topic(NamedTuple):
 
 TOPICS = {
     "replica": Topic(
-        "Replica", "consensus.hosting.replica consensus.hosting.program", "Replica check_release"
+        "Replica",
+        "consensus.hosting.replica consensus.hosting.program consensus.group.descriptions",
+        "Replica check_release",
     ),
     "machines": Topic(
         "State machines",

@@ -6,7 +6,7 @@ import enum
 import sys
 from collections import Counter, defaultdict
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, Self
 
 from consensus.group.descriptions.severities import FindingKind, FindingSeverity
 from consensus.machines.method_adapter import MethodAdapter
@@ -41,6 +41,27 @@ class Change(NamedTuple):
 
     def __str__(self) -> str:
         return f"{self.text}. {self.remedy}" if self.remedy else self.text
+
+
+class Finding(str):
+    """A warning or a blocker from ``check_release``. As a string, it gives the cause and remedy.
+
+    Attributes:
+        severity: ``"blocker"`` if it would stop a rollout, and otherwise ``"warning"``.
+        code: its kind, such as ``"broken-clients"``. Unlike the text, it stays the same in later
+            releases of Raftyard, which may add new codes.
+    """
+
+    severity: str
+    code: str
+
+    def __new__(cls, text: str, severity: str, code: str) -> Self:
+        finding = super().__new__(cls, text)
+        finding.severity, finding.code = severity, code
+        return finding
+
+    def __getnewargs__(self) -> tuple[Any, ...]:
+        return str(self), self.severity, self.code
 
 
 def or_drop(*names: str) -> str:
@@ -141,9 +162,10 @@ class Findings:
         kinds = dict.fromkeys(self._kinds[change] for change in self._with(FindingSeverity.BLOCKER))
         return "; ".join(kind.summary for kind in kinds)
 
-    def warnings(self) -> list[str]:
+    def warnings(self) -> list[Finding]:
         """Return what a check shows as warnings, which includes the blockers."""
-        return list(map(self._text, self._with(FindingSeverity.WARNING, FindingSeverity.BLOCKER)))
+        changes = self._with(FindingSeverity.WARNING, FindingSeverity.BLOCKER)
+        return list(map(self._finding, changes))
 
     def notes(self) -> list[str]:
         return list(map(self._text, self._with(FindingSeverity.NOTE)))
@@ -162,6 +184,10 @@ class Findings:
     def _with(self, *severities: FindingSeverity) -> list[Change]:
         kinds = self._kinds.items()
         return [change for change, kind in kinds if self._severity(kind) in severities]
+
+    def _finding(self, change: Change) -> Finding:
+        kind = self._kinds[change]
+        return Finding(self._text(change), self._severity(kind).name.lower(), kind.code)
 
     def _text(self, change: Change) -> str:
         is_missing_declarations = (

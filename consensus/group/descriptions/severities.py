@@ -31,6 +31,11 @@ class FindingKind(enum.Enum):
         self._severities = {True: under_new_label, False: under_same_label}
         self.summary = summary
 
+    @property
+    def code(self) -> str:
+        """What ``Finding.code`` calls this kind. Installers test it, so never rename a kind."""
+        return self.name.lower().replace("_", "-")
+
     def severity(self, *, changes_label: bool) -> FindingSeverity:
         return self._severities[changes_label]
 

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
+from consensus.group.descriptions.findings import Finding
 from consensus.hosting.program.compatibility import check_against
 from consensus.machines.adapter import adapter_of, require_machine
 from consensus.machines.machine_set import MachineSet
@@ -18,12 +19,13 @@ def check_release(
     *,
     skip_calls: Sequence[str] = (),
     **options: Any,
-) -> list[str]:
+) -> list[Finding]:
     """Check a release of your application against existing data, and return the warnings.
 
     This is the compatibility check that ``raftyard check`` runs, and it changes nothing. The
     warnings include blockers, which would stop a rollout: for example, a missing SQL script, or
-    code that has changed while the label has not. Informational notes are not returned.
+    code that has changed while the label has not. Each is a ``Finding``: a string that also has a
+    ``severity`` and a ``code``. Informational notes are not returned.
 
     Example::
 
