@@ -22,7 +22,7 @@ import grpc
 from consensus.remote.failures import CLOSED, TIMEOUT, Failure, Reason, classify
 from consensus.runtime.net.addresses import split_address
 from consensus.runtime.net.resolver import AddressOrder, resolve
-from kvstore.client.addresses import DEFAULT_ENDPOINT, Endpoint, Tls
+from kvstore.client.addresses import DEFAULT_ENDPOINT, Endpoint, OptionalTls, Tls
 from kvstore.client.credentials import RenewedCredentials
 from kvstore.client.errors import TlsProblem
 from kvstore.client.failover import Unreachable
@@ -97,8 +97,8 @@ class ChannelLimits:
         return [(name, int(min(value, _INT_MAX))) for name, value in options.items()]
 
 
-async def _trust_server(endpoint: Endpoint, tls: Tls) -> Tls:
-    """Return options that trust the endpoint's current certificate."""
+async def _trust_server(endpoint: Endpoint, tls: Tls) -> Tls | None:
+    """Return options that trust the endpoint's current certificate, or None to use no TLS."""
     try:
         pem, name = await fetch_certificate(
             *split_address(endpoint.target), tls.cert_file, tls.key_file
@@ -107,6 +107,12 @@ async def _trust_server(endpoint: Endpoint, tls: Tls) -> Tls:
         reason = f"its certificate cannot be used even unverified: {error.verify_message}"
         raise Unreachable(reason, TlsProblem.CERTIFICATE) from None
     except OSError as error:
+        # A server without TLS answers the handshake in clear text, or closes the connection.
+        has_no_tls = getattr(error, "reason", "") == "WRONG_VERSION_NUMBER" or isinstance(
+            error, ConnectionResetError
+        )
+        if has_no_tls and isinstance(tls, OptionalTls) and "://" not in endpoint.text:
+            return None
         problem = TlsProblem.CERTIFICATE if classify(error).reason is Reason.REFUSED else None
         raise Unreachable(f"it shows no certificate: {error}", problem) from None
     return attrs.evolve(tls, ca_file=None, ca_pem=pem, server_name=tls.server_name or name)
@@ -260,13 +266,13 @@ class Dialer:
             ("grpc.http2.max_pings_without_data", 0),
         ]
         target = await self._next_target(endpoint)
-        tls = self._tls or Tls()
-        if not endpoint.secure:
+        tls = (self._tls or Tls()) if endpoint.secure else None
+        if tls and tls.skip_verify:
+            tls = await _trust_server(endpoint, tls)
+        if tls is None:
             if target != endpoint.target:
                 options.append(("grpc.default_authority", endpoint.target))
             return open_channel(target, options, None)
-        if tls.skip_verify:
-            tls = await _trust_server(endpoint, tls)
         if tls.server_name is not None:
             options.append(("grpc.ssl_target_name_override", tls.server_name))
         elif target != endpoint.target:  # the certificate must have the name, not the address

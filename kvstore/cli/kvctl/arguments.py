@@ -7,6 +7,7 @@ command, because the value of an option must stay as it is, even if it resembles
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import islice
 from typing import Final
@@ -34,6 +35,8 @@ class _Int64(click.ParamType):  # type: ignore[type-arg]  # generic since click 
 
 INT64: Final = _Int64()
 
+_NEGATIVE_NUMBER: Final = re.compile(r"-\.?\d")
+
 
 def normalize(
     command: click.Command, arguments: Sequence[str], *, is_v2: bool = False
@@ -41,7 +44,8 @@ def normalize(
     """Return the arguments in click's syntax. Mistakes remain for click to report."""
     options = _options_of(command, is_v2=is_v2)
     if not isinstance(command, click.Group):
-        return _respelled(options, arguments)
+        # Both versions of the program have these two commands of v2.
+        return _respelled(options, arguments, has_numbers=is_v2 or command.name in ("set", "mk"))
     own: list[str] = []
     early: list[str] = []
     words = iter(arguments)
@@ -90,14 +94,20 @@ def _find(options: Mapping[str, click.Option], word: str) -> click.Option | None
     return options.get(word.partition("=")[0])
 
 
-def _respelled(options: Mapping[str, click.Option], arguments: Sequence[str]) -> list[str]:
+def _respelled(
+    options: Mapping[str, click.Option], arguments: Sequence[str], *, has_numbers: bool = False
+) -> list[str]:
+    """Respell the options. With ``has_numbers``, a negative number is an argument."""
     parts: list[list[str]] = []
+    last: list[str] = []  # "--" and the arguments that must follow it
     words = iter(arguments)
     for word in words:
         option = _find(options, word)
         name, equals, value = word.partition("=")
         if word == "--":
-            parts.append([word, *words])
+            last = [*(last or [word]), *words]
+        elif (has_numbers and _NEGATIVE_NUMBER.match(word)) or (last and not word.startswith("-")):
+            last = [*(last or ["--"]), word]
         elif option is None or name in option.secondary_opts or f"-{name}" in option.secondary_opts:
             parts.append([word])
         elif not option.is_flag:
@@ -108,7 +118,7 @@ def _respelled(options: Mapping[str, click.Option], arguments: Sequence[str]) ->
         else:
             parts = [part for part in parts if part != option.opts[:1]]
             parts.append(option.secondary_opts[:1])
-    return [word for part in parts for word in part]
+    return [word for part in (*parts, last) for word in part]
 
 
 def _is_true(option: click.Option, value: str) -> bool:

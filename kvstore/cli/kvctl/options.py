@@ -107,7 +107,7 @@ def shared_options(hidden: bool, *, is_v2: bool = False) -> list[click.Option]:
         _option(
             "--command-timeout", type=Duration(), help="Timeout for short-running commands [5s]."
         ),
-        _option("--dial-timeout", type=Duration(), help="Connection timeout [2s]."),
+        _option("--dial-timeout", type=Duration(), help="Connection timeout; 0 for none [2s]."),
         _option("--keepalive-time", type=Duration(), help="Time between pings [6s, the minimum]."),
         _option("--keepalive-timeout", type=Duration(), help="Timeout for a ping's response."),
         _option("--max-request-bytes", type=int, help="Largest request to send [no limit]."),

@@ -96,7 +96,7 @@ class Settings:
             return client_type(
                 self.endpoint_list,
                 timeout_s=self.command_timeout,
-                dial_timeout_s=self.dial_timeout,
+                dial_timeout_s=self.dial_timeout or self.command_timeout,
                 tls=self._tls(),
                 user=user or None,
                 password=password,
@@ -105,16 +105,18 @@ class Settings:
             raise Failure(str(error)) from None
 
     def _tls(self) -> Any:
+        from kvstore.client.addresses import OptionalTls, Tls
+
+        skip = self.insecure_skip_tls_verify
         secure = any(each.startswith("https://") for each in self.endpoint_list)
         files = (self.cacert, self.cert, self.key)
         if not (secure or any(files) or not self.insecure_transport):
-            return None
-        from kvstore.client import Tls
-
+            # The flag enables TLS in etcdctl, but scripts also pass it to servers without TLS.
+            lacks_scheme = any("://" not in each for each in self.endpoint_list)
+            return OptionalTls(skip_verify=True) if skip and lacks_scheme else None
         for path in filter(None, files):
             if not os.access(path, os.R_OK):
                 raise Failure(f"cannot read {path}: check --cacert, --cert and --key")
-        skip = self.insecure_skip_tls_verify
         return Tls(self.cacert or None, self.cert or None, self.key or None, skip_verify=skip)
 
     def printer(self) -> Printer:

@@ -151,6 +151,7 @@ MANUALS = {
         "--endpoints={address} --cacert={ca} put /a b" + EXPECTS_TIMEOUT,
         "--endpoints={address} --insecure-transport=false put /a b" + EXPECTS_TIMEOUT,
         "--endpoints={address} --insecure-skip-tls-verify get /a",
+        "--dial-timeout=0 put /a b",
         "del /a -prefix",
         "lock /lock echo -ttl 5",
         "get / --prefix --count-only -w fields",

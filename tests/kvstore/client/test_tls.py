@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import socket
+import socketserver
 import subprocess
 import sys
+import threading
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -202,6 +205,35 @@ def test_skip_verify_accepts_an_untrusted_certificate(secure: Process, files: Fi
     assert b"it shows no certificate" in nobody.stderr
     assert b"check that a server runs there" in nobody.stderr
     assert len(nobody.stderr.splitlines()) == 1
+
+
+def test_skip_verify_tries_tls_for_an_endpoint_without_a_scheme(authority: Authority) -> None:
+    """A port may accept clear text too, so only the first byte shows what the password gets."""
+    cert, key = authority.sign("server")
+    context = server_context(TlsFiles(cert=cert, key=key))
+    first_bytes = set()
+
+    class Handler(socketserver.BaseRequestHandler):
+        def handle(self) -> None:
+            first_bytes.add(self.request.recv(1, socket.MSG_PEEK))
+            with contextlib.suppress(OSError):
+                context.wrap_socket(self.request, server_side=True).close()
+
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Handler) as server:
+        threading.Thread(target=server.serve_forever, args=[0.01]).start()
+        try:
+            there = f"--endpoints=127.0.0.1:{server.server_address[1]}"
+            kvctl(("put", "/a", "1", "--user=a:b", "--insecure-skip-tls-verify", there), {})
+        finally:
+            server.shutdown()
+    assert b"\x16" in first_bytes, "a TLS handshake"
+    assert b"P" not in first_bytes, "HTTP/2's preface in clear text"
+
+
+def test_skip_verify_falls_back_to_clear_text_only_without_a_scheme(server: Process) -> None:
+    words = ("put", "/a", "1", "--insecure-skip-tls-verify")
+    assert kvctl((*words, f"--endpoints={server.endpoint}"), {}).stdout == b"OK\n"
+    assert kvctl((*words, f"--endpoints=https://{server.endpoint}"), {}).status == 1
 
 
 async def test_skip_verify_refuses_an_expired_certificate(authority: Authority) -> None:
