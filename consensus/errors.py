@@ -10,9 +10,30 @@ A proposal has one of three outcomes:
 
 from __future__ import annotations
 
+from typing import Any
+
+
+def _reduce_exception(error: BaseException) -> tuple[Any, ...]:
+    """Implement ``__reduce__`` for exceptions whose constructors build the message.
+
+    By default, ``pickle`` passes the finished message to the constructor again. This is not a base
+    class, because the names of an exception's bases are part of a command's stored result.
+    """
+    base: Any = next(kind for kind in type(error).__mro__ if kind.__module__ == "builtins")
+    _, arguments, *attributes = base.__reduce__(error)
+    return _restore_exception, (type(error), base, arguments), *attributes
+
+
+def _restore_exception(kind: type, base: Any, arguments: tuple[Any, ...]) -> Any:
+    error = base.__new__(kind, *arguments)
+    base.__init__(error, *arguments)
+    return error
+
 
 class ConsensusError(Exception):
     """Base class of this package's exceptions, except ``Refused``."""
+
+    __reduce__ = _reduce_exception
 
 
 class ProposalDropped(ConsensusError):

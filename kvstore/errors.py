@@ -12,6 +12,8 @@ from typing import Final
 
 import attrs
 
+from consensus.errors import _reduce_exception
+
 
 class Code(enum.IntEnum):
     """The gRPC status codes."""
@@ -71,6 +73,8 @@ class EtcdError(Exception):
     The client and the server's services raise this exception. The state machine's ``apply`` does
     not.
     """
+
+    __reduce__ = _reduce_exception
 
     def __init__(self, status: Status) -> None:
         super().__init__(status.message)

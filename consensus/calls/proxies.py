@@ -14,13 +14,14 @@ from consensus.calls.options import CallOptions
 from consensus.calls.streams import Stream
 from consensus.machines.calls.signatures import Method
 from consensus.machines.method_machine import MethodMachine
+from consensus.runtime.pickling import ProcessBound
 from consensus.runtime.timeouts import PROPOSE_TIMEOUT_S
 from consensus.types import Consistency
 
 Machine = TypeVar("Machine", bound=MethodMachine)
 
 
-class ProxyMethod:
+class ProxyMethod(ProcessBound):
     """One method of a proxy."""
 
     def __init__(
@@ -55,7 +56,7 @@ class ProxyMethod:
         return self._channel.watch(self._method, arguments, self._options)
 
 
-class _Proxy:
+class _Proxy(ProcessBound):
     """Base class of proxies. Each machine has its own subclass, so that ``__len__`` works too."""
 
     _raftyard_target: tuple[type[MethodMachine], Channel, CallOptions]
@@ -70,9 +71,6 @@ class _Proxy:
         raise AttributeError(
             f"cannot set {name!r}: a replicated machine is changed by methods with @command"
         )
-
-    def __deepcopy__(self, memo: object) -> _Proxy:
-        return self
 
     def __repr__(self) -> str:
         return f"<proxy of {type(self).__name__}>"

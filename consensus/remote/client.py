@@ -19,6 +19,7 @@ from consensus.remote.endpoints import ClientConfig, Endpoints, endpoint_url
 from consensus.remote.failures import Failure
 from consensus.remote.operations import RemoteOperations
 from consensus.runtime.concurrency.loopthread import LoopThread, ProcessLoopThread
+from consensus.runtime.pickling import ProcessBound
 from consensus.runtime.security.tls import TlsFiles, client_context
 from consensus.runtime.timeouts import PROPOSE_TIMEOUT_S, READ_TIMEOUT_S
 from consensus.types import Applied, Consistency
@@ -27,7 +28,7 @@ if TYPE_CHECKING:
     import httpx
 
 
-class Client(RemoteOperations):
+class Client(RemoteOperations, ProcessBound):
     """An asyncio client for a group.
 
     The client talks to one member at a time, and fails over to the next if that member cannot
@@ -180,7 +181,7 @@ def _configure(endpoints: list[str], files: TlsFiles, secret: str | bytes | None
     return ClientConfig(endpoints, tls, hint)
 
 
-class SyncClient(BlockingCaller, BlockingOperations):
+class SyncClient(BlockingCaller, BlockingOperations, ProcessBound):
     """A blocking version of ``Client``. It is thread-safe, and keeps working after ``fork``.
 
     Args:

@@ -27,6 +27,7 @@ from typing import Any, Final
 
 import grpc
 
+from consensus.runtime.pickling import cannot_pickle
 from consensus.runtime.system.forksafety import notice_fork
 from kvstore.client.endpoints import (
     ATTEMPTS,
@@ -129,6 +130,11 @@ class Connection:
         self._process_id = 0
         self._limits = ChannelLimits()
         self._dialer = Dialer(tls, dial_timeout_s)
+
+    def __getstate__(self) -> object:
+        if self._loop is not None:  # before its first call, a client has only settings
+            raise cannot_pickle("a client that has made a call")
+        return super().__getstate__()
 
     def _configure(self, limits: ChannelLimits, token: str) -> None:
         """Set what only kvctl offers, before the first call. A token replaces the user."""

@@ -179,16 +179,20 @@ def is_system_error(error: BaseException, machine: type) -> bool:
     return not (raised and is_own_code(frame.f_globals, machine))
 
 
-def describe_exception(error: BaseException, table: MethodTable) -> dict[str, Any]:
-    """Return an exception as JSON, without the values that have unsupported types."""
+def _field_names(error: BaseException) -> list[str]:
     names = [*vars(error), *(name for name in _BUILT_IN_ATTRIBUTES if getattr(error, name, None))]
     for kind in type(error).__mro__:
         if "__slots__" in vars(kind):
             names += [
                 name for name, each in vars(kind).copy().items() if inspect.ismemberdescriptor(each)
             ]
+    return ["args", *names]
+
+
+def describe_exception(error: BaseException, table: MethodTable) -> dict[str, Any]:
+    """Return an exception as JSON, without the values that have unsupported types."""
     values = {}
-    for name in ("args", *names):
+    for name in _field_names(error):
         with contextlib.suppress(Exception):
             values[name] = table.codec.dumps(getattr(error, name))
     return {"classes": [kind.__name__ for kind in type(error).__mro__[:-3]], "values": values}
@@ -243,12 +247,19 @@ def _new_failure(kind: Any, values: Mapping[str, Any]) -> Exception:
 @functools.lru_cache(maxsize=1024)
 def _failure_class(kind: type[Exception]) -> type[Exception]:
     """Return a subclass of ``kind`` and ``CommandFailed``, with the text of the latter."""
+
+    def reduce(error: Exception) -> tuple[Any, ...]:
+        values = {
+            name: getattr(error, name) for name in _field_names(error) if hasattr(error, name)
+        }
+        return _new_failure, (kind, values)
+
     namespace = {
         # The text begins with the name of ``kind``, so a traceback names the other base.
         "__module__": CommandFailed.__module__,
         "__qualname__": CommandFailed.__qualname__,
         "__str__": lambda self: vars(self).get("_text") or kind.__str__(self),
-        "__reduce__": lambda self: (_new_failure, (kind, {"args": self.args, **vars(self)})),
+        "__reduce__": reduce,
     }
     return type(kind.__name__, (kind, CommandFailed), namespace)
 

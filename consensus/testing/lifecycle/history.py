@@ -6,6 +6,7 @@ from typing import Any, Final
 
 import attrs
 
+from consensus.errors import _reduce_exception
 from consensus.testing.lifecycle.values import source
 
 GUARANTEES: Final = {
@@ -30,6 +31,8 @@ class Violation(AssertionError):
         kind: a short description that is the same every time the same defect occurs.
         details: what was observed.
     """
+
+    __reduce__ = _reduce_exception
 
     def __init__(self, guarantee: int, kind: str, details: str) -> None:
         super().__init__(f"{kind}: {details}\nExpected: {GUARANTEES[guarantee]}.")
