@@ -14,7 +14,7 @@ from consensus.calls.options import CallOptions
 from consensus.calls.streams import Stream
 from consensus.machines.calls.signatures import Method
 from consensus.machines.method_machine import MethodMachine
-from consensus.runtime.pickling import ProcessBound
+from consensus.runtime.concurrency.pickling import ProcessBound
 from consensus.runtime.timeouts import PROPOSE_TIMEOUT_S
 from consensus.types import Consistency
 

@@ -19,7 +19,7 @@ from consensus.remote.endpoints import ClientConfig, Endpoints, endpoint_url
 from consensus.remote.failures import Failure
 from consensus.remote.operations import RemoteOperations
 from consensus.runtime.concurrency.loopthread import LoopThread, ProcessLoopThread
-from consensus.runtime.pickling import ProcessBound
+from consensus.runtime.concurrency.pickling import ProcessBound
 from consensus.runtime.security.tls import TlsFiles, client_context
 from consensus.runtime.timeouts import PROPOSE_TIMEOUT_S, READ_TIMEOUT_S
 from consensus.types import Applied, Consistency

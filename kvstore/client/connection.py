@@ -27,7 +27,7 @@ from typing import Any, Final
 
 import grpc
 
-from consensus.runtime.pickling import cannot_pickle
+from consensus.runtime.concurrency.pickling import cannot_pickle
 from consensus.runtime.system.forksafety import notice_fork
 from kvstore.client.endpoints import (
     ATTEMPTS,
