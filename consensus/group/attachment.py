@@ -38,6 +38,7 @@ from consensus.machines.labels import has_auto_switch
 from consensus.machines.machine_set import MachineSet
 from consensus.machines.state.machine_record import MachineRecord
 from consensus.runtime.logs import get_logger
+from consensus.runtime.system.shortage import is_shortage
 
 if TYPE_CHECKING:
     from consensus.group.member import GroupMember
@@ -276,8 +277,13 @@ class DurableAttachment(Attachment):
             await asyncio.sleep(max(CHECKPOINT_INTERVAL_S, min(cost_s / CHECKPOINT_SHARE, 10)))
             self._group.monitor.ask_machines()
             began_s = time.monotonic()
-            with contextlib.suppress(SnapshotFailed, TypeError):  # the monitor reports the cause
+            try:
                 await self._write_state()
+            except (SnapshotFailed, TypeError):
+                pass  # the monitor reports the cause
+            except Exception as error:
+                if not is_shortage(error):  # otherwise the log stays until the next checkpoint
+                    raise
             cost_s = time.monotonic() - began_s
 
 

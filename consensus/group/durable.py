@@ -42,7 +42,7 @@ from consensus.statemachine import (
     releasing,
     run_steps,
 )
-from consensus.storage.durable import sync_directory, sync_file
+from consensus.storage.durable import create_private, sync_directory, sync_file
 from consensus.types import Entry, Position
 
 log = get_logger(__name__)
@@ -63,8 +63,7 @@ def write_checkpoint(directory: Path, checkpoint: Checkpoint) -> None:
     """Replace the checkpoint durably. It blocks."""
     header = [CHECKPOINT_FORMAT, attrs.astuple(checkpoint.position), checkpoint.required]
     temporary, digest = directory / f"{CHECKPOINT_FILE}.tmp", hashlib.sha256()
-    temporary.touch(0o600)
-    with temporary.open("wb") as file:
+    with create_private(temporary) as file:
         for chunk in (json.dumps(header).encode() + b"\n", *checkpoint.chunks):
             digest.update(chunk)
             file.write(chunk)

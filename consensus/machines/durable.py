@@ -7,6 +7,7 @@ import json
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import wait
 from functools import partial
+from pathlib import Path
 from typing import Any, NamedTuple
 
 from consensus.codec import dumps_json
@@ -23,10 +24,11 @@ from consensus.machines.overrides import bind_overrides
 from consensus.machines.queries.runner import QueryRunner
 from consensus.machines.queries.shedding import method_of
 from consensus.machines.queries.threads import QueryThreads
-from consensus.machines.short_calls import BYTES_MAX, NeedsThread, ShortCalls
+from consensus.machines.short_calls import BYTES_MAX, NeedsThread, ShortCalls, attempt_deadline_s
 from consensus.machines.state.attribute_state import AttributeState
 from consensus.runtime import fast_paths
 from consensus.runtime.concurrency.threadpool import ThreadPool
+from consensus.runtime.system.shortage import is_shortage, wait_after
 from consensus.statemachine import NodeContext, PendingAnswer, Step, Steps, note_failed_entry
 from consensus.types import Entry, Position
 
@@ -155,8 +157,11 @@ class DurableCommands(CommandRunner):
         return results
 
     def _apply_transaction(self, entries: Sequence[Entry], failure: Any = None) -> list[Any]:
-        """Apply and commit the first entries; ``failure`` is the known result of the last one."""
-        results, version = [], self._adapter.versions.active
+        """Apply and commit the first entries; ``failure`` is the known result of the last one.
+
+        Returns no results if the entries must run again.
+        """
+        results, version, is_committing = [], self._adapter.versions.active, False
         self._store.begin_batch()
         try:
             for entry in entries:
@@ -165,10 +170,13 @@ class DurableCommands(CommandRunner):
                 results.append(failure if is_known else self._apply_one(entry))
                 if self._store.ends_batch():
                     break
+            is_committing = True
             self._commit(entries[: len(results)], results)
         except BaseException as error:
             self._store.abort_batch()
             self._adapter.versions.active = version
+            if not is_committing and self._waits_after(error):
+                return []
             if isinstance(error, UncertainError):  # from the commit
                 raise self._uncertain_failure(error, decode_call(entry.command)) from None
             if not isinstance(error, RolledBack) or is_known:
@@ -180,6 +188,12 @@ class DurableCommands(CommandRunner):
             return results
         self._events.pop(entry.index, None)
         return self._apply_transaction(entries[: len(results)], failure)
+
+    def _waits_after(self, error: BaseException) -> bool:
+        """Wait if a transaction that was rolled back has lacked a descriptor, as for sorting."""
+        if attempt_deadline_s() is not None and is_shortage(error):
+            raise NeedsThread from None
+        return self._adapter.directory is not None and wait_after(error, self._adapter.directory)
 
     def _commit(self, entries: Sequence[Entry], results: list[Any]) -> None:
         codec = self._table.codec
@@ -251,6 +265,11 @@ class DurableAdapter(MethodAdapter):
         self.ordinary_errors = type(machine).ordinary_errors
         self._readers: QueryThreads | None = None
         self.short_calls = ShortCalls(machine, {})
+        self.directory: Path | None = None
+
+    def open_storage(self, directory: Path) -> None:
+        self.directory = directory
+        super().open_storage(directory)
 
     def attach(self, context: NodeContext) -> None:
         super().attach(context)

@@ -20,6 +20,7 @@ from consensus.runtime.system.files import sync_data as sync_data
 from consensus.runtime.system.files import sync_directory as sync_directory
 from consensus.runtime.system.files import sync_file as sync_file
 from consensus.runtime.system.host import process_scope
+from consensus.runtime.system.shortage import begin_waiting, end_waiting, when_available
 
 _OWNER_BYTES: Final = 32
 """The length of a lock file's first line, which has the process id. Release 0.7 reads no more."""
@@ -29,6 +30,7 @@ class _Lock(NamedTuple):
     """A directory that this process, or the parent from which it was forked, has locked."""
 
     process: int
+    path: Path
     directory: os.stat_result
     directory_descriptor: int | None
 
@@ -53,8 +55,8 @@ def sync_parent(path: Path) -> None:
 
 def create_private(path: Path) -> BinaryIO:
     """Open an empty file for writing; only its owner can read a new one."""
-    path.touch(0o600)
-    return path.open("wb")
+    when_available(path, lambda: path.touch(0o600))
+    return when_available(path, lambda: path.open("wb"))
 
 
 def write_private(path: Path, text: str) -> None:
@@ -80,6 +82,7 @@ def lock_file(path: Path, *, subject: str, advice: str) -> int:
     The lock of the directory holds even if somebody deletes the file. The lock of the file excludes
     earlier releases, and is the only one on some systems. The file names the process that has both.
     The kernel also releases the locks when the process ends. Forked children do not keep them.
+    While the directory is locked, threads wait for the descriptors of its files.
 
     Args:
         subject: what the lock protects, and ``advice``: what to do if it is taken, for the error.
@@ -108,16 +111,18 @@ def lock_file(path: Path, *, subject: str, advice: str) -> int:
                 "call stop() on that member, restart the process, or use another directory"
             ) from None
         raise StorageError(f"{subject} is in use by {_owner_of(path)}; {advice}") from None
-    _locks[descriptor] = _Lock(os.getpid(), directory, directory_descriptor)
+    _locks[descriptor] = _Lock(os.getpid(), path.parent, directory, directory_descriptor)
+    begin_waiting(path.parent)
     return descriptor
 
 
 def unlock_file(descriptor: int) -> None:
     """Release the locks of ``lock_file``."""
-    directory_descriptor = _locks.pop(descriptor).directory_descriptor
+    lock = _locks.pop(descriptor)
+    end_waiting(lock.path)
     _close(descriptor)
-    if directory_descriptor is not None:
-        _close(directory_descriptor)
+    if lock.directory_descriptor is not None:
+        _close(lock.directory_descriptor)
 
 
 def is_locked(path: Path) -> bool:

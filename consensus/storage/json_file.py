@@ -10,6 +10,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 from consensus.errors import StorageError
 from consensus.runtime.logs import get_logger
 from consensus.runtime.system.files import replace_file
+from consensus.runtime.system.shortage import is_shortage, when_available
 from consensus.storage.durable import replace_text, write_private
 
 log = get_logger(__name__)
@@ -40,16 +41,18 @@ class JsonFile(NamedTuple):
         The file counts as damaged if ``parse`` raises an error of a lookup, type or value.
 
         Raises:
-            StorageError: the file is damaged, and has a ``remedy``.
+            StorageError: the file is damaged, and has a ``remedy``; or no descriptor is free.
         """
         if directory is None:
             return None
         path = directory / self.name
         try:
-            return parse(json.loads(path.read_bytes()))
+            return parse(json.loads(when_available(path, path.read_bytes)))
         except (FileNotFoundError, NotADirectoryError):
             return None
         except _DAMAGE as error:
+            if is_shortage(error):
+                raise StorageError(f"{path} cannot be read: {error}") from error
             if self.remedy:
                 raise StorageError(f"{path} cannot be read: {error}. {self.remedy}") from None
             log.warning(f"ignored {self.name}, which cannot be read", error=repr(error))

@@ -27,6 +27,7 @@ from consensus.raft.configuration import Configuration
 from consensus.raft.messages import SnapshotMeta
 from consensus.runtime import failpoints
 from consensus.runtime.checksums import extend_crc32c
+from consensus.runtime.system.shortage import is_shortage
 from consensus.storage.files import File, FileSystem
 from consensus.storage.records import crc32c
 
@@ -229,6 +230,8 @@ class SnapshotStore:
             finally:
                 file.close()
         except (OSError, ValueError) as error:
+            if is_shortage(error):
+                raise
             raise DataDamaged(f"snapshot {name} cannot be used: {error}") from error
 
 

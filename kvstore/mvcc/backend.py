@@ -25,6 +25,7 @@ import lmdb
 
 from consensus.errors import DataDamaged, StorageError
 from consensus.runtime.system.host import address_space_limit
+from consensus.runtime.system.shortage import when_available
 from consensus.storage.durable import sync_directory
 from kvstore.mvcc.committer import Committer
 from kvstore.mvcc.fileheader import read_header
@@ -70,6 +71,18 @@ def map_size_bytes() -> int:
     return min(MAP_SIZE_BYTES, limit // ADDRESS_SPACE_PARTS // 2**20 * 2**20)
 
 
+def _open_environment(path: Path) -> lmdb.Environment:
+    return lmdb.open(
+        str(path),
+        subdir=False,
+        map_size=map_size_bytes(),
+        max_dbs=len(TABLES) + 1,
+        readahead=False,
+        metasync=False,
+        mode=0o600,
+    )
+
+
 class Backend:
     """The LMDB environment in the file ``path``, created if it does not exist."""
 
@@ -85,15 +98,7 @@ class Backend:
         self._in_use_bytes = 0
         read_header(path, MAP_SIZE_BYTES)
         try:
-            self.env = lmdb.open(
-                str(path),
-                subdir=False,
-                map_size=map_size_bytes(),
-                max_dbs=len(TABLES) + 1,
-                readahead=False,
-                metasync=False,
-                mode=0o600,
-            )
+            self.env = when_available(path, lambda: _open_environment(path))
         except lmdb.CorruptedError as error:
             raise Damaged("LMDB", b"", f"its meta pages cannot be read: {error}") from error
         except (lmdb.Error, OSError, MemoryError) as error:

@@ -20,6 +20,7 @@ from typing import Any, Final, NamedTuple
 import lmdb
 
 from consensus.errors import DataDamaged, StorageError
+from consensus.runtime.system.shortage import when_available
 
 LMDB_MAGIC: Final = 0xBEEFC0DE
 _MAGIC_BYTES: Final = LMDB_MAGIC.to_bytes(4, "little")
@@ -58,7 +59,7 @@ def read_header(path: Path, map_bytes_max: int) -> FileHeader | None:
         StorageError: the file is intact, but cannot be read on this machine.
     """
     try:
-        with path.open("rb") as file:
+        with when_available(path, lambda: path.open("rb")) as file:
             first_page = file.read(_READ_BYTES)
             if not first_page:
                 return None

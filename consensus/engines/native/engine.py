@@ -27,6 +27,7 @@ from consensus.raft.changes import available_members, expect_rebuild
 from consensus.runtime.releases import OLDEST_RELEASE, is_at_least
 from consensus.runtime.stats import EngineStats
 from consensus.runtime.system import forksafety
+from consensus.runtime.system.shortage import end_waiting
 from consensus.storage.directory import DataDirectory
 from consensus.transport import wire_pb2 as wire
 from consensus.transport.streams import SnapshotSink
@@ -113,6 +114,8 @@ class NativeEngine(Engine):
 
     async def stop(self) -> None:
         """Stop the member, and unlock its data directory."""
+        if self._data is not None:
+            end_waiting(self._data.path)
         if self._member is not None:
             await self._member.stop()
         if self._data is not None:

@@ -21,6 +21,8 @@ from consensus.errors import StorageError
 from consensus.machines.adapter import Adapter
 from consensus.runtime.concurrency.threadpool import ThreadPool
 from consensus.runtime.logs import get_logger
+from consensus.runtime.system.files import matching_files
+from consensus.runtime.system.shortage import when_available
 from consensus.statemachine import Steps, freeze, releasing
 from consensus.storage.durable import create_private, sync_directory, sync_file
 from consensus.types import Entry, Position
@@ -85,9 +87,9 @@ class FailedStates:
 
     def remove_up_to(self, index: int) -> None:
         """Remove the states of commands that no start applies again, and their markers."""
-        for failed_index, path in [*self._find("state"), *self._find("outdated")]:
-            if failed_index <= index:
-                with contextlib.suppress(OSError):
+        with contextlib.suppress(OSError):  # a later call removes the rest
+            for failed_index, path in [*self._find("state"), *self._find("outdated")]:
+                if failed_index <= index:
                     path.unlink()
 
     def _write_markers(self, skipped_index: int, machine: str) -> None:
@@ -99,7 +101,9 @@ class FailedStates:
 
     def _find(self, extension: str) -> Iterator[tuple[int, Path]]:
         """Yield each file with this extension, together with the index of its command."""
-        for path in self._directory.glob(f"failed-*-*.{extension}") if self._directory else ():
+        if self._directory is None:
+            return
+        for path in matching_files(self._directory, f"failed-*-*.{extension}"):
             if (index := path.name.split("-")[1]).isdecimal():
                 yield int(index), path
 
@@ -113,7 +117,7 @@ def _marker(state: Path, machine: str) -> Path:
 
 
 def _remove_markers(state: Path) -> None:
-    for marker in state.parent.glob(f"{state.stem}.*.outdated"):
+    for marker in matching_files(state.parent, f"{state.stem}.*.outdated"):
         marker.unlink(missing_ok=True)
         sync_directory(state.parent)
 
@@ -135,7 +139,7 @@ def _write(path: Path, chunks: Iterable[bytes]) -> None:
 def _read(path: Path) -> bytes | None:
     """Return the snapshot in a file; None if the file is missing, incomplete or damaged."""
     try:
-        data = path.read_bytes()
+        data = when_available(path, path.read_bytes)
     except FileNotFoundError:
         return None
     size = hashlib.sha256().digest_size

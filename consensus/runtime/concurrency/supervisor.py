@@ -10,6 +10,7 @@ import attrs
 
 from consensus.errors import ConsensusError, Stopped, StorageError
 from consensus.runtime.logs import get_logger
+from consensus.runtime.system.shortage import is_shortage
 
 log = get_logger("consensus.runtime.supervisor")
 
@@ -131,6 +132,9 @@ class TaskSupervisor:
         recovered_s: float,
     ) -> None:
         while (error := await _attempt(work, health, recovered_s)) is not None:
+            if is_shortage(error):  # the status reports that, and it passes
+                await asyncio.sleep(RESTART_MIN_S)
+                continue
             health.failures += 1
             health.failures_in_a_row += 1
             if isinstance(error, StorageError):

@@ -2,12 +2,15 @@
 
 Windows refuses to rename or remove an open file, unless ``open_descriptor`` has opened it. It never
 replaces an open file.
+
+In a member's directory, opening and listing wait for a free descriptor; see ``shortage``.
 """
 
 from __future__ import annotations
 
 import contextlib
 import errno
+import fnmatch
 import io
 import os
 import sys
@@ -16,6 +19,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from consensus.runtime.system import IS_LINUX, IS_WINDOWS
+from consensus.runtime.system.shortage import when_available
 
 with contextlib.suppress(ImportError):
     import fcntl
@@ -36,7 +40,7 @@ def open_descriptor(path: Path | str, flags: int) -> int:
     """Open a binary file. Only its owner can read a new file, except on Windows."""
     if sys.platform == "win32":
         return windows.open_descriptor(path, flags)
-    return os.open(path, flags, 0o600)
+    return when_available(path, lambda: os.open(path, flags, 0o600))
 
 
 def pread(descriptor: int, size: int, offset: int) -> bytes:
@@ -94,7 +98,7 @@ def sync_directory(path: Path) -> None:
         with contextlib.suppress(OSError):  # not all of its file systems can
             sync_path(path)
         return
-    descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
+    descriptor = open_descriptor(path, os.O_RDONLY | os.O_DIRECTORY)
     try:
         sync_file(descriptor)
     except OSError as error:
@@ -179,7 +183,17 @@ def remove_leftover(path: Path) -> None:
 
 def file_names(directory: Path) -> list[str]:
     """Return the sorted names in a directory."""
-    return sorted(name for name in os.listdir(directory) if not name.endswith(REMOVED_SUFFIX))
+    names = when_available(directory, lambda: os.listdir(directory))
+    return sorted(name for name in names if not name.endswith(REMOVED_SUFFIX))
+
+
+def matching_files(directory: Path, pattern: str) -> list[Path]:
+    """Like ``Path.glob`` for one directory, which since Python 3.12 hides a failed listing."""
+    try:
+        names = when_available(directory, lambda: os.listdir(directory))
+    except FileNotFoundError:
+        return []
+    return [directory / name for name in fnmatch.filter(names, pattern)]
 
 
 class InodeUsage(NamedTuple):

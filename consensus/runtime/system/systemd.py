@@ -78,7 +78,7 @@ class ServiceNotifier:
                 systemd.setblocking(False)
                 systemd.sendto(state.encode(), self._address)
         except OSError as error:
-            return error.errno not in (errno.EAGAIN, errno.ENOBUFS)
+            return error.errno not in (errno.EAGAIN, errno.ENOBUFS, errno.EMFILE, errno.ENFILE)
         return True
 
 

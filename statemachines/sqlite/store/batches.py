@@ -16,6 +16,7 @@ from typing import Final
 from consensus import Position
 from consensus.errors import ReadFailed
 from consensus.plugins import NeedsThread, attempt_deadline_s, unpatched
+from consensus.runtime.system.shortage import when_available
 from statemachines.sqlite.store import leases, pending, tables
 from statemachines.sqlite.store.errors import is_statement_error, storage_errors
 from statemachines.sqlite.store.leases import Queue
@@ -226,7 +227,7 @@ class Batches:
         """VACUUM can renumber rows, so all members run it between the same two commands."""
         if tables.is_vacuum_due(self.writer.run):
             try:
-                self.writer.vacuum()
+                when_available(self.writer.path, self.writer.vacuum)
             except sqlite3.Error as error:
                 if not is_statement_error(error):
                     raise

@@ -19,7 +19,8 @@ from typing import Any, BinaryIO, Final
 
 from consensus import Position
 from consensus.plugins import Step, Steps, sync_data, sync_directory
-from consensus.runtime.system.files import remove_leftover, replace_file
+from consensus.runtime.system.files import matching_files, remove_leftover, replace_file
+from consensus.storage.durable import create_private
 from statemachines.sqlite.store import tables
 from statemachines.sqlite.store.errors import storage_errors
 from statemachines.sqlite.store.session import SessionSettings, connect
@@ -80,20 +81,24 @@ class Directory:
         incoming = self._path / _INCOMING
         with storage_errors(incoming):
             try:
-                incoming.touch(0o600)
-                with incoming.open("wb") as file:
+                self._remove(f"{_INCOMING}*")  # the log of an earlier attempt must not be applied
+                with create_private(incoming) as file:
                     yield from _write_steps(file, chunks)
                 yield from _finished(in_thread(partial(_set_position, incoming, position)))
                 self._number += 1
                 replace_file(incoming, self._current)
                 sync_directory(self._path)
             except BaseException:
-                self._remove(f"{_INCOMING}*")
+                with contextlib.suppress(OSError):  # the next restore or start removes them
+                    self._remove(f"{_INCOMING}*")
                 raise
-        previous = self.store
-        self.open()
-        if previous is not None:
-            in_thread(previous.retire)  # freeing a large file takes long
+        # If the new database cannot be opened, queries still need the files of the previous one.
+        previous, self.store = self.store, self._open(self._current)
+        try:
+            self._remove_leftovers()
+        finally:
+            if previous is not None:
+                in_thread(previous.retire)  # freeing a large file takes long
 
     def _remove_leftovers(self) -> None:
         with storage_errors(self._path):
@@ -101,7 +106,7 @@ class Directory:
             self._remove("state-*.sqlite*")
 
     def _remove(self, pattern: str) -> None:
-        for file in self._path.glob(pattern):
+        for file in matching_files(self._path, pattern):
             if not (file.name.startswith(self._current.name) and self._current.exists()):
                 remove_leftover(file)
 

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Final
 
 from consensus.errors import DataDamaged, StorageError
+from consensus.runtime.system.shortage import is_shortage
 
 _OF_THE_STATEMENT: Final = (
     sqlite3.SQLITE_ERROR,
@@ -104,6 +105,8 @@ def _unusable(error: BaseException, path: Path) -> StorageError:
             f"cannot use {path}: its disk is full, or that of SQLite's temporary files "
             "(SQLITE_TMPDIR, by default /var/tmp)"
         )
+    if is_shortage(error):
+        return StorageError(f"cannot use {path}: this process has no free file descriptors")
     return StorageError(f"cannot use {path}: {str(error) or type(error).__name__}")
 
 

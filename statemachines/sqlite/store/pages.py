@@ -10,6 +10,7 @@ from __future__ import annotations
 import os
 import struct
 from collections.abc import Callable, Iterator
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Final
 
@@ -30,9 +31,13 @@ class Files:
     """
 
     def __init__(self, path: Path) -> None:
-        self.database, self.wal, self._index = (
-            open_descriptor(f"{path}{suffix}", READ_AND_SYNC) for suffix in ("", "-wal", "-shm")
-        )
+        opened: list[int] = []
+        with ExitStack() as on_error:
+            for suffix in "", "-wal", "-shm":
+                opened.append(open_descriptor(f"{path}{suffix}", READ_AND_SYNC))
+                on_error.callback(os.close, opened[-1])
+            on_error.pop_all()
+        self.database, self.wal, self._index = opened
 
     def frames(self) -> range:
         """Return the committed frames of the write-ahead log that are not in the database file."""

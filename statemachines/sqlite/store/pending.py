@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 from consensus import Position
 from consensus.plugins import sync_directory, sync_file
 from consensus.runtime.system.files import replace_file
+from consensus.storage.durable import create_private
 from statemachines.sqlite.store.leases import Place, Queue
 
 FORMAT: Final = 1
@@ -37,9 +38,8 @@ def write(path: Path, stored_index: int, batches: Sequence[Batch], queue: Queue)
         "leases": queue,
     }
     part = path.with_name(f"{path.name}.part")
-    part.touch(0o600)
-    with part.open("w") as file:
-        json.dump(content, file)
+    with create_private(part) as file:
+        file.write(json.dumps(content).encode())
         file.flush()
         sync_file(file.fileno())
     replace_file(part, path)

@@ -20,6 +20,7 @@ from consensus.plugins import (
     sync_directory,
     unpatched,
 )
+from consensus.runtime.system.shortage import is_shortage, when_available
 from statemachines.sqlite.definitions import defined_names
 from statemachines.sqlite.store import tables
 from statemachines.sqlite.store.batches import Batches
@@ -75,7 +76,7 @@ class Store:
         self._context_time = context_time
         self._lock = unpatched("_thread", "RLock")()
         self._users = 1
-        self._is_closing = False
+        self._is_closing = self._are_names_synced = False
         self._closed = Flag()
         self._readers: list[Reader] = []
         self._idle_readers: list[Reader] = []
@@ -133,10 +134,13 @@ class Store:
                 self.writer.run("PRAGMA busy_timeout = 5000")
 
     def _copy_log(self) -> None:
-        try:
+        def copy() -> None:
             with contextlib.closing(connect(self.path)) as connection:
                 connection.execute("PRAGMA checkpoint_fullfsync = ON")
                 connection.execute("PRAGMA wal_checkpoint(PASSIVE)")
+
+        try:
+            when_available(self.path, copy)
             sync_data(self._files.database)  # otherwise the writer would wait for these pages
         finally:
             self._remove_user()
@@ -146,7 +150,9 @@ class Store:
         self.batches.store_pending(interrupt=False)
         with storage_errors(self.path):
             sync_data(self._files.wal)
-            sync_directory(self.path.parent)
+            if not self._are_names_synced:  # the files stay, and this needs a descriptor
+                sync_directory(self.path.parent)
+                self._are_names_synced = True
         self.batches.sync_pending()
 
     def outcomes(self) -> Iterator[bytes]:
@@ -160,12 +166,16 @@ class Store:
 
     def begin_read(self) -> Reader:
         """Return a connection in a read transaction; pass it to ``end_read`` afterwards."""
-        reader = self._take_reader()
+        reader = None
         try:
+            reader = self._take_reader()
             with reader.storage_errors():
                 reader.begin(self.writer.schema_changes)
-        except BaseException:
-            self.end_read(reader)
+        except BaseException as error:
+            if reader is not None:
+                self.end_read(reader)
+            if is_shortage(error):
+                raise ReadFailed(str(error)) from None
             raise
         return reader
 
