@@ -57,7 +57,7 @@ class LeaderService:
             return ""
         # The group accepts no commands during a transfer, so it must not wait for a stopped member.
         ready = await current_voters(node.engine, without=leader)
-        chosen = target or next(iter(_successors(node, ready) or ready), "")
+        chosen = target or next(iter(successors(node, ready) or ready), "")
         if chosen not in ready:
             return f"{target or 'every other voter'} is not connected, or is behind"
         if self._transfer is None or self._transfer.done():
@@ -81,7 +81,7 @@ class LeaderService:
         return ""
 
 
-def _successors(node: Node, voters: list[str]) -> list[str]:
+def successors(node: Node, voters: list[str]) -> list[str]:
     """Return the voters that can use the group's state. Others would only hand over again."""
     members = node.group.switch_reports.members()
     state = rules.latest_state(members)
@@ -96,7 +96,7 @@ async def _try_transfer(node: Node, target: str) -> None:
 async def transfer_to_current_voter(node: Node, reason: str) -> None:
     """Try once to transfer this leader's leadership to a voter that is up to date, if any is."""
     voters = await current_voters(node.engine, without=node.engine.node_id)
-    if others := _successors(node, voters) or voters:
+    if others := successors(node, voters) or voters:
         log.warning("this member transfers its leadership", reason=reason, target=others[0])
         # The transfer is then not an operator's, so priorities apply when this member recovers.
         node.engine.set_machine_stalled(True)
@@ -113,11 +113,11 @@ async def transfer_before_stop(node: Node) -> None:
         if not (engine.capabilities.leadership_transfer and engine.match_indexes()):
             return
         others = await current_voters(engine, without=engine.node_id)
-        successors = _successors(node, others)
-        if successors and is_quorum(len(others), len(voters_of(engine))):
+        chosen = successors(node, others)
+        if chosen and is_quorum(len(others), len(voters_of(engine))):
             # The transfer is then not an operator's, so priorities apply after the next start.
             engine.set_machine_stalled(True)
-            await node.transfer_leadership(successors[0], engine.scaled_timeout_s(STOP_TRANSFER_S))
+            await node.transfer_leadership(chosen[0], engine.scaled_timeout_s(STOP_TRANSFER_S))
 
 
 async def _ask(node: Node, *request: str | None) -> str:

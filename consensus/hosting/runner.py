@@ -418,7 +418,8 @@ class Runner:
                     group.router, group.machine.schedule, group.machine, group.monitor
                 )
                 self._node_tasks.start("pending calls", watch.run)
-                self._node_tasks.start("leadership", partial(leave_leadership_when_stuck, node))
+                leave = partial(leave_leadership_when_stuck, node, self.reporter)
+                self._node_tasks.start("leadership", leave)
         except BaseException:
             await self._node_tasks.stop()
             await node.stop()

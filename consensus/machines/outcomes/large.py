@@ -62,15 +62,19 @@ async def outside_loop(is_needed: bool, function: Callable[..., T], /, *args: An
 
 
 @contextlib.asynccontextmanager
-async def idle_timeout(seconds: float) -> AsyncIterator[None]:
-    """Like ``asyncio.timeout``, but extended while the event loop computes, as for a snapshot."""
+async def idle_timeout(seconds: float, progress: Callable[[], int]) -> AsyncIterator[None]:
+    """Like ``asyncio.timeout``, but extended while the event loop computes, as for a snapshot.
+
+    It is also extended whenever the result of ``progress`` changes.
+    """
     loop = asyncio.get_running_loop()
 
     async def extend(timeout: asyncio.Timeout) -> None:
         while True:
-            began_s = time.thread_time()
+            began_s, before = time.thread_time(), progress()
             await asyncio.sleep(seconds / 10)
-            if time.thread_time() - began_s > seconds / 100 and not timeout.expired():
+            is_busy = time.thread_time() - began_s > seconds / 100 or progress() != before
+            if is_busy and not timeout.expired():
                 timeout.reschedule(loop.time() + seconds)
 
     async with asyncio.timeout(seconds) as timeout:

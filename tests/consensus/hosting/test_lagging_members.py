@@ -1,0 +1,191 @@
+"""A member that is far behind in applying gives up its leadership, and shuts down cleanly."""
+
+import threading
+import time
+from concurrent.futures import Future
+
+import pytest
+from structlog.testing import capture_logs
+
+from consensus import MethodMachine, OutcomeUnknown, command, query
+from consensus.group.failures.notes import Notes
+from consensus.hosting import stuck_leader
+from consensus.node import lifecycle
+from consensus.node.applier import Applier
+from consensus.report import GroupReport, MemberDetails, MemberView
+from tests.consensus.hosting.hosts import addresses
+from tests.waiting import wait_until_sync
+
+pytestmark = pytest.mark.slow
+
+WAIT_S = 60
+TIMING = {"election_timeout_ms": 2000, "heartbeat_interval_ms": 100}
+
+
+class Tally(MethodMachine, label="v1"):
+    def __init__(self):
+        self.count = 0
+
+    @command
+    def add(self) -> None:
+        self.count += 1
+
+    @query
+    def read(self) -> int:
+        return self.count
+
+
+class Delays:
+    """Keeps members from applying further batches, as a slow machine in another thread does."""
+
+    def __init__(self, hosts):
+        self._hosts = hosts
+        self.gate = Future()
+
+    def hold(self, *names):
+        for name in names:
+            self._hosts[name]._run(self._hold)
+
+    async def _hold(self, node):
+        applier = node.group.parts.applier
+        scheduler, apply_steps = applier.scheduler, applier._apply_steps
+
+        def held(batch):
+            yield self.gate
+            yield from apply_steps(batch)
+
+        scheduler._apply_steps = held
+
+    def end(self):
+        if not self.gate.done():
+            self.gate.set_result(None)
+
+
+@pytest.fixture
+def delays(hosts):
+    """The group has the leader a, and has applied one command."""
+    hosts.members = addresses("abc")
+    hosts.start_all(hosts.members, machine=Tally, **TIMING).add()
+    hosts["a"].transfer_leadership("a")
+    assert [hosts.notes[name].read() for name in "abc"] == [1, 1, 1]
+    yield (delays := Delays(hosts))
+    delays.end()
+
+
+def add(hosts, name, count):
+    for _ in range(count):
+        hosts.notes[name].add()
+    return hosts[name].status().applied_index
+
+
+def stop_behind(hosts, delays, monkeypatch, name, index):
+    """Stop a member that has received ``index``. It applies again once it has chosen its end."""
+    skip_backlog = Applier.skip_backlog
+
+    def skip(applier, must_apply):
+        skip_backlog(applier, must_apply)
+        delays.end()
+
+    wait_until_sync(lambda: hosts[name].status().engine.commit_index >= index, WAIT_S)
+    with monkeypatch.context() as patch:
+        patch.setattr(Applier, "skip_backlog", skip)
+        hosts.stop(name)
+    return Notes.read(hosts.directory / name).applied_max
+
+
+def test_a_shutdown_skips_the_backlog_and_saves_the_state(hosts, delays, monkeypatch):
+    delays.hold("c")
+    add(hosts, "a", 1)
+    wait_until_sync(lambda: hosts["c"]._run(has_backlog), WAIT_S)
+    index = add(hosts, "a", 10)
+    with capture_logs() as logs:
+        applied_max = stop_behind(hosts, delays, monkeypatch, "c", index)
+    assert "not saved" not in str(logs)
+    assert hosts.machines["c"].count <= 2
+    assert applied_max <= index - 10
+
+    hosts.start("c", hosts.members, Tally, **TIMING)
+    assert hosts["c"]._run(restored_index) == applied_max
+    hosts["c"].wait_ready()
+    assert hosts.notes["c"].read() == 12
+
+
+def test_a_shutdown_applies_a_command_that_its_caller_knows_to_be_committed(
+    hosts, delays, monkeypatch
+):
+    delays.hold("c")
+    add(hosts, "a", 5)
+
+    async def propose_until_committed(node):
+        while True:
+            with pytest.raises(OutcomeUnknown) as unknown:
+                await node.propose(Tally.encode("add"), 0.5)
+            if unknown.value.committed:
+                return
+
+    hosts["c"]._run(propose_until_committed)
+    told = hosts.notes["a"].read()
+    index = add(hosts, "a", 5)
+    assert stop_behind(hosts, delays, monkeypatch, "c", index) < index
+    assert hosts.machines["c"].count == told
+
+
+def test_a_voter_applies_the_commands_of_a_learner_before_it_stops(hosts, delays, monkeypatch):
+    members = hosts["a"].add_member("d", addresses("d")["d"], learner=True)
+    hosts.start("d", members, Tally, join=True, **TIMING)
+    hosts["d"].wait_ready()
+    delays.hold("c")
+    add(hosts, "a", 3)
+    add(hosts, "d", 1)
+    index = add(hosts, "a", 3)
+    assert stop_behind(hosts, delays, monkeypatch, "c", index) < index
+    assert hosts.machines["c"].count == 5
+
+
+def test_a_slow_shutdown_names_the_backlog(hosts, delays, monkeypatch, caplog):
+    monkeypatch.setattr(lifecycle, "SLOW_STOP_S", 0.1)
+    delays.hold("c")
+    add(hosts, "a", 1)
+    wait_until_sync(lambda: hosts["c"]._run(has_backlog), WAIT_S)
+    stopping = threading.Thread(target=hosts.stop, args="c")
+    stopping.start()
+    wait_until_sync(lambda: "the stop takes long" in caplog.text, WAIT_S)
+    delays.end()
+    stopping.join(WAIT_S)
+    assert "must apply earlier commands" in caplog.text
+
+
+def test_a_leader_that_is_behind_hands_over_to_the_voter_that_keeps_up(hosts, delays, monkeypatch):
+    monkeypatch.setattr(stuck_leader, "BEHIND_S", 2)
+    delays.hold("a", "b")
+    began_s = time.monotonic()
+    add(hosts, "c", 1)
+    wait_until_sync(lambda: hosts["c"].status().engine.leader not in ("a", None), WAIT_S)
+    assert time.monotonic() - began_s >= stuck_leader.BEHIND_S
+    assert hosts["c"].status().engine.leader == "c"
+
+
+@pytest.mark.parametrize(
+    "obstacle", [{"next_label": "v2"}, {"is_migrating": True}, {"paused_index": 1}]
+)
+def test_a_leader_keeps_its_role_during_a_pause_or_a_switch(obstacle):
+    def report(paused_index=0, **switch):
+        members = (
+            MemberView(name, "", "follower", "", True, True, 0, 0, details)
+            for name, details in {
+                "b": MemberDetails("follower", 1, 9, 9),
+                "c": MemberDetails("follower", 1, 9, 0, paused_index=paused_index),
+            }.items()
+        )
+        return GroupReport("a", "a", 1, tuple(members), **switch)
+
+    assert stuck_leader._faster_members(report(), 5) == {"b"}
+    assert stuck_leader._faster_members(report(**obstacle), 5) == set()
+
+
+async def has_backlog(node):
+    return bool(node.unapplied())
+
+
+async def restored_index(node):
+    return node.group.machine.restored_index
