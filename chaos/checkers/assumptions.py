@@ -14,6 +14,7 @@ from chaos.history.format import (
     HEAL,
     INTERRUPTED,
     LISTED,
+    PLAIN_JSON,
     REMOVED,
     UNANSWERED,
     UNRECOVERED,
@@ -53,8 +54,10 @@ def check_assumptions(
     findings = Findings()
     _check_well_formed(history, findings)
     _check_methods(history, findings, refusals_count)
-    _check_load(history, floor, findings)
-    _check_shares(history, findings)
+    # If no call has run, their errors are the explanation, and not a slow host.
+    if not history.operations or any(op.outcome is not Outcome.FAIL for op in history.operations):
+        _check_load(history, floor, findings)
+        _check_shares(history, findings)
     for fault in history.faults:
         if fault.phase == "effect" and not fault.effective:
             text = f"{fault.kind} of {', '.join(fault.target)}: {fault.evidence or 'no effect'}"
@@ -137,6 +140,8 @@ def _check_methods(history: History, findings: Findings, refusals_count: bool) -
             calls = [operation for operation in history.operations if operation.method == method]
             error = statistics.mode(call.error for call in calls) or "no answer"
             text = f"no call of {method} had a result ({len(calls)} were made): {error}"
+            if calls[-1].is_call and PLAIN_JSON in calls[-1].input:
+                text += ". They were sent as JSON; for another format, use Call(..., encoded=...)"
             findings.add(Kind.UNTESTED_METHOD, text, (calls[-1].id,))
 
 

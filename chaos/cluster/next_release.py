@@ -11,14 +11,13 @@ import shlex
 import subprocess
 import sys
 import tempfile
-from contextlib import closing
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from chaos.history.values import sample_machine
 from chaos.imports import import_environment
 from consensus.errors import ConfigError
 from consensus.hosting.program.compatibility import program_has_auto_switch, program_label
-from consensus.hosting.program.loading import load_machine
 
 LOAD_TIMEOUT_S: Final = 60.0
 
@@ -57,10 +56,7 @@ def check_next_release(machine: str, directory: str) -> None:
 
 
 def _load(name: str) -> _Release:
-    with (
-        tempfile.TemporaryDirectory() as directory,
-        closing(load_machine(name, Path(directory))) as machine,
-    ):
+    with sample_machine(name) as machine:
         file = os.path.realpath(sys.modules[name.partition(":")[0]].__file__ or "")
         return _Release(file, program_label(machine), program_has_auto_switch(machine))
 

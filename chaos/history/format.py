@@ -44,6 +44,9 @@ REFERENCE: Final = "reference"
 READS: Final = frozenset({"get", "read"})
 """Names of the operations that never write."""
 
+PLAIN_JSON: Final = "plain_json"
+"""A key in the ``input`` of a call that was sent as JSON to a plain state machine."""
+
 HEAL: Final = "heal"
 """Kind of the fault event that says whether the cluster served again after the faults."""
 

@@ -11,16 +11,48 @@ import contextlib
 import functools
 import json
 import tempfile
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any, Final
 
-from consensus import MethodMachine
+from chaos.mistakes import describe_error
+from consensus import ConfigError, MethodMachine, StateMachine
 from consensus.codec import ValueCodec
 from consensus.hosting.program.loading import load_machine
+from consensus.machines.adapter import adapter_of
 from consensus.machines.calls.signatures import MethodTable
 from consensus.machines.machine_set import MachineSet
 
 _BUILT_IN: Final = ValueCodec()
+
+
+@contextlib.contextmanager
+def sample_machine(name: str) -> Iterator[StateMachine]:
+    """Create "module:Machine" in a temporary directory, and open and close it as a node would.
+
+    Raises:
+        ConfigError: it cannot be imported or created, or its ``open_storage`` or ``close`` failed.
+    """
+    with tempfile.TemporaryDirectory() as parent:
+        machine = load_machine(name, Path(parent, "machine"))
+        try:
+            for part in _parts_of(machine).values():
+                adapter_of(part).open_storage(Path(tempfile.mkdtemp(dir=parent)))
+        except Exception as error:
+            with contextlib.suppress(Exception):  # the first error is the cause
+                machine.close()
+            raise ConfigError(f"open_storage of {name} raised {describe_error(error)}") from None
+        try:
+            yield machine
+        finally:
+            try:
+                machine.close()
+            except Exception as error:
+                raise ConfigError(f"close of {name} raised {describe_error(error)}") from None
+
+
+def _parts_of(machine: StateMachine) -> Mapping[str, StateMachine]:
+    return machine.machines if isinstance(machine, MachineSet) else {"": machine}
 
 
 class MachineTypes:
@@ -37,10 +69,8 @@ class MachineTypes:
     def _tables(self) -> dict[str, MethodTable]:
         if not self._machine:
             return {}
-        with tempfile.TemporaryDirectory() as directory:
-            machine = load_machine(self._machine, Path(directory))
-            machine.close()
-        parts = machine.machines if isinstance(machine, MachineSet) else {"": machine}
+        with sample_machine(self._machine) as machine:
+            parts = _parts_of(machine)
         tables = {
             name: type(part)._raftyard_methods
             for name, part in parts.items()
@@ -53,6 +83,11 @@ class MachineTypes:
     def table_of(self, method: str) -> MethodTable | None:
         """Return the methods of the machine that "method" or "machine.method" refers to."""
         return self._tables.get(method.rpartition(".")[0])
+
+    @property
+    def is_plain(self) -> bool:
+        """Whether the tested machine is known, and has no ``MethodMachine`` at all."""
+        return bool(self._machine) and not self._tables
 
     def codec_of(self, method: str) -> ValueCodec:
         """Return the codec for the arguments and the result of a method."""

@@ -8,7 +8,7 @@ from typing import Any, Final, NamedTuple
 
 from chaos.checkers.verdict import CheckResult, Finding, Kind, Verdict
 from chaos.cluster.targets.base import Api
-from chaos.history.format import RELEASE_RESTART, History, Operation, is_other_system
+from chaos.history.format import PLAIN_JSON, RELEASE_RESTART, History, Operation, is_other_system
 from chaos.nemesis.faults import FAULT_TYPES
 from chaos.report.guide import Circumstance, causes_of
 from chaos.workloads.base import Workload
@@ -78,6 +78,8 @@ def _circumstances_of(history: History, violation: Violation) -> Circumstance:
     found = Circumstance.OTHER_SYSTEM if is_other_system(history) else Circumstance.ENGINE
     if workload.api is Api.OWN:
         found |= Circumstance.OWN_API
+    if any(op.is_call and PLAIN_JSON in op.input for op in history.operations):
+        found |= Circumstance.PLAIN_JSON
     if violation.finding.kind is Kind.NOT_LINEARIZABLE and _may_separate_keys(history, workload):
         found |= Circumstance.PER_KEY
     certain_at = _time_of_certainty(history, violation)

@@ -22,6 +22,8 @@ class Circumstance(enum.Flag):
     """The target may have no state machines, commands or snapshots."""
     OWN_API = enum.auto()
     """The calls pass through a program's handlers."""
+    PLAIN_JSON = enum.auto()
+    """A plain state machine received its calls as JSON, which it may not understand."""
     PER_KEY = enum.auto()
     """The model checks each key alone."""
     FAULT = enum.auto()

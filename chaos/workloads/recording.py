@@ -8,7 +8,7 @@ from typing import Any, Final
 
 import attrs
 
-from chaos.history.format import READS, Operation
+from chaos.history.format import PLAIN_JSON, READS, Operation
 from chaos.history.values import as_json, exact_text
 from chaos.mistakes import calling_line
 from chaos.workloads.base import NotApplied, Process, WorkloadFailed
@@ -29,12 +29,15 @@ class Call:
         arguments: its arguments by name, of any type that the machine supports.
         key: the key that the call operates on, for models with ``per_key``.
         reads: True for a query.
+        encoded: the command or query in a plain state machine's own format. The machine receives
+            these bytes instead of JSON, and the model still receives ``method`` and ``arguments``.
     """
 
     method: str = attrs.field(validator=attrs.validators.instance_of(str))
     arguments: Mapping[str, Any] = attrs.field(factory=dict)
     key: str = ""
     reads: bool = False
+    encoded: bytes | None = attrs.field(default=None, kw_only=True)
     place: str = attrs.field(factory=calling_line, kw_only=True, eq=False, repr=False)
     """The file and the line that created the call, for messages."""
 
@@ -42,6 +45,11 @@ class Call:
     def _check_arguments(self, _: object, arguments: object) -> None:
         if not isinstance(arguments, Mapping):
             raise TypeError("the arguments of a Call are a dictionary, by the parameters' names")
+
+    @encoded.validator
+    def _check_encoded(self, _: object, encoded: object) -> None:
+        if not isinstance(encoded, bytes | None):
+            raise TypeError(f"encoded= of a Call must be bytes, not {type(encoded).__name__}")
 
 
 async def record_call(
@@ -59,6 +67,8 @@ async def record_call(
     codec = process.types.codec_of(call.method)
     arguments = {name: as_json(value) for name, value in call.arguments.items()}
     request: dict[str, Any] = {"method": call.method, "args": arguments}
+    if call.encoded is None and process.types.is_plain:
+        request[PLAIN_JSON] = True
     try:
         if text := exact_text(dict(call.arguments), codec):
             request["values"] = text

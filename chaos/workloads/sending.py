@@ -36,6 +36,8 @@ class CallSender:
 
         For example, a tuple becomes a list if the parameter is annotated as a list.
         """
+        if call.encoded is not None:
+            return call
         if table := self._types.table_of(call.method):
             request = encoding.Call(call.method.rpartition(".")[2], dict(call.arguments))
             with contextlib.suppress(TypeError):
@@ -68,6 +70,8 @@ class CallSender:
             if failed := error._failed:
                 raise CommandFailed(failed["error"], failed["message"]) from None
             raise
+        if call.encoded is not None:
+            return result
         refusal = Refused(result.get("refused") if isinstance(result, dict) else "")
         reason = reasons.reason_of(refusal, call.method.rpartition(".")[2])
         if reason in (reasons.UNKNOWN_METHOD, reasons.INVALID_ARGUMENTS):
@@ -75,6 +79,8 @@ class CallSender:
         return result
 
     def _encode(self, call: Call) -> bytes:
+        if call.encoded is not None:
+            return call.encoded
         table = self._types.table_of(call.method)
         if table is None:
             with contextlib.suppress(TypeError, ValueError):
@@ -86,6 +92,8 @@ class CallSender:
         return prefix + request.encode(self._types.codec_of(call.method))
 
     def _decode(self, call: Call, result: Any) -> Any:
+        if call.encoded is not None:  # the results are in the machine's own format, too
+            return result
         if is_failure(result):
             raise_error(result)
         if isinstance(result, dict) and result.keys() - {EXCEPTION_KEY} == {"refused"}:

@@ -8,7 +8,6 @@ import os
 import shlex
 import ssl
 import sys
-import tempfile
 import zlib
 from pathlib import Path
 from typing import Any, Final
@@ -29,11 +28,11 @@ from chaos.cluster.targets.base import (
     TargetUnavailable,
     dial_environment,
 )
+from chaos.history.values import sample_machine
 from chaos.imports import import_environment
 from consensus.client import Client
 from consensus.errors import ConfigError, ConsensusError
 from consensus.hosting.ports.application import SERVE_STATE_VARIABLE
-from consensus.hosting.program.loading import load_machine
 from consensus.problems import Code
 from consensus.remote.wire import BadRequest
 
@@ -181,8 +180,8 @@ class MachineTarget(Target):
     def check(self) -> None:
         super().check()
         try:
-            with tempfile.TemporaryDirectory() as directory:
-                load_machine(self.machine, Path(directory)).close()
+            with sample_machine(self.machine):
+                pass
         except ConfigError as error:
             raise TargetUnavailable(f"--machine: {error}") from error
         if self._next_release:
