@@ -28,15 +28,31 @@ MODULES = (
 )
 """The public modules. A name that several of them export is described under the first."""
 PACKAGES = {name.partition(".")[0] for name in MODULES}
+NODE_CALLBACKS = [name for name in vars(EngineHost) if name[0] != "_"]
+"""The methods of ``Node`` that its engine calls."""
+NODE_HOOKS = [
+    *("begin_query", "queries", "wait_for_answer", "check_serializable", "check_state"),
+    *("visible_index", "wait_delivered", "unapplied", "has_proposals"),
+    *("date_ms", "clock_deviation_s", "stopped_at", "logged_halt_reason"),
+]
+"""The members of ``Node`` that the framework calls. They share a page with the callbacks."""
+FIRST_MEMBERS = {
+    Node: [
+        *("propose", "query", "read_index", "status", "watch_status"),
+        *("change_membership", "transfer_leadership", "start", "stop", "wait_halted"),
+        *("wait_applied", "propose_batch", "prepare_command", "ask_leader", "take_snapshot"),
+    ]
+}
+"""The members with which the entry of a class begins. The others follow as in the source."""
 INTERNAL = {
-    Node: {name for name in vars(EngineHost) if name[0] != "_"} | {"forked", "group", "timers"},
+    Node: {*NODE_CALLBACKS, *NODE_HOOKS, "forked", "group", "timers"},
     Engine: {"transfer_automatically"},
     NativeEngine: {"received", "peer_gone", "snapshot_incoming", "transfer_automatically"},
     MachineSet: {"router"},
     Elections: {"thing", "grant"},
     Locks: {"thing", "grant"},
 }
-"""Members that only the framework uses."""
+"""Members that only the framework uses, and that the entry of their class omits."""
 SUPERSEDED = {
     *("consensus.Handle", "consensus.sync.SyncNode"),
     *("statemachines.Session", "statemachines.SessionMachine"),
@@ -99,7 +115,7 @@ TOPICS = {
         "Nodes and plain state machines",
         "consensus.node consensus.group.node "
         "consensus.statemachine consensus.hosting consensus.sync",
-        "StateMachine Node",
+        "Node StateMachine",
     ),
     "engines": Topic(
         "Engines and storage",

@@ -15,13 +15,24 @@ import griffe
 
 from consensus import Replica
 from consensus.engines.native.options import DEFAULTS, MemberOptions
-from docs.tools.public import INTERNAL, TOPICS, is_definition, main_paths, public_names, topic_of
+from docs.tools.public import (
+    FIRST_MEMBERS,
+    INTERNAL,
+    NODE_CALLBACKS,
+    NODE_HOOKS,
+    TOPICS,
+    is_definition,
+    main_paths,
+    public_names,
+    topic_of,
+)
 
 
 def pages() -> dict[str, str]:
     """Return the Markdown of each page by its path in the site."""
     found = {f"reference/{key}.md": _topic(key) for key in TOPICS}
     found["reference/options.md"] = _options()
+    found["reference/node-hooks.md"] = _node_hooks()
     return {path: "\n\n".join(paragraphs) + "\n" for path, paragraphs in found.items()}
 
 
@@ -53,6 +64,11 @@ def _topic(key: str) -> Iterator[str]:
     yield f"# {TOPICS[key].title}"
     if key == "replica":
         yield "[Options of Replica](options.md) lists every argument with its default."
+    if key == "nodes":
+        yield (
+            "[Use Raft alone](../library/RAFT.md) has a complete example. The methods that only "
+            "engines and the framework call are in [Callbacks and hooks of Node](node-hooks.md)."
+        )
     if key == "superseded":
         yield "These keep working. New programs use their [successors](../library/SUPERSEDED.md)."
     aliases = []
@@ -82,7 +98,8 @@ def _selection(item: Any) -> dict[str, Any]:
         for base in item.__mro__[1:]
         if is_definition(base) and not any(base in each.__mro__ for each in described)
     ]
-    names = dict.fromkeys(name for owner in (item, *hidden) for name in _members(owner))
+    members = [name for owner in (item, *hidden) for name in _members(owner)]
+    names = dict.fromkeys([*FIRST_MEMBERS.get(item, ()), *members])
     shown = [name for name in names if name[0] != "_" and name not in INTERNAL.get(item, ())]
     return {
         "members": shown,
@@ -100,6 +117,17 @@ def _members(owner: type) -> list[str]:
         if each.opname == "STORE_ATTR"
     ]
     return [*inspect.get_annotations(owner), *vars(owner), *assigned]
+
+
+def _node_hooks() -> Iterator[str]:
+    yield "# Callbacks and hooks of Node"
+    yield "Applications do not need these members of [`Node`][consensus.Node]."
+    yield "## Called by the engine"
+    yield "A node is the [`EngineHost`][consensus.EngineHost] of its engine, with these methods:"
+    yield "\n".join(f"- [`{name}`][consensus.EngineHost.{name}]" for name in NODE_CALLBACKS)
+    yield "## Called by the framework"
+    for name in NODE_HOOKS:
+        yield f"::: consensus.Node.{name}\n    options: {json.dumps({'heading_level': 3})}"
 
 
 def _options() -> Iterator[str]:

@@ -18,7 +18,7 @@ import pytest
 
 from consensus import Replica
 from consensus.engines.native.options import DEFAULTS
-from docs.tools.public import INTERNAL, MODULES, PACKAGES, main_paths
+from docs.tools.public import INTERNAL, MODULES, NODE_HOOKS, PACKAGES, main_paths
 from tests.chaos.report.browser import chromium
 from tests.docs.manual import ROOT
 from tests.interop import require_program, unavailable
@@ -88,6 +88,16 @@ def test_every_public_name_and_member_has_an_entry(reference):
     assert "consensus.Node.propose" in anchors
     assert "consensus.Node.committed" not in anchors
     assert "doc-module" not in reference
+
+
+def test_node_begins_with_what_users_call(site):
+    def members(page):
+        text = (site / "reference" / page / "index.html").read_text()
+        return re.findall(r'<h\d id="consensus\.Node\.(\w+)"', text)
+
+    assert members("nodes")[:2] == ["propose", "query"]
+    assert members("node-hooks") == NODE_HOOKS
+    assert not set(members("nodes")) & set(NODE_HOOKS)
 
 
 def undescribed(reference):
