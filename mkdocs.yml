@@ -85,6 +85,7 @@ nav:
       - library/WRITING.md
       - library/PRODUCT.md
       - library/PRODUCTION.md
+      - library/RAFT.md
       - library/TROUBLESHOOTING.md
       - Examples: repository/examples/README.md
       - Concepts:
@@ -141,6 +142,7 @@ nav:
               - reference/dbapi.md
               - reference/testing.md
               - reference/nodes.md
+              - reference/node-hooks.md
               - reference/engines.md
               - reference/syncobj.md
               - reference/superseded.md
