@@ -132,3 +132,9 @@ ROW_MIGRATIONS: Final = Behaviour((0, 9))
 values even before its activation. Rows that were converted in advance then stay valid."""
 SKIPS_DISCARD_LATER_STATES: Final = Behaviour((0, 9))
 """A replay loads no state of a failed command that includes a command which was skipped since."""
+
+COPIES_OF_LINKED_OBJECTS: Final = Behaviour((0, 10))
+"""Atomic commands and migrations copy chains of any length, instead of raising ``RecursionError``.
+A set that its own items refer to stays one object."""
+ROW_MIGRATIONS_WITHOUT_COPY: Final = Behaviour((0, 10))
+"""A row migration leaves the objects outside its tables alone, instead of copying them."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextvars import Context
+from functools import partial
 from typing import Any
 
 import attrs
@@ -28,17 +29,17 @@ from consensus.types import Entry
 
 @attrs.frozen
 class PreparedCommand:
-    """The outcome of the command at ``index``: the new state or an exception, and the events."""
+    """The outcome of the command at ``index``: an exception, or what changes the machine."""
 
     index: int
-    outcome: StateCopy | BaseException
+    outcome: Callable[[Any], None] | BaseException
     events: list[str]
 
     def complete(self, machine: Any) -> None:
         """Let the running command have this outcome."""
         if isinstance(self.outcome, BaseException):
             raise self.outcome
-        put_back(machine, self.outcome)
+        self.outcome(machine)
         running_command("a migration").events.extend(self.events)
 
 
@@ -89,4 +90,4 @@ def _prepare(machine: Any, entry: Entry, command: Callable[[Any], None]) -> Prep
         state = running.run(run)
     except BaseException as error:
         return PreparedCommand(entry.index, error, [])
-    return state and PreparedCommand(entry.index, state, running.events)
+    return state and PreparedCommand(entry.index, partial(put_back, saved=state), running.events)

@@ -81,10 +81,16 @@ class RowMigration:
         self._prepared = prepared
         return prepared.after
 
+    def convert(self, rows: Rows, release: Release) -> Rows:
+        """Convert each new or changed row once, and keep the result for ``complete``."""
+        prepared = Context().run(self._convert_table, rows, release, lambda: None, 1)
+        self._prepared = prepared
+        return prepared.after
+
     def complete(self, rows: Rows, release: Release) -> Rows:
         """Return the migrated rows. Only those that ``prepare`` has not seen are converted."""
         try:
-            return Context().run(self._convert_table, rows, release, lambda: None, 1).after
+            return self.convert(rows, release)
         finally:
             self.forget()
 

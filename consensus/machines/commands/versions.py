@@ -16,6 +16,7 @@ from functools import partial
 from typing import Any, Final, cast
 
 from consensus.codec.state.idle_rows import IdleRows
+from consensus.codec.table.mapping import encoded_rows
 from consensus.errors import InvalidCommand, Refused, SnapshotFailed, StorageError, UncertainError
 from consensus.machines.adapter import adapter_of
 from consensus.machines.calls.encoding import Call, decode_call
@@ -27,14 +28,17 @@ from consensus.machines.commands.row_migrations import (
     failed_table,
     fingerprint_of_rows,
     migrate_tables,
+    tables_of,
 )
 from consensus.machines.outcomes.exceptions import Origin, origin_of
+from consensus.machines.outcomes.large import thread_steps
 from consensus.machines.outcomes.tracebacks import announce_failure, last_own_line
 from consensus.machines.running import RUNNING
 from consensus.machines.source.code import calls_id
 from consensus.machines.source.fingerprints import fingerprint, has_changed
 from consensus.problems import Code, Problem, advised
 from consensus.runtime import fast_paths
+from consensus.runtime.behaviours import ROW_MIGRATIONS_WITHOUT_COPY
 from consensus.runtime.logerrors import without_program_messages
 from consensus.runtime.logs import get_logger
 from consensus.statemachine import Steps
@@ -95,8 +99,21 @@ def _run_atomically(machine: Any, migration: Migration) -> None:
     adapter: Any = adapter_of(machine)
     if adapter.always_atomic:
         _run(machine, migration)
-    else:
+    elif _needs_copy(machine, migration):
         adapter.state.change_atomically(machine, _run, {"migration": migration})
+    else:
+        try:
+            _run(machine, migration)
+        except BaseException:
+            if (running := RUNNING.get()) and running.tables:
+                running.tables.undo()
+            raise
+
+
+def _needs_copy(machine: Any, migration: Migration) -> bool:
+    """A row migration changes only its tables, and a table can undo its own changes."""
+    release = machine._raftyard_adapter.time.release
+    return isinstance(migration, str) or not ROW_MIGRATIONS_WITHOUT_COPY.applies_in(release)
 
 
 def _run(machine: Any, migration: Migration) -> None:
@@ -235,9 +252,38 @@ class Versions:
         version = self.active + 1
         if version not in self._migrations or not self._activates(entry.command, version):
             return
-        if needs_thread(machine):
+        if not needs_thread(machine):
+            return
+        if _needs_copy(machine, self._migrations[version]):
             migrate = partial(self._migrate_copy, version)
             self._prepared = yield from prepare_steps(machine, entry, migrate)
+        else:
+            self._prepared = yield from self._conversion_steps(machine, version, entry.index)
+
+    def _conversion_steps(
+        self, machine: Any, version: int, index: int
+    ) -> Steps[PreparedCommand | None]:
+        """Convert the rows in another thread. The command then finds them already converted."""
+        migrations = cast(list[RowMigration], self._migrations[version])
+        release = machine._raftyard_adapter.time.release
+        try:
+            tables = zip(migrations, tables_of(machine, migrations), strict=True)
+            contents = [(each, encoded_rows(table, each.codec)) for each, table in tables]
+        except Exception:  # the command gets the same error, and reports it
+            return None
+
+        def convert() -> PreparedCommand:
+            try:
+                with logged_migration(self._kind.__name__, version):
+                    for migration, rows in contents:
+                        migration.convert(rows, release)
+            except BaseException as error:
+                for migration in migrations:
+                    migration.forget()
+                return PreparedCommand(index, error, [])
+            return PreparedCommand(index, partial(_run_atomically, migration=migrations), [])
+
+        return (yield from thread_steps(convert))
 
     def _activates(self, command: bytes, version: int) -> bool:
         """Return whether a command runs this program's migration to ``version``."""
