@@ -138,3 +138,9 @@ COPIES_OF_LINKED_OBJECTS: Final = Behaviour((0, 10))
 A set that its own items refer to stays one object."""
 ROW_MIGRATIONS_WITHOUT_COPY: Final = Behaviour((0, 10))
 """A row migration leaves the objects outside its tables alone, instead of copying them."""
+OWN_DISTRIBUTION: Final = Behaviour((0, 10))
+"""The other modules of a machine's distribution are the program's own, with or without their
+source: their classes can be stored, and an ``OSError`` that they raise starts no failure vote."""
+COMPILED_PROGRAMS: Final = Behaviour((0, 10))
+"""Compiled code can raise an ``OSError`` without a failure vote, and a lookup accepts any field of
+a class with a compiled constructor."""

@@ -17,13 +17,14 @@ import sys
 import typing
 from collections import Counter, OrderedDict, UserDict, UserList, deque
 from collections.abc import Callable, Container, Iterable, Iterator
+from types import ModuleType
 from typing import Any, Final
 
 from consensus.codec.kinds import registry
 from consensus.codec.kinds.defaults import declared_defaults
 from consensus.codec.kinds.forms import Form, object_form, standard_form
 from consensus.codec.kinds.models import generic_origin, is_model, is_struct
-from consensus.codec.kinds.modules import has_stable_commands, imported_modules
+from consensus.codec.kinds.modules import has_stable_commands, imported_modules, shipped_modules
 from consensus.codec.kinds.records import is_value_class
 from consensus.runtime.annotations import (
     ClassSearch,
@@ -31,7 +32,7 @@ from consensus.runtime.annotations import (
     is_type_form,
     uncovered_hints_of,
 )
-from consensus.runtime.behaviours import CLASSES_OF_MODULES, HIDDEN_CLASSES
+from consensus.runtime.behaviours import CLASSES_OF_MODULES, HIDDEN_CLASSES, OWN_DISTRIBUTION
 from consensus.runtime.imports import variables_of
 from consensus.runtime.releases import Release
 
@@ -79,7 +80,7 @@ class ClassTable:
         self.full_names: dict[type, str] = {}
         """The names of classes inside classes, if their short names are ambiguous."""
         self.indirect: dict[type, Release] = {}
-        """The classes of the last two rounds, each with the first release that knows it."""
+        """The classes of the last three rounds, each with the first release that knows it."""
         self.short_names: dict[str, type] = {}
         """The names that were read, and that only an earlier Python writes; see ``_search``."""
         self._forms: dict[type, Form | None] = {}
@@ -97,12 +98,23 @@ class ClassTable:
             for name, kind in ordinary.items()
             if counts[kind.__name__] > 1 and name == _full_name(kind)
         }
-        of_modules = self._collect_from_modules(classes)
+        modules = self._modules(imported_modules)
+        of_modules = self._collect_from_modules(modules, classes)
         hidden = self._collect_hidden(classes | of_modules)
         indirect = dict.fromkeys(of_modules.values(), CLASSES_OF_MODULES.since)
-        self.indirect = indirect | dict.fromkeys(hidden.values(), HIDDEN_CLASSES.since)
-        self._ordinary = ordinary | of_modules | hidden
+        indirect |= dict.fromkeys(hidden.values(), HIDDEN_CLASSES.since)
+        shipped = self._collect_shipped(modules, classes | of_modules | hidden)
+        self.indirect = indirect | dict.fromkeys(shipped.values(), OWN_DISTRIBUTION.since)
+        self._ordinary = ordinary | of_modules | hidden | shipped
         return {**self._ordinary, **self._classes}
+
+    def before_last_round(self) -> dict[str, type]:
+        """Return the classes of ``by_name`` that release 0.9 knows. Code hashes depend on them."""
+        return {
+            name: kind
+            for name, kind in self.by_name().items()
+            if self.indirect.get(kind) != OWN_DISTRIBUTION.since
+        }
 
     def dropped_names(self) -> set[str]:
         """Return the machine's ``__dropped__``. A field of a class is dropped in subclasses too."""
@@ -130,19 +142,25 @@ class ClassTable:
         def in_fields(kind: type) -> list[type]:
             return [*search.in_hints(_annotations(kind), kind), *_classes_in_fields(kind, search)]
 
-        return self._reached(kinds, in_fields)
+        return self._reached(self.by_name(), kinds, in_fields)
 
     def reached_from(self, kinds: Iterable[type]) -> set[str]:
         """Return the names of some classes, of their subclasses and of those in their fields.
 
         It follows no alias, because the hashes of a program's code depend on the result.
         """
-        return self._reached(kinds, lambda kind: _classes_in(_annotations(kind), inspect.isclass))
+        return self._reached(
+            self.before_last_round(),
+            kinds,
+            lambda kind: _classes_in(_annotations(kind), inspect.isclass),
+        )
 
     def _reached(
-        self, kinds: Iterable[type], in_fields: Callable[[type], Iterable[type]]
+        self,
+        classes: dict[str, type],
+        kinds: Iterable[type],
+        in_fields: Callable[[type], Iterable[type]],
     ) -> set[str]:
-        classes = self.by_name()
         known = set(classes.values())
         pending = list(kinds)
         found: set[type] = set()
@@ -225,8 +243,9 @@ class ClassTable:
         return self.indirect.get(kind, release) <= release
 
     def is_hidden_object(self, kind: type) -> bool:
-        """Return whether a class has no form at all before release 0.7."""
-        return self.indirect.get(kind) == HIDDEN_CLASSES.since and standard_form(kind) is None
+        """Return whether a class has no form at all before the release that knows it."""
+        since = self.indirect.get(kind, CLASSES_OF_MODULES.since)
+        return since >= HIDDEN_CLASSES.since and standard_form(kind) is None
 
     def is_ordinary(self, kind: type) -> bool:
         """Return whether a member needs level 3 for a name that ``name_of`` has returned."""
@@ -288,12 +307,25 @@ class ClassTable:
         inner = [member for member in members if issubclass(type(member), type)]
         return _classes_in([outer, *inner, *_annotations(outer)], self._is_declarable)
 
-    def _collect_from_modules(self, known: dict[str, type]) -> dict[str, type]:
+    def _modules(self, of_class: Callable[[type], list[ModuleType]]) -> list[ModuleType]:
+        return [module for base in own_bases(self.machine) for module in of_class(base)]
+
+    def _collect_shipped(
+        self, searched: list[ModuleType], known: dict[str, type]
+    ) -> dict[str, type]:
+        """Repeat the two rounds before this one, with the modules that a checkout would offer."""
+        if (modules := self._modules(shipped_modules)) == searched:
+            return {}
+        found = self._collect_from_modules(modules, known)
+        return found | self._collect_hidden(known | found)
+
+    def _collect_from_modules(
+        self, modules: list[ModuleType], known: dict[str, type]
+    ) -> dict[str, type]:
         """Return the records and enumerations of imported modules whose names are unambiguous."""
         pending = [
             value
-            for base in own_bases(self.machine)
-            for module in imported_modules(base)
+            for module in modules
             for value in variables_of(module).values()
             if issubclass(type(value), type) and (is_value_class(value) or is_struct(value))
         ]

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import inspect
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from types import CodeType, FunctionType, ModuleType
 
 from consensus.runtime.imports import resolve_lazy, variables_of
+from consensus.runtime.installed import distribution_with
 
 
 def package_of(module: str | None) -> str:
@@ -21,7 +22,32 @@ def has_stable_commands(module: str | None) -> bool:
     return getattr(sys.modules.get(package_of(module)), "RAFTYARD_STABLE_COMMANDS", False) is True
 
 
+def is_in_distribution(module: str, kind: type) -> bool:
+    """Return whether a module was installed together with the module of a class."""
+    if package_of(module) == "consensus" or has_stable_commands(kind.__module__):
+        return False
+    home = getattr(sys.modules.get(kind.__module__), "__dict__", {})
+    return module in distribution_with(home).modules
+
+
 def imported_modules(machine: type) -> list[ModuleType]:
+    """Return the imported modules that all releases since 0.5 count as the program's own."""
+    return _imported(machine, _is_beside)
+
+
+def shipped_modules(machine: type) -> list[ModuleType]:
+    """Return ``imported_modules``, and those that are installed or have no source."""
+
+    def is_own(module: ModuleType, home: ModuleType) -> bool:
+        return _is_beside(module, home, in_any_form=True) or (
+            is_in_distribution(module.__name__, machine)
+            and not has_stable_commands(module.__name__)
+        )
+
+    return _imported(machine, is_own)
+
+
+def _imported(machine: type, is_own: Callable[[ModuleType, ModuleType], bool]) -> list[ModuleType]:
     """Return the modules of the program that the module of a class has imported.
 
     A package gains an attribute whenever any code imports one of its modules. So that all processes
@@ -37,7 +63,7 @@ def imported_modules(machine: type) -> list[ModuleType]:
     pending = list(map(vars(home).get, names)) if "__path__" in vars(home) else values
     found: list[ModuleType] = []
     for value in map(resolve_lazy, pending):  # grows with the attributes of the modules
-        if type(value) is ModuleType and value not in found and _is_beside(value, home):
+        if type(value) is ModuleType and value not in found and is_own(value, home):
             found.append(value)
             pending.extend(map(vars(value).get, names))
     return found
@@ -50,7 +76,7 @@ def _names_in(code: CodeType) -> Iterator[str]:
             yield from _names_in(constant)
 
 
-def _is_beside(module: ModuleType, home: ModuleType) -> bool:
+def _is_beside(module: ModuleType, home: ModuleType, *, in_any_form: bool = False) -> bool:
     """Return whether a module is in the package of ``home``, or else in the folder of its file."""
     package = package_of(module.__name__)
     if home.__package__ or "." in home.__name__:
@@ -60,4 +86,6 @@ def _is_beside(module: ModuleType, home: ModuleType) -> bool:
         return False
     folder = Path(home_file).resolve().parent
     is_there = (folder / package).is_dir() or (folder / f"{package}.py").is_file()
+    if in_any_form and (file := vars(module).get("__file__")):
+        is_there |= module.__name__ == package and Path(file).resolve().parent == folder
     return is_there and not folder.name.endswith("-packages")

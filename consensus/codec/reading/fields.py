@@ -19,6 +19,7 @@ from types import NoneType
 from typing import Any, Final, NamedTuple
 from uuid import UUID
 
+from consensus.codec.current import active_release
 from consensus.codec.kinds import records
 from consensus.codec.reading import decoding
 from consensus.codec.reading.machine_classes import MachineClasses
@@ -46,7 +47,7 @@ from consensus.codec.table.ranks import Rank
 from consensus.codec.table.rows import GRAPH_START, SEPARATOR
 from consensus.codec.table.rowtree import Order
 from consensus.runtime import fast_paths
-from consensus.runtime.behaviours import CHECKED_LOOKUPS
+from consensus.runtime.behaviours import CHECKED_LOOKUPS, OWN_DISTRIBUTION
 
 SHARED_PARTS_MAX: Final = 4096
 OPENED_MAX: Final = 16
@@ -92,7 +93,9 @@ class FieldReader:
 
     def __init__(self, codec: Any) -> None:
         self._codec = codec
-        self.machine_classes = MachineClasses(codec.classes)
+        self._machine_classes = {
+            it: MachineClasses(codec.classes, with_shipped=it) for it in (False, True)
+        }
         self._classes: dict[str, type] = {}
         """By the beginnings of rows."""
         self._shared: dict[Any, Entry] = {}
@@ -102,6 +105,11 @@ class FieldReader:
         self._is_copied = functools.lru_cache(maxsize=4096)(self._is_plain_field)
         self._is_exact = functools.lru_cache(maxsize=1024)(self._has_exact_text)
         self._may_have_order = functools.cache(self._has_ordered_class)
+
+    @property
+    def machine_classes(self) -> MachineClasses:
+        """The classes that the release of the running call knows."""
+        return self._machine_classes[OWN_DISTRIBUTION.applies_in(active_release())]
 
     def entries(self, indexes: Collection[Fields], order: Order, text: str) -> list[Entry]:
         """Return the entry of a row in each of some indexes."""
@@ -201,7 +209,7 @@ class FieldReader:
 
     @functools.cached_property
     def _declared_names(self) -> frozenset[str]:
-        kinds = self._codec.classes.by_name().values()
+        kinds = self._codec.classes.before_last_round().values()
         return frozenset(name for kind in kinds for name in records.fields_of(kind))
 
     def _column(self, batch: RecordBatch, path: FieldPath) -> _Column | None:

@@ -23,10 +23,15 @@ _NESTING_MAX: Final = 8
 
 
 class MachineClasses:
-    """The classes of one machine. It reads no source, so all members find the same."""
+    """The classes of one machine. It reads no source, so all members find the same.
 
-    def __init__(self, classes: ClassTable) -> None:
+    Args:
+        with_shipped: whether ``OWN_DISTRIBUTION`` applies.
+    """
+
+    def __init__(self, classes: ClassTable, *, with_shipped: bool) -> None:
         self._classes = classes
+        self._search = classes.by_name if with_shipped else classes.before_last_round
         self.with_subclasses = functools.lru_cache(maxsize=1024)(self._with_subclasses)
         self.with_relatives = functools.lru_cache(maxsize=1024)(self._with_relatives)
         self.may_become_row = functools.lru_cache(maxsize=1024)(self._may_become_row)
@@ -70,7 +75,7 @@ class MachineClasses:
 
     @functools.cached_property
     def _known(self) -> frozenset[type]:
-        return frozenset(self._classes.by_name().values())
+        return frozenset(self._search().values())
 
     @functools.cached_property
     def _unions(self) -> list[frozenset[type]]:

@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterator, Set
 from functools import partial
 from typing import Final
 
-from consensus.codec.current import CURRENT
+from consensus.codec.current import CURRENT, active_release
 from consensus.codec.table import parts, rowtree
 from consensus.codec.table.field_types import ANY_DATETIME, FieldType, RowType, type_of_class
 from consensus.codec.table.index import Index
@@ -30,7 +30,7 @@ from consensus.codec.table.ranks import Rank
 from consensus.codec.table.row_classes import all_classes, class_of_row, sample
 from consensus.codec.table.selection import Selection
 from consensus.codec.table.source import Source, reader_of, usage_of, value_of
-from consensus.runtime.behaviours import REJECTED_LOOKUP_OPERATORS
+from consensus.runtime.behaviours import COMPILED_PROGRAMS, REJECTED_LOOKUP_OPERATORS
 
 _DATETIMES: Final = frozenset({Rank.NAIVE_DATETIME, Rank.AWARE_DATETIME})
 _WITHOUT_ORDER: Final = frozenset({Rank.NONE, Rank.UNORDERED})
@@ -113,7 +113,7 @@ class LookupCheck:
             return
         errors = []
         for field in self._field_types(path):
-            if field.exists:
+            if field.exists or (field.may_exist and COMPILED_PROGRAMS.applies_in(active_release())):
                 return
             errors += [field.error] if field.error else []
         if not errors or _has_stored_value(self._table, path):

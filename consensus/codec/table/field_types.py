@@ -33,6 +33,7 @@ from consensus.codec.table.probes import (
 from consensus.codec.table.ranks import Rank
 from consensus.runtime.annotations import alternatives_of, hints_of, unaliased
 from consensus.runtime.behaviours import TUPLE_AND_FRACTION_LOOKUPS
+from consensus.runtime.installed import is_compiled
 
 ANY_DATETIME: Final = "a datetime"
 """The kind of the annotation ``datetime``, which does not say whether a value has a time zone."""
@@ -69,6 +70,8 @@ class FieldType(NamedTuple):
     is_open: bool = False
     item_kinds: frozenset[Kind] = frozenset()
     """Those that the annotations name for the items of plain tuples."""
+    may_exist: bool = False
+    """Whether a compiled constructor may assign the step that ``error`` names."""
 
     def compared_kinds(self, in_tuples: bool) -> frozenset[Kind]:
         """Return the kinds that a lookup compares. ``in_tuples`` is from ``looks_into_tuples``."""
@@ -137,7 +140,8 @@ class RowType:
                     members.update(self._members(hint, is_element))
                     exists = True
             if not exists:
-                return FieldType(error=_missing(holders, name))
+                may_exist = any(_may_be_assigned(each.kind, name) for each in holders)
+                return FieldType(error=_missing(holders, name), may_exist=may_exist)
         kinds = {member: _kind_of(member.kind, is_extended) for member in members}
         items = {_kind_of(each.kind, True) for each in _unpacked(members)} if is_extended else ()
         ordered = {each: kind for each, kind in kinds.items() if kind not in (None, Rank.UNORDERED)}
@@ -229,6 +233,17 @@ def _assigned_names(kind: type) -> Iterator[str]:
         for name in () if is_standard(base) else vars(base).keys() & _CONSTRUCTORS:
             if code := getattr(inspect.unwrap(vars(base)[name]), "__code__", None):
                 yield from _assigned_in(code)
+
+
+def _may_be_assigned(kind: type, name: str) -> bool:
+    """Return whether a constructor without bytecode may give an instance an undeclared field."""
+    if hasattr(kind, "model_construct") or excludes(kind, name):
+        return False
+    return any(
+        is_compiled(getattr(inspect.unwrap(vars(base)[method]), "__globals__", {}))
+        for base in kind.__mro__
+        for method in vars(base).keys() & _CONSTRUCTORS
+    )
 
 
 def _assigned_in(code: CodeType) -> Iterator[str]:

@@ -39,7 +39,8 @@ _NO_ENTRIES: Final[Iterable[Entry | None]] = repeat(None)
 class TextReader(Protocol):
     """The part of ``FieldReader`` that tables use."""
 
-    machine_classes: Any
+    @property
+    def machine_classes(self) -> Any: ...
 
     def entries(self, indexes: Collection[Fields], order: Order, text: str) -> list[Entry]: ...
     def entries_of(self, indexes: Collection[Fields], order: Order, row: Any) -> list[Entry]: ...

@@ -24,9 +24,20 @@ from consensus.codec.current import active_release
 from consensus.codec.kinds.classes import own_bases
 from consensus.errors import CommandFailed, ConsensusError, Refused, StorageError, UncertainError
 from consensus.machines.calls.signatures import MethodTable
-from consensus.machines.source.code import is_own_code, own_functions, referenced_values
-from consensus.runtime.behaviours import HIDDEN_HOST_ERRORS, TIME_ZONE_VOTES
+from consensus.machines.source.code import (
+    is_own_code,
+    is_shipped_code,
+    own_functions,
+    referenced_values,
+)
+from consensus.runtime.behaviours import (
+    COMPILED_PROGRAMS,
+    HIDDEN_HOST_ERRORS,
+    OWN_DISTRIBUTION,
+    TIME_ZONE_VOTES,
+)
 from consensus.runtime.imports import variables_of
+from consensus.runtime.installed import is_compiled
 from consensus.runtime.zones import is_unknown_name, lacks_zone
 
 _OF_THE_SYSTEM: Final = (OSError, RecursionError, ImportError, SystemError)
@@ -174,9 +185,16 @@ def is_system_error(error: BaseException, machine: type) -> bool:
         return False
     while last.tb_next is not None:
         last = last.tb_next
-    frame = last.tb_frame
-    raised = frame.f_code.co_code[last.tb_lasti] == dis.opmap["RAISE_VARARGS"]
-    return not (raised and is_own_code(frame.f_globals, machine))
+    frame, release = last.tb_frame, active_release()
+    if is_compiled(frame.f_globals) and COMPILED_PROGRAMS.applies_in(release):
+        # A function in C has no frame, so its errors end here too. They have an errno, except for
+        # the TimeoutError of a socket.
+        has_no_errno = isinstance(error, OSError) and error.errno is None
+        raised = has_no_errno and type(error) is not TimeoutError
+    else:
+        raised = frame.f_code.co_code[last.tb_lasti] == dis.opmap["RAISE_VARARGS"]
+    is_own = is_shipped_code if OWN_DISTRIBUTION.applies_in(release) else is_own_code
+    return not (raised and is_own(frame.f_globals, machine))
 
 
 def _field_names(error: BaseException) -> list[str]:

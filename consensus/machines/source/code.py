@@ -15,7 +15,7 @@ from types import CodeType, FunctionType, ModuleType
 from typing import Any, Final, NamedTuple
 
 from consensus.codec.kinds.classes import own_bases
-from consensus.codec.kinds.modules import package_of
+from consensus.codec.kinds.modules import is_in_distribution, package_of
 from consensus.machines.overrides import is_method
 from consensus.runtime.imports import resolve_lazy
 
@@ -73,6 +73,17 @@ def is_own_code(module: Mapping[str, Any], machine: type) -> bool:
     if not path or package == "consensus":
         return False
     return not (path.startswith(_library_paths()) or "-packages/" in path)
+
+
+def is_shipped_code(module: Mapping[str, Any], machine: type) -> bool:
+    """Like ``is_own_code``, but also for the other modules of an installed program.
+
+    Hashes of code must stay as they are, so they use ``is_own_code``.
+    """
+    name = module.get("__name__", "")
+    return is_own_code(module, machine) or any(
+        is_in_distribution(name, kind) for kind in own_bases(machine)
+    )
 
 
 def own_functions(machine: type, names: Iterable[str] | None = None) -> list[FunctionType]:

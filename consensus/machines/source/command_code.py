@@ -68,7 +68,7 @@ class CommandCode:
         self._pending: list[tuple[list[Any], ModuleType, Set[str]]] = []
         """Trees whose names are still to be followed, with their modules and local variables."""
         self._named_classes: set[type] = set()
-        self._known = table.codec.classes.by_name()
+        self._known = table.codec.classes.before_last_round()
         self._oldest = self._oldest_names()
         self._commands = {method.name for method in table if method.mark.kind == "command"}
         self.hashes: dict[str, str] = {}
