@@ -37,6 +37,7 @@ from consensus.machines.adapter import Adapter
 from consensus.machines.labels import has_auto_switch
 from consensus.machines.machine_set import MachineSet
 from consensus.machines.state.machine_record import MachineRecord
+from consensus.runtime.logerrors import without_program_messages
 from consensus.runtime.logs import get_logger
 from consensus.runtime.system.shortage import is_shortage
 
@@ -220,6 +221,10 @@ class Attachment:
             raise SnapshotFailed("it needs its log because of a problem; see its status")
         await self.save_state()
 
+    async def save_snapshot(self) -> None:
+        """Save the state on request, and compact the log; raise ``SnapshotFailed`` otherwise."""
+        await self._engine.save_snapshot()
+
     def needs_log(self, index: int) -> bool:
         """Return whether a snapshot at ``index`` would lose data, or keep a doubtful state."""
         monitor = self._group.monitor
@@ -270,6 +275,15 @@ class DurableAttachment(Attachment):
         await super().save_up_to(index)
         if self._machine.position().index < index:
             raise StateUnavailable("a machine has not stored all its commands yet")
+
+    async def save_snapshot(self) -> None:
+        """The engine only compacts up to the last checkpoint, which may have been postponed."""
+        try:
+            await self._write_state()
+        except (OSError, TypeError) as error:
+            reason = without_program_messages(error)
+            raise SnapshotFailed(f"the checkpoint cannot be written: {reason}") from None
+        await super().save_snapshot()
 
     async def _write_checkpoints(self) -> None:
         cost_s = 0.0

@@ -78,7 +78,9 @@ class GroupMachine(StateMachine):
         self._resolver = group.failures.resolver
         self._hasher = group.monitor.hasher
         self._replay = group.monitor.replay
-        self.kept_log = KeptLog(group.monitor.check_outside_variables)
+        self.kept_log = KeptLog(
+            lambda: group.attachment.needs_log(self.applied_index), group.monitor.log_replaced
+        )
         self._runs = RunBuilder(router, group.call_service, self._by_commands)
         self._calls = group.call_service
         self.time = group.time

@@ -115,7 +115,7 @@ class LocalOperations(MemberOperations):
         index = node.status().applied_index
         try:
             async with asyncio.timeout(timeout_s):
-                await node.engine.save_snapshot()
+                await node.group.attachment.save_snapshot()
         except TimeoutError:
             raise SnapshotFailed(f"the snapshot is not complete after {timeout_s:g} s") from None
         return index

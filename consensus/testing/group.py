@@ -475,6 +475,8 @@ class ReplicaGroup:
             return
         # Each comparison of the states names another index.
         topic = problem.subjects[0] if problem.code is Code.STATE_DIFFERS else problem
+        if problem.code in (Code.REPLAY_DIFFERS, Code.REPLAYED_WITH_NEW_CODE):
+            topic = problem.cause  # the remedy changes when the log is replaced
         self._problems.setdefault(topic, problem)
 
     def _switches_itself(self) -> bool:

@@ -1,8 +1,9 @@
-"""Postpones log compaction while only the log has the changes to a class attribute.
+"""Postpones log compaction while only the log leads to the right state.
 
-A fixed program recovers these changes by replaying the log, so no snapshot or checkpoint may
-replace it. But the attribute may be a harmless cache, and the log is held in memory, so the
-postponement has a limit. Backups and snapshots for other members leave the log alone, and continue.
+That is so after a change to a class attribute that is not stored, and after a replay with another
+program. The right program recovers the state by replaying the log, so no snapshot or checkpoint may
+replace it. But the cause may be harmless, and the log is held in memory, so the postponement has a
+limit. Backups and snapshots for other members leave the log alone, and continue.
 """
 
 from __future__ import annotations
@@ -20,10 +21,16 @@ _command_of: Final = attrgetter("command")
 
 
 class KeptLog:
-    """Counts the commands since the last complete snapshot. After a restart, the replay counts."""
+    """Counts the commands since the last complete snapshot. After a restart, the replay counts.
 
-    def __init__(self, has_unstored_changes: Callable[[], bool]) -> None:
-        self._has_unstored_changes = has_unstored_changes
+    Args:
+        needs_log: ``Attachment.needs_log`` for the applied index.
+        on_compaction: called before a snapshot or checkpoint replaces the log.
+    """
+
+    def __init__(self, needs_log: Callable[[], bool], on_compaction: Callable[[], None]) -> None:
+        self._needs_log = needs_log
+        self._on_compaction = on_compaction
         self._bytes = 0
 
     def add(self, entries: Sequence[Entry]) -> None:
@@ -34,9 +41,11 @@ class KeptLog:
 
         No command may run between this call and the snapshot, or its change would be lost.
         """
-        if not self._has_unstored_changes():
+        if not self._needs_log():
             self._bytes = 0
         elif self._bytes < KEPT_BYTES_MAX:
             raise SnapshotFailed(
-                "a snapshot would lose the changes to a class attribute; see the member's status"
+                "the log is kept, because a snapshot would lose the changes to a class attribute "
+                "or keep the result of a wrong replay; see the member's status"
             )
+        self._on_compaction()

@@ -20,7 +20,7 @@ from consensus.group.checks.observer import (
     unstorable_problem,
 )
 from consensus.group.checks.problems import Problems
-from consensus.group.checks.replay import ReplayCheck, way_back
+from consensus.group.checks.replay import ReplayCheck
 from consensus.group.descriptions.programs import (
     Program,
     changed_attributes,
@@ -166,7 +166,6 @@ class Monitor(Service):
         self._table.own["version"] += 1
         self.reported.replace("change", {})
         # The new state is not the result of this member's replay.
-        self.reported.replace("replay", {})
         self.replay.forget_difference()
         if self.replayed_changes:
             self._table.original = None
@@ -174,11 +173,17 @@ class Monitor(Service):
                 changed_commands(self.previous, self._table.own["program"])
             )
 
-    def check_outside_variables(self) -> bool:
-        """Return whether snapshots would lose a change. Only a sample of commands checks this."""
+    def log_replaced(self) -> None:
+        """Note that a snapshot replaces the log, so that no other program can apply it again."""
+        self.replay.end_way_back()
+        if self.replayed_changes:
+            self._table.original = None
+            self._save_table()
+
+    def check_outside_variables(self) -> None:
+        """Look for changes that snapshots would lose. Only a sample of commands does this."""
         for observer in self._observers.values():
             observer.check_outside_variables()
-        return any(observer.needs_log for observer in self._observers.values())
 
     def needs_log(self, applied_index: int) -> bool:
         """Return whether a snapshot would lose data, or would keep a state that may be wrong."""
@@ -238,9 +243,7 @@ class Monitor(Service):
             return
         self._table.original = self.previous
         self._save_table()
-        otherwise = way_back(has_peers=self.replay.has_peers)
-        remedy = f"If that code has the same effect, restart the member. Otherwise {otherwise}"
-        self._report(machine, f"replay: {method}", advised(code, cause, remedy=remedy))
+        self.replay.report_changed_code(f"{method} of {machine}", cause)
 
     def _trace(self, index: int, call: str, before: int, after: int) -> None:
         self._traced.append((index, call, before, after))
@@ -258,6 +261,7 @@ class Monitor(Service):
                 with contextlib.suppress(SnapshotFailed):
                     await self._parts.applier.run_between_batches(self._applied().begin_hashing())
             finished = await hasher.finish()
+            self.replay.note_applied(self._applied().applied_index)
             if self._update_report(finished):
                 self.exchange.request()
                 if finished and self._engine.data_directory:

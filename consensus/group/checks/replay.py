@@ -14,20 +14,18 @@ from consensus.group.checks.problems import Problems
 from consensus.group.descriptions.programs import Program
 from consensus.group.reports.differences import hash_equally, layouts_of
 from consensus.group.reports.table import StateHashes
-from consensus.problems import Code, advised
+from consensus.problems import Code, Problem, advised
 from consensus.storage.json_file import JsonFile
 
 FILE: Final = JsonFile("hashes.json", is_synced=False)
 
 
-def way_back(*, has_peers: bool) -> str:
-    """Return the advice for a member that has applied its log with the wrong program."""
-    restart = "restart this member with the previous program"
-    return f"{restart}, and then rebuild it" if has_peers else restart
-
-
 class ReplayCheck:
-    """Compares the state with the hashes of the member's last run."""
+    """Compares the state with the hashes of the member's last run, and reports a wrong replay.
+
+    The *way back* from a wrong replay is to apply the same log with the previous program. While it
+    is advised, the file keeps the hashes from before that replay, so that they confirm the result.
+    """
 
     def __init__(self, problems: Problems) -> None:
         self._directory: Path | None = None
@@ -44,6 +42,9 @@ class ReplayCheck:
         self._clock_ms = 0
         self._hashes: StateHashes = {}
         self._has_differed = False
+        self._reported: dict[str, Problem] = {}
+        """The problems of this run's replay by topic, without their remedies."""
+        self._has_way_back = True
 
     def load(self, directory: Path, program: Program) -> None:
         """Read the hashes in the data directory; ``program`` is the program of this run."""
@@ -71,9 +72,34 @@ class ReplayCheck:
         self.index = math.inf
 
     def forget_difference(self) -> None:
-        """End the problem that ``compare`` has found, because the state was replaced."""
+        """End the problems of the replay, because the state was replaced."""
         self._has_differed = False
-        self._problems.report("replay", None)
+        while self._reported:
+            self._problems.report(self._reported.popitem()[0], None)
+
+    def report_changed_code(self, command: str, cause: str) -> None:
+        """Report that calls of a command were applied again with other code."""
+        self._has_way_back = True  # no snapshot has these calls yet
+        self._report(f"replay: {command}", Problem(Code.REPLAYED_WITH_NEW_CODE, cause))
+
+    def note_applied(self, index: int) -> None:
+        """End the way back if a shutdown would save the wrong state, and no rebuild can follow."""
+        if self._reported.keys() == {"replay"} and index > self.log_index and not self.has_peers:
+            self.end_way_back()
+
+    def end_way_back(self) -> None:
+        """Stop advising the previous program, also for a difference that is found later."""
+        if self._has_way_back:
+            self._has_way_back = False
+            for topic, problem in self._reported.items():
+                self._report(topic, problem)
+
+    def _report(self, topic: str, problem: Problem) -> None:
+        self._reported[topic] = problem
+        remedy = self._remedy(problem.code)
+        self._problems.report(
+            topic, advised(problem.code, problem.text, problem.subjects, remedy=remedy)
+        )
 
     def compare(self, clock_ms: int, hashes: StateHashes) -> None:
         """Compare the state after the command at ``index``, whose timestamp is ``clock_ms``."""
@@ -90,12 +116,20 @@ class ReplayCheck:
                 f"the log was applied again, and at index {self.index} {', '.join(names)} is not "
                 "as before the restart"
             )
-            problem = advised(Code.REPLAY_DIFFERS, text, names, remedy=self._remedy())
-            self._problems.report("replay", problem)
+            self._report("replay", Problem(Code.REPLAY_DIFFERS, text, names))
         self.cancel()
 
-    def _remedy(self) -> str:
-        restart = way_back(has_peers=self.has_peers)
+    def _remedy(self, code: Code) -> str:
+        if not self._has_way_back:
+            repair = "rebuild it with the group's program" if self.has_peers else "restore a backup"
+            return (
+                "This can no longer be undone. If the member's state is right, restart the member. "
+                f"Otherwise {repair}"
+            )
+        restart = "restart this member with the previous program"
+        restart += ", and then rebuild it" if self.has_peers else ""
+        if code is Code.REPLAYED_WITH_NEW_CODE:
+            return f"If that code has the same effect, restart the member. Otherwise {restart}"
         if self.has_changed_program:
             return f"The program has changed, so {restart}"
         return (
@@ -109,7 +143,7 @@ class ReplayCheck:
 
     def save(self, index: int, clock_ms: int, hashes: StateHashes) -> None:
         """Write the hashes for the next start. It blocks for the disk."""
-        if index < self.index < math.inf or self.can_be_undone(index):
+        if index < self.index < math.inf or (self._reported and self._has_way_back):
             return
         stored = {"index": index, "clock_ms": clock_ms, "hashes": hashes, "classes": self._classes}
         FILE.write(self._directory, {"format": 1, **stored})
