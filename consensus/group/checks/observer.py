@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import contextlib
+import sys
 from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any, Final
 
 from consensus.codec import NeedsUpgrade
+from consensus.codec.kinds.classes import own_bases
 from consensus.errors import SnapshotFailed
 from consensus.group.checks import checking
-from consensus.group.checks.outside import OutsideVariables
 from consensus.group.checks.problems import ReportProblem
+from consensus.group.checks.unstored import UnstoredVariables
+from consensus.group.checks.variables import Variable
 from consensus.machines.calls.encoding import Call
 from consensus.machines.calls.signatures import Method
 from consensus.machines.method_adapter import AdapterObserver, MethodAdapter
@@ -19,16 +22,20 @@ from consensus.machines.outcomes.results import ErrorResult, failure_result
 from consensus.machines.state.attributes import lost_slots, renamed_attributes
 from consensus.problems import Code, Problem, advised
 from consensus.runtime.behaviours import ALL_SLOTS_STORED
+from consensus.runtime.installed import is_compiled
 from consensus.runtime.logerrors import without_program_messages
 from consensus.runtime.logs import get_logger
 from consensus.statemachine import Hashes, StateSnapshot, Step, Steps, digest_steps, snapshot_error
 
-log = get_logger("consensus.methods")
+log = get_logger("consensus.methods.unstored")
+"""``raftyard dev`` and the pytest plugin show these warnings."""
 
 UNSTORABLE: Final = "unstorable state"
 """Topic of the problem."""
 _CHECK_CALLS_MAX: Final = 4096
 """A sample of the state is checked after 1, 2, 4, ... calls of a command, and then this often."""
+_COMPARED_COMMANDS: Final = 100
+"""So many commands can show that they are what changes a counter in a compiled class."""
 _STATE_METHODS: Final = ("dump_state", "load_state", "snapshot", "restore")
 
 
@@ -72,7 +79,10 @@ class MachineObserver(AdapterObserver):
         self._context = adapter.context
         commands = [each.name for each in adapter.table if each.mark.kind == "command"]
         own = [name for name in _STATE_METHODS if getattr(adapter.own, name)]
-        self._outside = OutsideVariables(adapter.machine, commands, own)
+        self._outside = UnstoredVariables(adapter.machine, commands, own)
+        self._counters: list[Variable] = []
+        """The numbers in a compiled class that have changed, perhaps not in a command."""
+        self._comparisons_left = 0
         self.needs_log = False
         """Whether the log has data that a snapshot would lack."""
         self.unused: list[str] = []
@@ -87,6 +97,8 @@ class MachineObserver(AdapterObserver):
                 checking.run_command, adapter, report, trace, self._result_of_mistake
             )
             self.run_query = partial(checking.run_query, adapter, report)
+        self._usual_run = self.run_command
+        self._warn_of_opaque_variables()
 
     def command(self, method: Method, call: Call) -> ErrorResult | None:
         self.check_outside_variables()
@@ -201,16 +213,7 @@ class MachineObserver(AdapterObserver):
         """Warn about changed variables that commands use, and that a snapshot does not contain."""
         for variable in self._outside.newly_changed():
             if variable.place == "class":
-                self.needs_log = True
-                self._report(
-                    f"class attribute {variable.name}",
-                    advised(
-                        Code.ATTRIBUTE_NOT_STORED,
-                        f"{variable.label} has changed, but this class attribute is not stored, so "
-                        "the next snapshot loses the change",
-                        remedy="Create it in __init__ and use it through self",
-                    ),
-                )
+                self._keep_log_for(variable)
             elif variable.place == "instance":
                 log.warning(
                     f"{variable.label} has changed, but the methods that store the state do not "
@@ -220,8 +223,55 @@ class MachineObserver(AdapterObserver):
                 log.warning(
                     f"{variable.label} has changed, and commands of {self._name} use it. It is "
                     "neither replicated nor stored, so a restart loses the change. Unless it is a "
-                    "cache, make it an attribute of the machine"
+                    "cache, keep it in an attribute that __init__ creates"
                 )
+                if self._is_compiled_counter(variable):
+                    self._counters.append(variable)
+                    self._comparisons_left = _COMPARED_COMMANDS
+                    self.run_command = self._run_and_compare
+        self._warn_of_opaque_variables()
+
+    def _warn_of_opaque_variables(self) -> None:
+        for variable, kind in self._outside.newly_opaque():
+            log.warning(
+                f"{variable.label} holds a {kind.__name__} object, and commands of {self._name} "
+                "use it. It is neither replicated, stored nor watched, so a restart loses its "
+                "changes. If commands change it, keep the data in an attribute that __init__ "
+                "creates"
+            )
+
+    def _keep_log_for(self, variable: Variable) -> None:
+        self.needs_log = True
+        self._report(
+            f"class attribute {variable.name}",
+            advised(
+                Code.ATTRIBUTE_NOT_STORED,
+                f"{variable.label} has changed, but this class attribute is not stored, so the "
+                "next snapshot loses the change",
+                remedy="Create it in __init__ and use it through self",
+            ),
+        )
+
+    def _is_compiled_counter(self, variable: Variable) -> bool:
+        """Return whether it is a number, and so no cache, that only its compilation leaves out."""
+        return type(variable.value()) in (int, float) and any(
+            id(base) == variable.owner_id
+            and is_compiled(getattr(sys.modules.get(base.__module__), "__dict__", {}))
+            for base in own_bases(type(self._adapter.machine))
+        )
+
+    def _run_and_compare(self, *arguments: Any) -> Any:
+        """Run a command, and keep the log if it changes a counter. A web server may count too."""
+        before = [(each, each.value()) for each in self._counters]
+        result = (self._usual_run or self._adapter.commands.run)(*arguments)
+        self._counters = [each for each, value in before if each.value() is value]
+        for variable, value in before:
+            if variable.value() is not value:
+                self._keep_log_for(variable)
+        self._comparisons_left -= 1
+        if not (self._counters and self._comparisons_left):
+            self._counters, self.run_command = [], self._usual_run
+        return result
 
 
 class _InnerObserver(MachineObserver):

@@ -218,6 +218,14 @@ def attributes_in_class(kind: type) -> set[str]:
     return {*places.in_class, *places.iterators}
 
 
+def first_values_in_class(kind: type) -> Mapping[str, Any]:
+    """Return the values with which ``changed_class_attributes`` compares.
+
+    They share their objects of unsupported types with the class, so it sees no change in those.
+    """
+    return _places_of(kind).in_class
+
+
 def renamed_attributes(machine: Any, state: Any) -> tuple[list[str], list[str]]:
     """Return the stored attributes that the class never names, and the new ones of the class."""
     if not isinstance(state, dict):

@@ -6,7 +6,7 @@ import sys
 import pytest
 
 from consensus.errors import ConfigError
-from consensus.group.checks.outside import _variables
+from consensus.group.checks.variables import named_variables
 from consensus.hosting.program.loading import load_machine
 from consensus.machines.source.command_code import CommandCode
 from consensus.machines.source.fingerprints import fingerprint
@@ -72,7 +72,7 @@ def test_a_lazy_import_counts_as_code_of_a_command_before_its_first_use(load, tm
 
     def facts(name, keyword):
         shop = load(name, LAZY.format(keyword=keyword).replace("\n from", "\nfrom")).Shop
-        watched = {each.name for each in _variables(shop, ["buy"])}
+        watched = {each.name for each in named_variables(shop, ["buy"])}
         return fingerprint(shop, "buy"), CommandCode(shop._raftyard_methods).hashes, watched
 
     lazy = facts("forms_lazy", "lazy")

@@ -1,0 +1,137 @@
+"""Watches everything that the commands of a running machine can reach, and no snapshot stores."""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import random
+import sys
+from array import array
+from collections.abc import Collection
+from types import BuiltinMethodType, MappingProxyType, MethodWrapperType, SimpleNamespace
+from typing import Any, Final
+
+from consensus.codec import SCALARS
+from consensus.codec.kinds.classes import own_bases
+from consensus.codec.state.children import BASE_CONTAINERS
+from consensus.codec.table.mapping import Table
+from consensus.group.checks.opaque import holds_no_data
+from consensus.group.checks.outside import (
+    OBJECTS_MAX,
+    OutsideVariables,
+    Watch,
+    look_at_attributes,
+    look_into,
+)
+from consensus.group.checks.variables import Variable, WideSearch, is_own_class
+from consensus.machines.source.code import is_shipped_code, names_in, own_functions
+from consensus.machines.state.attributes import (
+    attributes_in_class,
+    changed_class_attributes,
+    first_values_in_class,
+)
+
+_INSPECTED: Final = frozenset(
+    {bytearray, array, itertools.count, random.Random, SimpleNamespace, Table, *SCALARS}
+    | {BuiltinMethodType, MethodWrapperType}
+)
+"""``look_into`` sees the changes of these types, and of containers."""
+_OPAQUE: Final = object()
+"""The fact about an object that may change unnoticed."""
+
+
+class UnstoredVariables:
+    """Combines the narrow and the wide search. Only the first gives a variable another ``place``.
+
+    The arguments are those of ``OutsideVariables``.
+    """
+
+    def __init__(self, machine: Any, commands: Collection[str], hooks: Collection[str]) -> None:
+        self._machine = machine
+        self._kind = kind = type(machine)
+        self._commands = commands
+        self._narrow = OutsideVariables(machine, commands, hooks)
+        self._wide = Watch(self._look_into)
+        functions = own_functions(kind, hooks) if hooks else []
+        named = {name for each in functions for _, name, _ in names_in(each.__code__)}
+        self._stored_by_hooks = named - vars(machine).keys()
+        self._stores_class = "super" in named or {"dump_state", "snapshot"}.isdisjoint(hooks)
+        self._watched: set[tuple[str, int]] = set()
+        self._reported: set[tuple[str, int]] = set()
+        self._unexamined: list[Variable] = []
+        self._find()
+
+    def _find(self) -> None:
+        self._module_count = len(sys.modules)
+        self._search = WideSearch(self._machine, self._commands, self._objects_in)
+        found = self._not_stored(self._search.variables())
+        new = [each for each in found if each.key not in self._watched]
+        self._watched.update(each.key for each in new)
+        self._unexamined += new
+        self._wide.add(new)
+
+    def _not_stored(self, variables: list[Variable]) -> list[Variable]:
+        """Leave out what a snapshot stores. For a stored class attribute, take its first value."""
+        bases = set(map(id, own_bases(self._kind))) if self._stores_class else set()
+        in_class, firsts = attributes_in_class(self._kind), first_values_in_class(self._kind)
+        found = []
+        for each in variables:
+            if each.label in self._narrow.stored or each.name in self._stored_by_hooks:
+                continue
+            if each.owner_id not in bases or each.name not in in_class:
+                found.append(each)
+            elif each.name in firsts:
+                found.append(each._replace(namespace=firsts))
+        return found
+
+    def _is_stored_now(self, variable: Variable) -> bool:
+        """A snapshot has the whole of a class attribute while it differs from its first value."""
+        is_first_value = variable.namespace is first_values_in_class(self._kind)
+        return is_first_value and variable.name in changed_class_attributes(self._machine)
+
+    def accept_changes(self) -> None:
+        """Compare with the current values from now on."""
+        self._narrow.accept_changes()
+        self._wide.accept_changes()
+
+    def newly_changed(self) -> list[Variable]:
+        """Return the variables that have changed, each once."""
+        changed = self._narrow.newly_changed()
+        further = self._wide.newly_changed(unless=self._is_stored_now)
+        further += self._not_stored(self._search.new_attributes())
+        self._reported.update(each.key for each in changed)
+        changed += [each for each in further if each.key not in self._reported]
+        self._reported.update(each.key for each in changed)
+        if self._search.has_imports and self._module_count != len(sys.modules):
+            self._find()
+        return changed
+
+    def newly_opaque(self) -> list[tuple[Variable, type]]:
+        """Return the variables in which a change would go unnoticed, each with the type in it."""
+        found = []
+        while self._unexamined:
+            variable = self._unexamined.pop()
+            with contextlib.suppress(Exception):
+                sample = self._wide.sample(variable.value())
+                found += [(variable, type(each)) for each, fact in sample if fact is _OPAQUE][:1]
+        return found[::-1]
+
+    def _objects_in(self, value: Any) -> list[Any]:
+        with contextlib.suppress(Exception):  # another thread may change it
+            return [each for each, _ in self._wide.sample(value)]
+        return [value]
+
+    def _look_into(self, value: Any) -> tuple[Any, list[Any]]:
+        """Extend ``look_into``, on whose facts errors and stored data depend."""
+        kind = type(value)
+        if kind in _INSPECTED or issubclass(kind, BASE_CONTAINERS):
+            return look_into(value, self._kind)
+        if kind is MappingProxyType:
+            return len(value), list(itertools.islice(value.values(), OBJECTS_MAX))
+        if is_own_class(kind, self._kind, is_shipped_code):
+            return look_at_attributes(value)
+        if holds_no_data(kind):
+            return (id(value), value), []  # the fact keeps it, so that no successor gets its ``id``
+        if issubclass(kind, Collection) and kind.__dictoffset__:
+            return look_at_attributes(value)
+        return _OPAQUE, []

@@ -1,0 +1,340 @@
+"""Finds the variables outside a machine's instance that its commands use.
+
+The search follows names. A function leads to the global variables that it names, and to the
+attributes with one of its names in each *owner*: a module, class or function of the program that
+the search has reached.
+
+There are two searches. The *narrow* one follows only functions and classes that commands name
+directly. Its findings stop rollouts and migrations, so widening it would stop programs that work.
+The *wide* one leads only to warnings. It also assumes that a command can meet an instance of any
+class that the machine knows, and that code which cannot be read uses every name.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import enum
+import functools
+import logging
+import sys
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from types import BuiltinMethodType, FunctionType, MethodType, MethodWrapperType, ModuleType
+from typing import Any, Final, Literal, NamedTuple
+
+from consensus.codec.kinds.classes import own_bases
+from consensus.codec.kinds.defaults import declared_defaults
+from consensus.codec.kinds.modules import has_stable_commands
+from consensus.machines.source.code import (
+    functions_of,
+    is_own_code,
+    is_shipped_code,
+    names_in,
+    own_functions,
+    referenced_values,
+    usage_of,
+)
+from consensus.machines.state.attributes import attributes_in_class
+from consensus.runtime.imports import resolve_lazy
+from consensus.runtime.installed import is_compiled
+from consensus.statemachine import StateMachine
+
+LOGGING_CLASSES: Final = logging.Filterer, logging.Filter, logging.Formatter, logging.LoggerAdapter
+"""What loggers and handlers keep, such as a cache or a count, is no part of a command."""
+_COMPUTED_NAMES: Final = frozenset({"getattr", "setattr", "vars", "globals", "__dict__"})
+"""A function with one of these names may use variables that it does not name."""
+_NOT_VARIABLES: Final = ("__", "_raftyard", "_abc_", "_dflt_")
+"""The last is for a default factory in the ``__init__`` of a dataclass; see ``_factories``."""
+_BOUND_BUILT_INS: Final = (BuiltinMethodType, MethodWrapperType)
+_CACHED_FUNCTION: Final = type(functools.cache(len))
+
+
+class Variable(NamedTuple):
+    """An entry of the namespace of a module or class."""
+
+    label: str
+    namespace: Mapping[str, Any]
+    name: str
+    place: Literal["other", "class", "instance"] = "other"
+    """Whether it is an attribute of the machine's class, or of the machine."""
+    owner_id: int = 0
+    """Tells apart variables with the same label."""
+
+    @property
+    def key(self) -> tuple[str, int]:
+        return self.label, self.owner_id
+
+    def value(self) -> Any:
+        return resolve_lazy(self.namespace.get(self.name))
+
+    def is_data(self) -> bool:
+        """Return whether it is neither a method or property, nor a name that Python uses."""
+        return not (self.name.startswith(_NOT_VARIABLES) or hasattr(type(self.value()), "__get__"))
+
+
+class _Closure(Mapping[str, Any]):
+    """The current values of a function's enclosing variables."""
+
+    def __init__(self, function: FunctionType) -> None:
+        self._cells = dict(
+            zip(function.__code__.co_freevars, function.__closure__ or (), strict=True)
+        )
+
+    def __getitem__(self, name: str) -> Any:
+        try:
+            return self._cells[name].cell_contents
+        except ValueError:  # not assigned yet
+            raise KeyError(name) from None
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._cells)
+
+    def __len__(self) -> int:
+        return len(self._cells)
+
+
+def is_own_class(kind: type, machine: type, is_own: Callable[..., bool] = is_own_code) -> bool:
+    """Return whether the instances of a class hold data of the program."""
+    module = sys.modules.get(kind.__module__)
+    return (
+        module is not None
+        and is_own(vars(module), machine)
+        and not issubclass(kind, type | enum.Enum | StateMachine)
+        and not issubclass(kind, LOGGING_CLASSES)
+    )
+
+
+def named_variables(machine: type, methods: Collection[str]) -> list[Variable]:
+    """Return the result of the narrow search."""
+    variables: dict[str, Variable] = {}
+    attributes: set[str] = set()
+    owners: list[Any] = []
+    pending: list[Any] = own_functions(machine, methods)
+    seen: set[int] = set()
+    for value in pending:  # grows with what the functions name
+        if id(value) in seen:
+            continue
+        seen.add(id(value))
+        if type(value) is FunctionType:
+            namespace = value.__globals__
+            if has_stable_commands(namespace.get("__name__")) or not is_own_code(
+                namespace, machine
+            ):
+                continue
+            for operation, name, _ in names_in(value.__code__):
+                if operation.endswith("_GLOBAL"):
+                    variable = _global(namespace, name)
+                    variables[variable.label] = variable
+                    pending += functions_of(variable.value()) or [variable.value()]
+                elif operation.endswith(("_ATTR", "_METHOD")):
+                    attributes.add(name)
+        elif type(value) is ModuleType:
+            if is_own_code(vars(value), machine):
+                owners.append(value)
+        elif not issubclass(type(value), type):
+            pending.append(type(value))
+        elif is_own_class(value, machine):
+            owners.append(value)
+            pending += value.__bases__
+            pending += (
+                each for member in vars(value).copy().values() for each in functions_of(member)
+            )
+            for default in _factories(value):
+                pending.append(default.value())
+                if type(default.value()) in _BOUND_BUILT_INS:
+                    variables[default.label] = default
+    found = [_attribute(each, name) for each in owners for name in attributes & vars(each).keys()]
+    created = usage_of(machine).through_class & usage_of(machine).assigned
+    for base in own_bases(machine):
+        names = attributes & {*vars(base), *created} - attributes_in_class(machine)
+        found += [_attribute(base, name)._replace(place="class") for name in names]
+    variables |= {each.label: each for each in found}
+    return [each for _, each in sorted(variables.items()) if each.is_data()]
+
+
+class WideSearch:
+    """The wide search.
+
+    Args:
+        machine: the machine.
+        commands: the names of its commands.
+        sample: returns a value and some of the objects in it.
+    """
+
+    def __init__(
+        self, machine: Any, commands: Collection[str], sample: Callable[[Any], Iterable[Any]]
+    ) -> None:
+        self._machine = kind = type(machine)
+        self._sample = sample
+        self._names = set(commands)
+        self._assigned: set[str] = set()
+        self._uses_all_names = False
+        self._owners: list[Any] = []
+        self._seen: dict[int, Any] = {}
+        self._variables: dict[tuple[str, int], Variable] = {}
+        self.has_imports = False
+        """Whether a command imports modules, so that a later search may find more."""
+        self._pending: list[Any] = [*kind._raftyard_methods.codec.classes.by_name().values()]
+        self._pending += own_functions(kind, commands) if commands else []
+        self._pending += map(type, sample(dict(vars(machine))))
+        for function in own_functions(kind, ["__init__"]):
+            self._pending += [
+                it for it in referenced_values(function) if issubclass(type(it), type)
+            ]
+        for base in own_bases(kind):
+            if not has_stable_commands(base.__module__):
+                self._add_owner(base, _globals_of(base))
+        self._run()
+
+    def variables(self) -> list[Variable]:
+        """Return the variables that exist, or that a function assigns as a global variable."""
+        return [each for _, each in sorted(self._variables.items()) if each.is_data()]
+
+    def new_attributes(self) -> list[Variable]:
+        """Return the attributes that commands may have added to an owner since the last call."""
+        found = []
+        for owner in self._owners:
+            # The import of a module may still be running, and define any name.
+            has_any_name = self._uses_all_names and issubclass(type(owner), type)
+            for name in [*vars(owner)] if has_any_name else self._assigned & vars(owner).keys():
+                variable = _attribute(owner, name)
+                if _is_of_program(name) and self._is_new(variable) and variable.is_data():
+                    found.append(variable)
+        return found
+
+    def _run(self) -> None:
+        """Alternate, because a new function has new names, and a new name leads to functions."""
+        while True:
+            while self._pending:
+                if id(value := self._pending.pop()) not in self._seen:
+                    self._seen[id(value)] = value
+                    with contextlib.suppress(Exception):  # no object may prevent the start
+                        self._follow(value)
+            for owner in self._owners:
+                is_class = issubclass(type(owner), type)
+                for name, value in vars(owner).copy().items():
+                    if _is_of_program(name):
+                        if self._uses_all_names or name in self._names:
+                            self._add(_attribute(owner, name))
+                    elif is_class and self._is_implicit(owner, name):
+                        self._pending += functions_of(value)
+            if all(id(value) in self._seen for value in self._pending):
+                return
+
+    def _is_implicit(self, owner: type, name: str) -> bool:
+        """Return whether a command may call a special method, such as ``__call__``."""
+        return name != "__init__" or name in self._names or owner not in self._machine.__mro__
+
+    def _is_new(self, variable: Variable) -> bool:
+        return self._variables.setdefault(variable.key, variable) is variable
+
+    def _add(self, variable: Variable) -> None:
+        if self._is_new(variable):
+            self._pending += self._sample(variable.value())
+
+    def _is_own(self, module: Mapping[str, Any]) -> bool:
+        name = module.get("__name__")
+        return not has_stable_commands(name) and is_shipped_code(module, self._machine)
+
+    def _add_owner(self, owner: Any, module: Mapping[str, Any]) -> None:
+        self._owners.append(owner)
+        if is_compiled(module):
+            self._use_all_names(module)
+
+    def _use_all_names(self, module: Mapping[str, Any]) -> None:
+        self._uses_all_names = True
+        self._pending.append(sys.modules.get(module.get("__name__", "")))
+
+    def _follow(self, value: Any) -> None:
+        kind = type(value)
+        if kind is FunctionType:
+            self._follow_function(value)
+        elif kind is ModuleType:
+            # A package without ``__init__.py`` has no file, but may have modules of the program.
+            is_namespace = "__path__" in vars(value) and not vars(value).get("__file__")
+            if is_namespace or self._is_own(vars(value)):
+                self._add_owner(value, vars(value))
+        elif issubclass(kind, type):
+            is_excluded = issubclass(value, (StateMachine, *LOGGING_CLASSES))
+            if not is_excluded and self._is_own(module := _globals_of(value)):
+                self._add_owner(value, module)
+                self._pending += value.__bases__
+                for default in _factories(value):
+                    self._add(default)
+        elif kind is property:
+            self._pending += [value.fget, value.fset, value.fdel]
+        elif kind in (classmethod, staticmethod):
+            self._pending.append(value.__func__)
+        elif kind is MethodType:
+            self._pending += [value.__func__, value.__self__]
+        elif kind in (functools.partial, functools.partialmethod, functools.cached_property):
+            self._pending.append(value.func)
+        elif kind is _CACHED_FUNCTION:
+            self._pending.append(value.__wrapped__)
+        elif "__globals__" in vars(kind):  # a compiled function
+            if self._is_own(value.__globals__):
+                self._use_all_names(value.__globals__)
+        else:
+            self._pending.append(kind)
+
+    def _follow_function(self, function: FunctionType) -> None:
+        module, code = function.__globals__, function.__code__
+        self._pending.append(vars(function).get("__wrapped__"))
+        if not self._is_own(module):
+            return
+        self._owners.append(function)  # it can have attributes too
+        for operation, name, _ in names_in(code):
+            if operation.endswith("_GLOBAL"):
+                self._add(_global(module, name))
+            elif operation == "IMPORT_NAME":
+                self.has_imports = True
+                self._pending += _imported_as(name, module)
+            elif operation.endswith(("_ATTR", "_METHOD", "_FROM")):
+                self._names.add(name)
+            else:
+                continue
+            if operation == "STORE_ATTR":
+                self._assigned.add(name)
+            if name == "globals":
+                self._use_all_names(module)
+            self._uses_all_names |= name in _COMPUTED_NAMES
+        positional = reversed(code.co_varnames[: code.co_argcount])
+        defaults = dict(zip(positional, reversed(function.__defaults__ or ()), strict=False))
+        for namespace in _Closure(function), defaults, function.__kwdefaults__ or {}:
+            for name in namespace:
+                label = f"the variable {name} of {function.__name__}"
+                self._add(Variable(label, namespace, name, owner_id=id(function)))
+
+
+def _is_of_program(name: str) -> bool:
+    """Leave out special names, also those of enumerations such as ``_value2member_map_``."""
+    return not (name.startswith(_NOT_VARIABLES) or name[:1] == name[-1:] == "_")
+
+
+def _globals_of(kind: type) -> Mapping[str, Any]:
+    return getattr(sys.modules.get(kind.__module__), "__dict__", {})
+
+
+def _global(module: Mapping[str, Any], name: str) -> Variable:
+    return Variable(f"{module.get('__name__', '')}.{name}", module, name, owner_id=id(module))
+
+
+def _attribute(owner: Any, name: str) -> Variable:
+    if type(owner) is ModuleType:
+        return _global(vars(owner), name)
+    return Variable(f"{owner.__name__}.{name}", vars(owner), name, owner_id=id(owner))
+
+
+def _factories(kind: type) -> list[Variable]:
+    """Return the default factories of a record, such as ``count().__next__``."""
+    return [
+        Variable(f"the default of {kind.__name__}.{name}", {name: factory}, name, owner_id=id(kind))
+        for name, (_, factory) in declared_defaults(kind).items()
+    ]
+
+
+def _imported_as(name: str, module: Mapping[str, Any]) -> list[Any]:
+    """Return the loaded modules that an absolute or relative import of a name may mean."""
+    package = (module.get("__package__") or "").split(".")
+    parents = [package[:length] for length in range(len(package) + 1)]
+    names = [".".join(filter(None, [*parent, name])) for parent in parents]
+    return [sys.modules.get(each) for each in (*names, name.partition(".")[0])]
