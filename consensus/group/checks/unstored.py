@@ -96,7 +96,7 @@ class UnstoredVariables:
 
     def newly_changed(self) -> list[Variable]:
         """Return the variables that have changed, each once."""
-        changed = self._narrow.newly_changed()
+        changed = [each for each in self._narrow.newly_changed() if each.place != "other"]
         further = self._wide.newly_changed(unless=self._is_stored_now)
         further += self._not_stored(self._search.new_attributes())
         self._reported.update(each.key for each in changed)
