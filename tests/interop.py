@@ -46,6 +46,12 @@ def require_kubernetes() -> Path:
     return path.parent
 
 
+def require_seaweedfs() -> str:
+    """Return the path of SeaweedFS's program, or skip (in CI: fail)."""
+    path = shutil.which("weed") or shutil.which("weed", path=SETUP_BIN / "seaweedfs/bin")
+    return path or unavailable("SeaweedFS is not installed; `make setup` tries to install it")
+
+
 def unavailable(reason: str) -> NoReturn:
     """Skip (in CI: fail) the calling test, because something real cannot be had here."""
     if os.environ.get("CI") == "true":

@@ -198,6 +198,10 @@ fi
 
 install_from_conda valkey valkey-server valkey-server=9
 
+# --- SeaweedFS: the S3 server to which backups are uploaded -------------------------------------
+
+install_from_conda seaweedfs weed seaweedfs
+
 # --- Toxiproxy: the real proxy server that chaos's own is compared with -------------------------
 TOXIPROXY_VERSION=v2.12.0
 if ! command -v toxiproxy-server >/dev/null && [ ! -x .setup/bin/toxiproxy-server ]; then

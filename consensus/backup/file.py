@@ -19,6 +19,7 @@ from typing import Any, BinaryIO, Final, Self
 
 import attrs
 
+from consensus.backup.objects import Location, is_url, name_of
 from consensus.errors import DataDamaged, StorageError
 from consensus.machines.state.machine_record import FILE_NAME
 from consensus.runtime.system.files import replace_file
@@ -143,10 +144,20 @@ class BackupReader:
 
 @contextlib.contextmanager
 def open_backup(path: Path | str) -> Iterator[BackupReader]:
-    """Open and verify a backup, which may be compressed, or raise ``StorageError``."""
+    """Open and verify a backup, or raise ``StorageError``.
+
+    The backup may be compressed. An ``s3://``, ``gs://`` or ``az://`` URL is downloaded to a
+    temporary file.
+    """
+    name = name_of(path)
     with contextlib.ExitStack() as files:
-        with storage_errors(f"cannot read the backup {path}"):
-            reader = _read(files.enter_context(open(path, "rb")), path, files)
+        with storage_errors(f"cannot read the backup {name}"):
+            if is_url(path):
+                file: BinaryIO = files.enter_context(tempfile.TemporaryFile())
+                Location.parse(path).download(file)
+            else:
+                file = files.enter_context(open(path, "rb"))
+            reader = _read(file, name, files)
         yield reader
 
 
@@ -175,6 +186,8 @@ class BackupWriter:
     """
 
     def __init__(self, path: Path | str) -> None:
+        if is_url(path) and not os.path.isdir(Path(path).parent):
+            raise StorageError("only scheduled backups are uploaded: save this one to a local file")
         self._failed = f"cannot write the backup {path}"
         with storage_errors(self._failed):
             if Path(path).exists() and not Path(path).is_file():

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from consensus.backup.file import BackupInfo, BackupReader, open_backup, storage_errors
+from consensus.backup.objects import name_of
 from consensus.engines.native.membership.limits import check_founders
 from consensus.engines.native.startup.bootstrap import (
     DIGEST_DIGITS,
@@ -57,7 +58,7 @@ def restore_once(settings: MemberSettings) -> None:
         raise ConfigError(may_not_found_reason(settings.directory))
     else:
         info = _restore(settings.restore, settings)
-        log.info("restored a backup", path=str(settings.restore), created=info.created)
+        log.info("restored a backup", path=name_of(settings.restore), created=info.created)
 
 
 def _has_own_log(directory: Path) -> bool:
@@ -78,7 +79,7 @@ def restore_backup(
     If the call is interrupted, run it again.
 
     Args:
-        path: the backup. Restore every member from the same backup.
+        path: the backup's path or URL. Restore every member from the same backup.
         name, members, directory: as for the ``Replica`` that will use the directory.
         cluster: the name of the new group. Defaults to the name stored in the backup.
 

@@ -9,6 +9,7 @@ from typing import Final
 import click
 
 from consensus.backup.file import BackupInfo, open_backup
+from consensus.backup.objects import name_of
 from consensus.backup.restore import restore_backup
 from consensus.backup.show import write_backup_json
 from consensus.cli.common import with_client
@@ -50,7 +51,11 @@ def save(client: SyncClient, file: str, serializable: bool) -> None:
 @backup.command()
 @_file
 def verify(file: Path) -> None:
-    """Check the checksum of a backup."""
+    """Check the checksum of a backup.
+
+    FILE can be an s3://, gs:// or az:// URL, as in every command that reads a backup. For the URL
+    of a folder, the error lists the newest backups.
+    """
     with open_backup(file) as opened:
         click.echo(f"verified {_summary(file, opened.info)}")
 
@@ -96,4 +101,4 @@ def restore(
 
 
 def _summary(file: Path, info: BackupInfo) -> str:
-    return f"{file} (index {info.index}, taken {info.created})"
+    return f"{name_of(file)} (index {info.index}, taken {info.created})"

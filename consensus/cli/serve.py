@@ -96,6 +96,9 @@ YOUNG_OBJECTS_MAX: Final = 50_000
 )
 @click.option("--backup-keep", type=int, help="Number of scheduled backups to keep.  [default: 24]")
 @click.option(
+    "--backup-upload", metavar="URL", help="Copy scheduled backups to s3://, gs:// or az://."
+)
+@click.option(
     "--force-new-cluster",
     is_flag=True,
     help="Recover from quorum loss by making this the only member. Takes effect once, even if "
@@ -269,7 +272,13 @@ def serve(machine: str, data_dir: Path | None, **options: Any) -> None:
         flags["secret"] = read_secret(flags["secret-file"])
         clients, certificates = client_addresses(flags), load_certificates(flags)
         interval_s = duration_s(flags["backup-interval"], "--backup-interval")
-        backups = create_schedule(flags["backup-dir"], interval_s, flags["backup-keep"], directory)
+        backups = create_schedule(
+            flags["backup-dir"],
+            interval_s,
+            flags["backup-keep"],
+            directory,
+            upload_url=flags["backup-upload"],
+        )
         with server_log.loading_program():
             loaded = load_machine(machine, directory / "machine")
         settings = member_settings(flags, directory, certificates, cluster_token(machine, loaded))

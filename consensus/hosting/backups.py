@@ -18,9 +18,11 @@ from consensus.backup.series import BackupSeries, inside_data_directory
 from consensus.backup.stored_state import BackupSource, backup_source
 from consensus.errors import ConfigError, ReadFailed, StorageError
 from consensus.group.node import Node
+from consensus.hosting.uploads import Uploads
 from consensus.problems import Code, Problem
 from consensus.report import BackupReport
 from consensus.runtime.clock import Clock, SystemClock
+from consensus.runtime.concurrency.tasks import cancel_and_wait
 from consensus.runtime.concurrency.threads import in_thread
 from consensus.runtime.logs import get_logger
 from consensus.runtime.timeouts import READ_TIMEOUT_S
@@ -81,8 +83,14 @@ class BackupSchedule:
     """
 
     def __init__(
-        self, directory: Path, interval_s: float, keep: int, clock: Clock | None = None
+        self,
+        directory: Path,
+        interval_s: float,
+        keep: int,
+        clock: Clock | None = None,
+        upload_url: str | None = None,
     ) -> None:
+        self._uploads = Uploads(upload_url, keep) if upload_url else None
         self._directory = directory.absolute()
         self._is_misplaced = bool(_NOT_A_PATH.match(str(directory)))
         self._interval_s = interval_s
@@ -102,11 +110,11 @@ class BackupSchedule:
             interval_s=self._interval_s,
             path=str(latest.path) if latest else "",
             age_s=time.monotonic() - latest.began_s if latest else None,
-            failures=self._failures,
+            failures=self._failures + (self._uploads.failures if self._uploads else 0),
         )
 
     def problems(self) -> list[Problem]:
-        """Return warnings about the directory, the last attempt, and an overdue backup."""
+        """Return warnings about the directory, the last attempt, an overdue backup and uploads."""
         found = []
         if self._is_misplaced:
             text = f"the backups go to the local folder {self._directory}, not to a URL or a host"
@@ -117,6 +125,8 @@ class BackupSchedule:
             latest = f"the latest is {self._latest.path.name}" if self._latest else "there is none"
             text = f"a scheduled backup into {self._directory} is overdue: {latest}"
             found.append(Problem(Code.BACKUP_OVERDUE, text))
+        if self._uploads:
+            found += self._uploads.problems(self.status().grace_s)
         return found
 
     async def run(
@@ -132,6 +142,19 @@ class BackupSchedule:
             is_catching_up: whether it joins or is rebuilt. A backup waits for the end of that.
         """
         series = self._series or await self._open(node)
+        uploading = [asyncio.create_task(self._uploads.run())] if self._uploads else []
+        try:
+            await self._save_when_due(node, series, wait_ready, is_catching_up)
+        finally:
+            await cancel_and_wait(*uploading)
+
+    async def _save_when_due(
+        self,
+        node: Node,
+        series: BackupSeries,
+        wait_ready: Callable[[float], Awaitable[None]],
+        is_catching_up: Callable[[], bool],
+    ) -> None:
         retry_s, pause_s = -math.inf, RETRY_S
         while True:
             await asyncio.sleep(max(self._due_s, retry_s) - time.monotonic())
@@ -202,6 +225,8 @@ class BackupSchedule:
     def _set_latest(self, path: Path, began_s: float) -> None:
         self._latest = _Saved(path, began_s)
         self._due_s = began_s + self._interval_s
+        if self._uploads:
+            self._uploads.add(path)
 
     def _record_failure(self, error: Exception) -> None:
         self._failures += 1
@@ -220,10 +245,12 @@ def create_schedule(
     keep: int | None,
     data_directory: Path,
     clock: Clock | None = None,
+    *,
+    upload_url: str | None = None,
 ) -> BackupSchedule | None:
     """Return the schedule that a member's arguments ask for; raise ``ConfigError`` if wrong."""
     if not directory:
-        if interval_s is not None or keep is not None:
+        if interval_s is not None or keep is not None or upload_url:
             raise ConfigError("scheduled backups need backup_directory= (--backup-dir)")
         return None
     interval_s = INTERVAL_S if interval_s is None else interval_s
@@ -237,4 +264,4 @@ def create_schedule(
     looks_inside = directory.absolute().is_relative_to(data_directory.absolute())
     if looks_inside and directory.resolve().is_relative_to(data_directory.resolve()):
         raise ConfigError(inside_data_directory(directory.absolute()))
-    return BackupSchedule(directory, interval_s, keep, clock)
+    return BackupSchedule(directory, interval_s, keep, clock, upload_url)

@@ -112,6 +112,8 @@ class Replica(ThreadedMember):
             are scheduled.
         backup_interval_s: the time between scheduled backups, in seconds. The default is one hour.
         backup_keep: how many scheduled backups to keep. The default is 24.
+        backup_upload: an ``s3://``, ``gs://`` or ``az://`` URL of a folder to which each scheduled
+            backup is copied. It needs the extra ``obstore``. New in 0.10.
         trial_timeout_s: the time limit for the trial, which is the dry run of the migrations during
             a switch to a new program. 0 skips the trial. New in 0.6.
         engine: the replication engine: "native", "pysyncobj", "local" (a single member in memory),
@@ -147,6 +149,7 @@ class Replica(ThreadedMember):
         backup_directory: Path | str | None = None,
         backup_interval_s: float | None = None,
         backup_keep: int | None = None,
+        backup_upload: str | None = None,
         trial_timeout_s: float = TRIAL_TIMEOUT_S,
         engine: EngineName | EngineFactory = "native",
         checking: bool = False,
@@ -154,6 +157,7 @@ class Replica(ThreadedMember):
         switch_interval_s: float | None = None,
         **engine_options: Unpack[MemberOptions],
     ) -> None:
+        from consensus.backup.objects import is_url
         from consensus.hosting.backups import create_schedule
         from consensus.hosting.provider import create_provider
         from consensus.hosting.runner import Runner
@@ -175,6 +179,8 @@ class Replica(ThreadedMember):
                 with needs_extra("server"):
                     importlib.import_module("consensus.hosting.ports.port")
         check_switch_interval(switch_interval_s)
+        if restore and not is_url(restore):
+            restore = Path(restore).absolute()
         settings = MemberSettings(
             name=self.name,
             members=members,
@@ -182,7 +188,7 @@ class Replica(ThreadedMember):
             engine=engine,
             join=join or False,
             replaces_lost=replace_lost,
-            restore=Path(restore).absolute() if restore else None,
+            restore=Path(restore) if restore else None,
             secret=secret,
             options=engine_options,
         )
@@ -194,7 +200,12 @@ class Replica(ThreadedMember):
         accepted = AcceptedSecret(settings, accepted_secret) if accepted_secret else None
         provider = create_provider(accepted.settings if accepted else settings)
         backups = create_schedule(
-            backup_directory, backup_interval_s, backup_keep, self.directory, clock
+            backup_directory,
+            backup_interval_s,
+            backup_keep,
+            self.directory,
+            clock,
+            upload_url=backup_upload,
         )
         if client_tls is None and secret is not None:
             client_tls = accepted.client_tls if accepted else context_of_client_port(secret)

@@ -24,6 +24,7 @@ class ReplicaOptions(MemberOptions, total=False):
     backup_directory: Path | str | None
     backup_interval_s: float | None
     backup_keep: int | None
+    backup_upload: str | None
     trial_timeout_s: float
     checking: bool
     clock: Clock | None

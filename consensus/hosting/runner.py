@@ -12,6 +12,7 @@ from typing import Final, Protocol
 
 import attrs
 
+from consensus.backup.objects import is_url
 from consensus.calls.member.link import NodeLink
 from consensus.engine import Engine
 from consensus.engines.native import NativeEngine
@@ -381,7 +382,7 @@ class Runner:
         if directory is None:
             return Findings()
         is_new = stored_identity(directory) is None
-        if backup is not None and backup.is_file() and is_new:
+        if backup is not None and is_new and (backup.is_file() or is_url(backup)):
             return check_backup(self._machine, backup, self._skip_calls)
         findings = check_start(self._machine, directory, self._skip_calls, self._pause_at)
         bootstraps = is_new and self._provider.bootstraps

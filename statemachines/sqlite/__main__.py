@@ -7,7 +7,7 @@ import pkgutil
 import sys
 import warnings
 
-from consensus.errors import StorageError
+from consensus.errors import ConfigError, StorageError
 from statemachines.sqlite.database import Database
 from statemachines.sqlite.machine import SqliteMachine
 from statemachines.sqlite.transfer.backups import export_database, import_database
@@ -72,7 +72,7 @@ def main() -> None:
                     machine=options.machine,
                     as_sql=options.sql,
                 )
-    except (StorageError, ValueError) as error:
+    except (ConfigError, StorageError, ValueError) as error:
         parser.exit(1, f"Error: {error}\n")
     for warning in found:
         print(f"Warning: {warning.message}", file=sys.stderr)

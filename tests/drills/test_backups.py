@@ -1,14 +1,22 @@
 """Drills for scheduled backups, and for the procedures that end with a restore."""
 
+import datetime
+import math
+import os
 import re
+import subprocess
+import sys
+from pathlib import Path
 
 import pytest
 
+from chaos.cluster.namespaces import unavailable_reason
 from consensus import Replica
 from consensus.backup.series import BackupSeries
 from consensus.launcher.ports import free_addresses
 from tests.drills.shop import ON_DISK, WAIT_S, adding
 from tests.drills.shop import drill as drill
+from tests.interop import require_seaweedfs, unavailable
 from tests.waiting import wait_until_sync
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
@@ -43,6 +51,44 @@ def test_the_directory_of_the_backups_is_a_url(drill, tmp_path, monkeypatch):
     drill.advice("backup-misplaced", "absolute path")
     drill.group.restart("a", backup_directory=tmp_path / "share")
     wait_until_sync(lambda: files_in(tmp_path / "share"), WAIT_S)
+    drill.ends_well()
+
+
+@pytest.mark.timeout(900)
+@pytest.mark.drill("BACKUP.md#restore-from-the-bucket", "backup-failed")
+def test_backups_in_object_storage(tmp_path):
+    """Run the tests of ``buckets.py`` in a network namespace that has only the loopback device."""
+    require_seaweedfs()
+    if reason := unavailable_reason():
+        unavailable(reason)
+    isolated = "unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh"
+    tests = "pytest", "-q", "-pno:cacheprovider", f"--basetemp={tmp_path}/tests"
+    path = Path(__file__).with_name("buckets.py")
+    environment = os.environ | {"PYTEST_ADDOPTS": ""}
+    subprocess.run([*isolated, sys.executable, "-m", *tests, path], env=environment, check=True)
+
+
+@pytest.mark.drill("BACKUP.md#return-to-an-earlier-moment")
+def test_a_group_returns_to_an_earlier_moment(drill, tmp_path):
+    release, commands, entries = drill.release(), 40, 10
+    history = math.ceil(commands / (0.9 * entries))
+    drill.found(release, size=1, snapshot_entries=entries, history_snapshots=history)
+    drill.stop_load()
+    for _ in range(2 * commands):  # so that the member discards some history
+        drill.add()
+    moment = datetime.datetime.now(datetime.UTC) + datetime.timedelta(milliseconds=5)
+    later = moment + datetime.timedelta(milliseconds=5)
+    wait_until_sync(lambda: datetime.datetime.now(datetime.UTC) > later, WAIT_S)
+    for _ in range(commands):
+        drill.shop().add("too late")
+    directory = "--data-dir", drill.group.replicas["a"].directory
+    assert "has the states from index" in drill.invoke("backup", "extract", *directory).output
+    drill.group.stop()
+    choice = "--machine", f"{release.__name__}:Shop", "--time", moment.isoformat()
+    result = drill.invoke("backup", "extract", tmp_path / "earlier", *directory, *choice)
+    assert result.exit_code == 0, result.output
+    assert "too late" not in drill.invoke("backup", "show", tmp_path / "earlier").output
+    drill.group.restore(tmp_path / "earlier", size=1)
     drill.ends_well()
 
 

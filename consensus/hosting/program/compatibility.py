@@ -13,6 +13,7 @@ from typing import Any, Final
 import attrs
 
 from consensus.backup.file import open_backup, storage_errors
+from consensus.backup.objects import Location, is_url, name_of
 from consensus.engines.native.startup.startup import REPLACING
 from consensus.errors import IncompatibleProgram, StorageError, Unsupported
 from consensus.group.attachment import takes_calls
@@ -51,6 +52,17 @@ def check_against(
         ConsensusError: the data cannot be read.
     """
     path, progress = Path(against), progress or WorkProgress()
+    if is_url(against):  # it is downloaded once, although the check reads it twice
+        location = Location.parse(against)
+        with tempfile.TemporaryDirectory(prefix="raftyard-") as temporary:
+            path = Path(temporary, path.name)
+            with (
+                progress.step(FETCHING),
+                storage_errors(f"cannot write {path}"),
+                path.open("wb") as file,
+            ):
+                location.download(file)
+            return check_backup(machine, path, skip_calls, str(location), progress)
     if path.is_dir():
         return _check_directory(machine, path, skip_calls, 0, progress)
     if isinstance(against, Path) or path.exists() or not _ADDRESS.search(against):
@@ -93,7 +105,7 @@ def check_backup(
             all_programs=backup.info.programs,
         )
         trial = partial(run_trial, machine, path, skip_calls, preview) if preview else None
-        return _check(machine, source or path, record, stored, skip_calls, preview, trial)
+        return _check(machine, source or name_of(path), record, stored, skip_calls, preview, trial)
 
 
 def check_start(

@@ -1,0 +1,325 @@
+"""Tests of backups in object storage, which ``test_backups.py`` runs in a network namespace.
+
+Without an endpoint obstore contacts the real cloud, and without credentials it asks the cloud's
+metadata service. So every test that passes a URL belongs here, where each store has dummy
+credentials and a loopback endpoint, and no other address can be reached.
+"""
+
+import contextlib
+import http.server
+import json
+import os
+import re
+import secrets
+import shutil
+import socket
+import subprocess
+import sys
+import threading
+
+import httpx
+import pytest
+
+from consensus import ConfigError, IncompatibleProgram, Replica, StorageError, check_release, proxy
+from consensus.backup.file import open_backup
+from consensus.backup.objects import PART_BYTES, Location
+from statemachines import Map
+from tests.drills.shop import WAIT_S
+from tests.drills.shop import drill as drill
+from tests.interop import require_seaweedfs
+from tests.waiting import wait_until_sync
+
+pytestmark = pytest.mark.timeout(300)
+
+S3_PORT, FILER_PORT, FAULTY_PORT, MEMBER = 8333, 8888, 9000, "127.0.0.1:7001"
+KEY, SECRET, TOKEN = "dummy-key", "dummy-secret", "dummy-token"
+FAULTY = f"http://127.0.0.1:{FAULTY_PORT}"
+ACCOUNT = {"client_email": "dummy", "private_key": SECRET, "private_key_id": KEY}
+ENVIRONMENT = {
+    "AWS_ENDPOINT": f"http://127.0.0.1:{S3_PORT}",
+    "AWS_ACCESS_KEY_ID": KEY,
+    "AWS_SECRET_ACCESS_KEY": SECRET,
+    "AWS_ALLOW_HTTP": "true",
+    "GOOGLE_SERVICE_ACCOUNT_KEY": json.dumps(
+        {**ACCOUNT, "gcs_base_url": FAULTY, "disable_oauth": True}
+    ),
+    "GOOGLE_ALLOW_HTTP": "true",
+    "AZURE_STORAGE_ENDPOINT": FAULTY,
+    "AZURE_STORAGE_ACCOUNT_NAME": "dummy",
+    "AZURE_STORAGE_SAS_KEY": f"sig={TOKEN}",
+    "AZURE_ALLOW_HTTP": "true",
+}
+
+
+@pytest.fixture(scope="module", autouse=True)
+def isolation(tmp_path_factory):
+    devices = subprocess.check_output(["ip", "-json", "link", "show", "up"])
+    if [each["ifname"] for each in json.loads(devices) if each] != ["lo"]:
+        pytest.exit("these tests need their own network namespace: run test_backups.py", 1)
+    with pytest.MonkeyPatch.context() as patch:
+        for name in filter(re.compile(r"(?i)aws_|google_|azure_|.*_proxy").match, [*os.environ]):
+            patch.delenv(name)
+        for name, value in {**ENVIRONMENT, "HOME": str(tmp_path_factory.mktemp("home"))}.items():
+            patch.setenv(name, value)
+        yield
+
+
+@pytest.fixture(scope="module")
+def seaweedfs(isolation, tmp_path_factory):
+    """A real S3 server with the bucket "bucket"."""
+    home = tmp_path_factory.mktemp("weed")
+    user = {"name": "a", "credentials": [{"accessKey": KEY, "secretKey": SECRET}]}
+    (home / "s3.json").write_text(
+        json.dumps({"identities": [{**user, "actions": ["Read", "Write", "List"]}]})
+    )
+    flags = (
+        "-ip=127.0.0.1 -ip.bind=127.0.0.1 -master.telemetry=false -dir=. -s3 -s3.config=s3.json "
+        "-s3.port.iceberg=0 -s3.localSocket=s3.sock -filer.localSocket=filer.sock -volume.max=14 "
+        "-master.volumeSizeLimitMB=64 -volume.minFreeSpace=1MiB -master.peers=none"
+    )
+
+    def is_ready():
+        assert server.poll() is None, (home / "log").read_text()
+        with contextlib.suppress(httpx.TransportError, OSError):
+            socket.create_connection(("127.0.0.1", S3_PORT)).close()
+            url = f"http://127.0.0.1:{FILER_PORT}/buckets/bucket/ready"
+            return client.put(url, content=bytes(100_000)).is_success
+
+    command = [require_seaweedfs(), "server", *flags.split()]
+    with (
+        (home / "log").open("w") as log,
+        httpx.Client(timeout=WAIT_S) as client,
+        subprocess.Popen(command, cwd=home, stdout=log, stderr=log) as server,
+    ):
+        try:
+            wait_until_sync(is_ready, 2 * WAIT_S)
+            yield
+        finally:
+            server.kill()
+
+
+class FaultyStore(http.server.BaseHTTPRequestHandler):
+    """Rejects each request with a response that repeats it, as S3 does for a wrong signature."""
+
+    def reject(self):
+        self.server.requests.append(f"{self.command} {self.path}")
+        self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        self.server.may_answer.wait()
+        body = f"<Error><Code>SignatureDoesNotMatch</Code>{self.path} "
+        body += f"{list(self.headers.values())}</Error>"
+        self.send_response(403)
+        self.end_headers()
+        if self.command != "HEAD":
+            self.wfile.write(body.encode())
+
+    do_GET = do_HEAD = do_PUT = do_POST = reject
+
+    def log_message(self, *_):
+        pass
+
+
+@pytest.fixture
+def faulty():
+    with http.server.ThreadingHTTPServer(("127.0.0.1", FAULTY_PORT), FaultyStore) as server:
+        server.requests, server.may_answer = [], threading.Event()
+        server.may_answer.set()
+        threading.Thread(target=server.serve_forever, args=[0.01]).start()
+        yield server
+        server.may_answer.set()
+        server.shutdown()
+
+
+def member(tmp_path, url, **options):
+    options |= {"backup_directory": tmp_path / "saved", "backup_upload": url}
+    replica = Replica("a", {"a": MEMBER}, tmp_path / "a", **options)
+    replica.replicate(Map())
+    return replica
+
+
+def warning_of(replica, words):
+    def found():
+        return [each for each in replica.status().problems if words in each]
+
+    wait_until_sync(found, WAIT_S, words)
+    (problem,) = found()
+    assert problem.code == "backup-failed"
+    return problem
+
+
+def objects_in(folder):
+    import obstore.store
+
+    pages = obstore.store.from_url("s3://bucket").list(folder)
+    return {each["path"].rpartition("/")[2]: each for page in pages for each in page}
+
+
+def test_a_member_without_a_url_does_not_import_obstore(tmp_path):
+    with member(tmp_path, None) as replica:
+        wait_until_sync(lambda: [*tmp_path.glob("saved/*.backup")], WAIT_S)
+        replica.backup(tmp_path / "backup")
+    assert check_release([Map()], tmp_path / "backup") == []
+    assert "obstore" not in sys.modules, "this test must be the first"
+
+
+def test_a_missing_extra_is_named(tmp_path, monkeypatch):
+    monkeypatch.setitem(sys.modules, "obstore", None)
+    with pytest.raises(ConfigError, match="obstore is missing: pip install"):
+        member(tmp_path, "s3://bucket")
+
+
+def test_an_invalid_url_is_rejected_without_quoting_it(tmp_path):
+    for url in f"s3://{KEY}:{SECRET}@bucket", f"az://a/b?sig={SECRET}", "s3://", "/mnt/backups":
+        with pytest.raises(ConfigError, match="must look like s3://bucket/path") as raised:
+            member(tmp_path, url)
+        assert SECRET not in str(raised.value)
+    with pytest.raises(ConfigError, match="need backup_directory="):
+        Replica("a", {"a": MEMBER}, tmp_path, backup_upload="s3://bucket")
+
+
+def test_a_url_as_backup_directory_has_left_readable_files(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "s3:/bucket").mkdir(parents=True)
+    with member(tmp_path, None) as replica:
+        info = replica.backup("s3://bucket/local.backup")
+        with pytest.raises(StorageError, match="save this one to a local file"):
+            replica.backup("s3://other/local.backup")
+    with open_backup("s3://bucket/local.backup") as backup:
+        assert backup.info == info
+
+
+@pytest.mark.parametrize("scheme", ["s3", "gs", "az"])
+def test_a_rejection_quotes_no_credentials_and_saves_no_new_backup(
+    scheme, faulty, tmp_path, monkeypatch, capfd, caplog
+):
+    monkeypatch.setattr("consensus.hosting.uploads.RETRY_S", 0.01)
+    monkeypatch.setenv("AWS_ENDPOINT", FAULTY)
+    monkeypatch.setenv("AWS_SESSION_TOKEN", TOKEN)
+    with member(tmp_path, f"{scheme}://bucket/shop/") as replica:
+        problem = warning_of(replica, "403 Forbidden, SignatureDoesNotMatch")
+        wait_until_sync(lambda: sum("PUT /bucket/shop" in it for it in faulty.requests) > 2, WAIT_S)
+    (file,) = tmp_path.glob("saved/*")
+    assert f"cannot upload {file.name} to {scheme}://bucket/shop:" in problem
+    with pytest.raises(StorageError, match=f"{scheme}://bucket/a.backup: 403") as raised:
+        check_release([Map()], f"{scheme}://bucket/a.backup")
+    log = "".join(capfd.readouterr()) + caplog.text
+    assert "the upload of a backup failed" in log
+    assert "dummy" not in f"{problem} {raised.value} {log}"
+
+
+def test_a_silent_store_delays_neither_commands_nor_backups_nor_the_shutdown(
+    faulty, tmp_path, monkeypatch
+):
+    monkeypatch.setattr("consensus.report.BACKUP_GRACE_S", 0)
+    monkeypatch.setenv("AWS_ENDPOINT", FAULTY)
+    monkeypatch.setenv("AWS_TIMEOUT", "1h")
+    faulty.may_answer.clear()
+    with member(tmp_path, "s3://bucket", backup_interval_s=0.1) as replica:
+        wait_until_sync(lambda: faulty.requests, WAIT_S)
+        warning_of(replica, "the upload of a backup to s3://bucket is overdue")
+        proxy(replica, Map).put("a", 1)
+        wait_until_sync(lambda: len([*tmp_path.glob("saved/*.backup")]) > 2, WAIT_S)
+    assert len(faulty.requests) == 1
+
+
+@pytest.mark.new_interpreter
+def test_a_served_member_exits_during_an_upload(faulty, tmp_path, monkeypatch):
+    monkeypatch.setenv("AWS_ENDPOINT", FAULTY)
+    monkeypatch.setenv("AWS_TIMEOUT", "1h")
+    faulty.may_answer.clear()
+    serve = "serve", "statemachines:Map", "--backup-dir=saved", "--backup-upload=s3://bucket"
+    with subprocess.Popen([f"{sys.prefix}/bin/raftyard", *serve], cwd=tmp_path) as process:
+        try:
+            wait_until_sync(lambda: faulty.requests, 2 * WAIT_S)
+            process.terminate()
+            assert process.wait(WAIT_S) == 0
+        finally:
+            process.kill()
+
+
+@pytest.mark.parametrize(
+    ("allows_http", "reason"), [("true", "Connection refused"), ("false", "AWS_ALLOW_HTTP")]
+)
+def test_a_failed_connection_names_its_reason(allows_http, reason, monkeypatch):
+    monkeypatch.setenv("AWS_ENDPOINT", FAULTY)
+    monkeypatch.setenv("AWS_ALLOW_HTTP", allows_http)
+    with pytest.raises(StorageError, match=reason), open_backup("s3://bucket/a.backup"):
+        pass
+
+
+def test_uploads_catch_up_when_the_credentials_are_corrected(seaweedfs, tmp_path, monkeypatch):
+    monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "wrong")
+    monkeypatch.setattr("consensus.hosting.uploads.RETRY_S_MAX", 1)
+    options = {"backup_interval_s": 0.2, "backup_keep": 1000}
+    with member(tmp_path, "s3://bucket/late", **options) as replica:
+        assert "credentials" in warning_of(replica, "SignatureDoesNotMatch").remedy
+        wait_until_sync(lambda: len([*tmp_path.glob("saved/*.backup")]) > 2, WAIT_S)
+        replica._started().runner.backups._interval_s = 3600  # so that a slow host catches up
+        saved = {path.name for path in tmp_path.glob("saved/*.backup")}
+        monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", SECRET)
+        wait_until_sync(lambda: saved <= objects_in("late").keys(), WAIT_S)
+        wait_until_sync(lambda: not replica.status().problems, WAIT_S)
+
+
+def test_a_restart_uploads_the_latest_backup(seaweedfs, tmp_path):
+    with member(tmp_path, None):
+        wait_until_sync(lambda: [*tmp_path.glob("saved/*.backup")], WAIT_S)
+    (file,) = tmp_path.glob("saved/*")
+    with member(tmp_path, "s3://bucket/restart"):
+        wait_until_sync(lambda: [*objects_in("restart")] == [file.name], WAIT_S)
+
+
+def test_a_large_file_is_copied_in_parts_and_only_once(seaweedfs, tmp_path):
+    content = secrets.token_bytes(2 * PART_BYTES + 1)
+    for data in content, bytes(len(content)):
+        (tmp_path / "large").write_bytes(data)
+        with (tmp_path / "large").open("rb") as file:
+            Location.parse("s3://bucket").upload(file, "large")
+    with (tmp_path / "copy").open("w+b") as file:
+        Location.parse("s3://bucket/large").download(file)
+        assert file.read() == content
+
+
+def test_a_group_is_restored_from_the_bucket_alone(seaweedfs, faulty, drill, tmp_path, monkeypatch):
+    release, folder, saved = drill.release(), "s3://bucket/shop", tmp_path / "saved"
+    drill.found(release)
+    drill.stop_load()
+    drill.group.restart("a", backup_directory=saved, backup_upload=folder)
+    drill.until(lambda: len(objects_in("shop")) == 1)
+    drill.add()
+    drill.group.restart("b", backup_directory=saved, backup_upload=folder)
+    drill.until(lambda: len(objects_in("shop")) == 2)
+    drill.group.stop(crash=True)
+    shutil.rmtree(saved)
+
+    def index_of(url):
+        output = drill.invoke("backup", "verify", url).output
+        return int(re.search(rf"verified {url} \(index (\d+)", output)[1])
+
+    listing = drill.invoke("backup", "verify", folder)
+    assert listing.exit_code == 1
+    url = max(re.findall(r"^s3://\S+", listing.output, re.MULTILINE), key=index_of)
+    drill.group.restore(url)  # it deletes the data directories
+    drill.ends_well()
+
+    machine, directory = f"{release.__name__}:Shop", drill.group.replicas["a"].directory
+    founders = f"--initial-cluster=n=http://{MEMBER}"
+    for command in (
+        ("backup", "show", url),
+        ("backup", "scrub", url, tmp_path / "scrubbed", "--machine", machine),
+        ("backup", "restore", url, "--name=n", founders, "--data-dir", tmp_path / "n"),
+        ("state", "--data-dir", directory, "--machine", machine, "--from-backup", url),
+        ("check", machine, "--against", url),
+    ):
+        result = drill.invoke(*command)
+        assert result.exit_code == 0, result.output
+    assert check_release([release.Shop()], url) == []
+    Replica.create(tmp_path / "created", MEMBER, restore=url)
+    assert "it does not exist" in drill.invoke("backup", "verify", f"{url}2").output
+    other = Replica("a", {"a": MEMBER}, tmp_path / "other", restore=url)
+    other.replicate(Map())
+    with pytest.raises(IncompatibleProgram, match="has a machine .Shop."):
+        other.start()
+
+    monkeypatch.setenv("AWS_ENDPOINT", FAULTY)
+    drill.restart("a")
+    assert not faulty.requests
