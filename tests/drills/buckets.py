@@ -317,7 +317,7 @@ def test_a_group_is_restored_from_the_bucket_alone(seaweedfs, faulty, drill, tmp
     assert "it does not exist" in drill.invoke("backup", "verify", f"{url}2").output
     other = Replica("a", {"a": MEMBER}, tmp_path / "other", restore=url)
     other.replicate(Map())
-    with pytest.raises(IncompatibleProgram, match="has a machine .Shop."):
+    with pytest.raises(IncompatibleProgram, match="has a machine 'Shop'"):
         other.start()
 
     monkeypatch.setenv("AWS_ENDPOINT", FAULTY)
