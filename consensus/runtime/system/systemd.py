@@ -29,22 +29,26 @@ class ServiceNotifier:
         self._address = "\0" + address[1:] if address.startswith("@") else address
         self._watchdog_s = _watchdog_s(environment) if address else 0.0
         self._unsent: list[str] = []
-        self._ready = False
+        self._ready = self._is_stopping = False
+        self._status = ""
 
     @property
     def is_used(self) -> bool:
         """Whether systemd waits for the messages."""
         return bool(self._address)
 
-    def starting(self, status: str) -> None:
-        """Say what the start waits for."""
-        self._notify(f"STATUS={' '.join(status.split())}")
+    def set_status(self, status: str) -> None:
+        """Say what the service does or waits for, if that has changed and it is not stopping."""
+        if status != self._status and not self._is_stopping:
+            self._status = status
+            self._notify(f"STATUS={' '.join(status.split())}")
 
     def ready(self, status: str) -> None:
-        self._ready = True
-        self._notify(f"READY=1\nSTATUS={status}")
+        self._ready, self._status = True, status
+        self._notify(f"READY=1\nSTATUS={' '.join(status.split())}")
 
     def stopping(self, status: str = "Stopping") -> None:
+        self._is_stopping = True
         self._notify(f"STOPPING=1\nSTATUS={' '.join(status.split())}")
 
     async def run(self) -> None:

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
+import re
 import signal
 import socket
 import subprocess
@@ -17,7 +19,8 @@ from consensus.client import Client, SyncClient
 from statemachines import Counter, Session
 from tests.consensus.served import Notes, Served
 from tests.interop import free_ports
-from tests.waiting import wait_until
+from tests.ports import reserved_addresses
+from tests.waiting import wait_until, wait_until_sync
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("processes")]
 
@@ -224,7 +227,50 @@ def test_a_member_serves_without_a_log_and_notifies_systemd(tmp_path: Path) -> N
                 with SyncClient([f"127.0.0.1:{client}"]) as caller:
                     assert caller.propose(Counter.encode("add", amount=2)).result == 2
                 process.terminate()
-                assert manager.recv(100).startswith(b"STOPPING=1\n")
+                while (message := manager.recv(1000)).startswith(b"STATUS="):
+                    pass
+                assert message.startswith(b"STOPPING=1\n")
                 assert process.wait(20) == 0
             finally:
                 process.kill()
+
+
+@pytest.mark.timeout(300)
+def test_a_member_says_that_it_serves_only_while_it_does(tmp_path: Path) -> None:
+    a, b, c, *clients = reserved_addresses(6)
+    with contextlib.ExitStack() as cleanup:
+
+        def start(name: str, address: str, *flags: str) -> tuple[subprocess.Popen, socket.socket]:
+            manager = cleanup.enter_context(socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM))
+            manager.bind("")
+            manager.settimeout(120)
+            command = [
+                *(sys.executable, "-m", "consensus.cli", "serve", "statemachines:Counter"),
+                *("--name", name, "--data-dir", str(tmp_path / name), *flags),
+                *("--listen-peer-urls", f"http://{address}"),
+                *("--listen-client-urls", f"http://{clients.pop()}"),
+            ]
+            environment = {**os.environ, "NOTIFY_SOCKET": f"@{manager.getsockname()[1:].decode()}"}
+            output = cleanup.enter_context((tmp_path / f"{name}.log").open("w"))
+            process = subprocess.Popen(command, stdout=output, env=environment)
+            cleanup.enter_context(process)
+            cleanup.callback(process.kill)
+            return process, manager
+
+        def receive(manager: socket.socket, beginning: bytes) -> None:
+            while not manager.recv(1000).removeprefix(b"READY=1\n").startswith(beginning):
+                pass
+
+        founders = "--initial-cluster", f"a=http://{a},b=http://{b}"
+        _, first = start("a", a, *founders)
+        assert first.recv(1000).startswith(b"READY=1\nSTATUS=Waiting for a majority")
+        second, _ = start("b", b, *founders)
+        receive(first, b"STATUS=Serving clients")
+        last, third = start("c", c, "--initial-cluster", f"c=http://{c}", "--join", f"http://{a}")
+        assert third.recv(1000).startswith(b"READY=1\nSTATUS=Waiting to join")
+        receive(third, b"STATUS=Serving clients")
+        second.kill()
+        last.kill()
+        receive(first, b"STATUS=Waiting for a majority")
+        lines = "waiting for a majority of the members.*serving clients"
+        wait_until_sync(lambda: re.search(lines, (tmp_path / "a.log").read_text(), re.DOTALL), 60)
