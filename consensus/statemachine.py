@@ -24,7 +24,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 import attrs
 
 from consensus.errors import SnapshotFailed
-from consensus.runtime.logerrors import without_program_messages
+from consensus.runtime.logerrors import loggable_summary, without_program_messages
 from consensus.runtime.releases import NEWEST_RELEASE, Release
 from consensus.types import Entry, Position
 
@@ -414,7 +414,9 @@ def failed_entry(error: BaseException) -> FailedEntry | None:
 def snapshot_error(machine: str, error: Exception) -> SnapshotFailed:
     """Return the error of a failed snapshot. It is logged, so it must not quote the state."""
     frame = traceback.extract_tb(error.__traceback__)[-1]
-    has_reason = isinstance(error, TypeError | OSError)
+    if isinstance(error, OSError):  # the name of a file can be a stored value
+        return SnapshotFailed(f"{machine}.snapshot: {loggable_summary(error)}")
+    has_reason = isinstance(error, TypeError)
     detail = without_program_messages(error) if has_reason else f"{frame.filename}:{frame.lineno}"
     return SnapshotFailed(f"{machine}.snapshot: {type(error).__name__}: {detail}")
 

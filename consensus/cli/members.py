@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from shlex import quote
 from urllib.parse import urlsplit
 
 import attrs
@@ -72,8 +73,8 @@ def _print_start(name: str, url: str, members: dict[str, str]) -> None:
     cluster = ",".join(f"{each}={scheme}://{address}" for each, address in members.items())
     click.echo(
         f"{name} is a member now. Start it with an empty directory:\n"
-        f"  raftyard serve MODULE:MACHINE --name {name} --listen-peer-urls {url} \\\n"
-        f"    --initial-cluster {cluster} --initial-cluster-state existing"
+        f"  raftyard serve MODULE:MACHINE --name {quote(name)} --listen-peer-urls {quote(url)} \\\n"
+        f"    --initial-cluster {quote(cluster)} --initial-cluster-state existing"
     )
 
 

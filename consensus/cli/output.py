@@ -70,12 +70,17 @@ def protect_streams() -> None:
         stream.reconfigure(errors="backslashreplace")
 
 
+def one_line(text: str) -> str:
+    """Escape line ends and all other control characters."""
+    return _CONTROL_IN_LINE.sub(_escape, text)
+
+
 def print_wrapped(text: str, prefix: str = "") -> None:
     """Print text after a prefix, below which further lines are indented. No word is divided.
 
     In a pipe without ``COLUMNS`` it is one line, in which ``grep`` finds any words.
     """
-    lines = [_CONTROL_IN_LINE.sub(_escape, text)]
+    lines = [one_line(text)]
     width = shutil.get_terminal_size().columns - cell_len(prefix)
     if (sys.stdout.isatty() or "COLUMNS" in os.environ) and width >= _WRAPPED_WIDTH_MIN:
         lines = textwrap.wrap(lines[0], width, break_long_words=False, break_on_hyphens=False)
@@ -84,7 +89,7 @@ def print_wrapped(text: str, prefix: str = "") -> None:
 
 def print_table(columns: Sequence[str], rows: Iterable[Sequence[object]]) -> None:
     """Print aligned columns, of which the last is wrapped. No value is shortened or left out."""
-    lines = [[_CONTROL_IN_LINE.sub(_escape, str(each)) for each in row] for row in (columns, *rows)]
+    lines = [[one_line(str(each)) for each in row] for row in (columns, *rows)]
     widths = [max(map(cell_len, column)) for column in zip(*lines, strict=True)]
     for *cells, last in lines:
         sized = zip(cells, widths, strict=False)

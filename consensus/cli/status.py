@@ -12,7 +12,7 @@ from typing import Any, Final
 import click
 
 from consensus.cli.common import EXIT_FAILED, fail, timeout_s, with_client
-from consensus.cli.output import duration, print_table, print_wrapped
+from consensus.cli.output import duration, one_line, print_table, print_wrapped
 from consensus.errors import ReadFailed
 from consensus.machines.source.distributions import RELEASE_NAMES
 from consensus.operations import LISTED_TIMERS_MAX
@@ -231,7 +231,7 @@ def health(client: SyncClient, strict: bool) -> None:
     found = client.health(timeout_s())
     for endpoint, each in found.items():
         texts = ("healthy", *each.problems) if each else each.problems
-        line = "; ".join(texts) or "not ready"
+        line = one_line("; ".join(texts)) or "not ready"
         codes = [Problem.of(problem).code for problem in each.problems]
         is_silent = not each.live and codes == [Code.MEMBER_UNREACHABLE]
         click.echo(line if is_silent else f"{endpoint}: {line}")  # that problem names the endpoint

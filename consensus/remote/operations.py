@@ -6,6 +6,7 @@ import abc
 import asyncio
 import contextlib
 import math
+import shlex
 import ssl
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Iterator, Sequence
@@ -427,7 +428,7 @@ def _error_of(endpoint: str, response: httpx.Response) -> errors.ConsensusError:
     if _answers_like_etcd(response):
         return errors.Unsupported(
             f"{endpoint} is not a client port of the library. It answers like kvstore or etcd: use "
-            f"`kvctl --endpoints {endpoint} endpoint status`"
+            f"`kvctl --endpoints {shlex.quote(endpoint)} endpoint status`"
         )
     answer = _json_of(response)
     if response.is_server_error and "outcome" not in answer:

@@ -7,6 +7,7 @@ one by one, and also those that it has recorded before.
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
@@ -33,9 +34,10 @@ class ReplayProgress:
         """Later commands are not recorded, unless they stop the member with an exception."""
         self._singles = (recorded, range(self.last_index - LAST_COMMANDS + 1, self.last_index + 1))
         if len(recorded) == 1:
+            path = shlex.quote(str(directory))
             log.warning(
                 "the last run has ended at a command. If the command stops this member again, "
-                f"stop the member and run `raftyard skip {recorded[0]} --data-dir {directory}`. "
+                f"stop the member and run `raftyard skip {recorded[0]} --data-dir {path}`. "
                 "If the other members work, replace this member instead: a skip removes the "
                 "command's effect from them too"
             )

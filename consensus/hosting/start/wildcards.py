@@ -5,6 +5,7 @@ A lone member may have such an address, and so may members that all run on one h
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterable, Mapping, Sequence
 
 from consensus.errors import ChangeRefused, ConfigError
@@ -55,7 +56,8 @@ def obstacle(members: Mapping[str, str], new_address: str) -> str:
         if is_wildcard(address) and is_remote(new_address):
             return (
                 f"a new member cannot connect to {name} at {address}. First give the group its "
-                f"address: `raftyard member update {name}=http://HOST:PORT`, or update_member()"
+                f"address: `raftyard member update {shlex.quote(name)}=http://HOST:PORT`, "
+                "or update_member()"
             )
     return ""
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import http.client
 import json
+import shlex
 from collections.abc import Iterable
 from contextlib import closing, suppress
 from itertools import islice
@@ -21,7 +22,7 @@ def library_advice(endpoints: Iterable[str]) -> str:
         if "/" not in address and not address.startswith("unix") and _is_library(address):
             return (
                 f"{address} is a member of the Raftyard library, not of kvstore: use "
-                f"`raftyard status --endpoints {address}`"
+                f"`raftyard status --endpoints {shlex.quote(address)}`"
             )
     return ""
 

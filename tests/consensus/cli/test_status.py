@@ -11,11 +11,12 @@ import threading
 import pytest
 from click.testing import CliRunner
 
-from consensus import ConsensusError, MethodMachine, command, context, query, with_options
+from consensus import ConsensusError, MethodMachine, Replica, command, context, query, with_options
 from consensus.cli import main
 from consensus.group.events.consumers import encode_command
 from consensus.machines.source.distributions import RELEASE_NAMES
 from consensus.testing import ReplicaGroup
+from tests.ports import reserved_addresses
 from tests.waiting import wait_until_sync
 
 MAY_END = threading.Event()
@@ -112,6 +113,22 @@ def test_health_says_each_thing_once():
 
 
 @pytest.mark.slow
+def test_health_escapes_a_line_end_in_the_name_of_a_member(tmp_path):
+    client, *peers = reserved_addresses(4)
+    members = dict(zip(["a", "b", "c\nforged"], peers, strict=True))
+    a = Replica("a", members, tmp_path / "a", client_address=client)
+    b = Replica("b", members, tmp_path / "b")
+    for replica in a, b:
+        replica.replicate(Shop())
+    with a, b:
+
+        def health():
+            return CliRunner().invoke(main, ["health", "--endpoints", client]).stdout
+
+        wait_until_sync(lambda: "forged" in health(), 60)
+        assert len(health().splitlines()) == 1
+
+
 def test_a_slow_query_is_named_while_it_runs_and_afterwards():
     MAY_END.clear()
     with ReplicaGroup(Shop, ports=True, checking=False) as group:

@@ -21,7 +21,7 @@ from consensus import ConsensusError, MethodMachine, Refused, Replica, command, 
 from consensus.launcher.ports import free_addresses
 from consensus.runtime.concurrency.loopthread import LoopThread
 from consensus.runtime.logs import get_logger
-from consensus.statemachine import run_steps
+from consensus.statemachine import run_steps, snapshot_error
 from consensus.testing.machines import RecordingMachine
 from tests.interop import unavailable
 from tests.waiting import wait_until_sync
@@ -243,6 +243,13 @@ class CardWallets(Wallets, halt_on_error=True):
 
     def load_state(self, state):
         self.cards = state
+
+
+def test_a_failed_snapshot_does_not_quote_a_file_name_of_the_program(tmp_path):
+    with pytest.raises(FileNotFoundError) as raised:
+        (tmp_path / CARD).read_bytes()
+    text = str(snapshot_error("Wallets", raised.value))
+    assert text == "Wallets.snapshot: FileNotFoundError: No such file or directory"
 
 
 @pytest.mark.parametrize("hook", ["__getstate__", "__setstate__", "dump_state", "command"])

@@ -22,6 +22,7 @@ The new member inherits the context, so that neither uses nor resets the daily r
 from __future__ import annotations
 
 import json
+import shlex
 import time
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
@@ -124,7 +125,7 @@ def removal_remedy(holder: NodeId) -> str:
     """Return what to do about a member that is not replaced automatically."""
     return (
         f"Mount the volume of {holder}. If that volume is lost, run "
-        f"`raftyard member remove {holder}`"
+        f"`raftyard member remove {shlex.quote(holder)}`"
     )
 
 

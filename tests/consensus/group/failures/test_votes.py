@@ -1,5 +1,7 @@
 """The verdict follows from the votes in the log."""
 
+import shlex
+
 import pytest
 from structlog.testing import capture_logs
 
@@ -98,3 +100,11 @@ def test_a_vote_shortens_a_large_error(size, command_bytes_max, message):
     with pytest.raises(CommandFailed) as raised:
         raise_error(Vote.decode(encoded).result)
     assert (raised.value.error, raised.value.message) == ("MemoryError", message)
+
+
+def test_a_shell_does_not_split_the_directory_in_the_suggested_skip(tmp_path, caplog):
+    (directory := tmp_path / "Ada's data").mkdir()
+    ReplayProgress(directory, 100, "").record(range(7, 8))
+    ReplayProgress(directory, 100, "")
+    command = caplog.text.split("`")[1]
+    assert shlex.split(command) == ["raftyard", "skip", "7", "--data-dir", str(directory)]
