@@ -75,8 +75,11 @@ def set_aside(adapter: Adapter, directory: Path, *, is_open: bool = True) -> Non
 
 
 def kept_directories(machines: Path) -> list[Path]:
-    """Return the kept states in the directory of all machines."""
-    return [each for parent in sorted(machines.glob(f"*{SUFFIX}")) for each in _copies(parent)]
+    """Return the kept states in the directory of all machines, as far as it can be listed."""
+    try:
+        return [each for parent in sorted(machines.glob(f"*{SUFFIX}")) for each in _copies(parent)]
+    except OSError:  # a status must not fail
+        return []
 
 
 def prune(machines: Path) -> None:

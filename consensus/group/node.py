@@ -9,7 +9,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from functools import cached_property
-from typing import TYPE_CHECKING, Any
+from importlib import import_module
+from typing import TYPE_CHECKING, Any, Final
 
 from consensus.engine import Engine
 from consensus.errors import ConsensusError
@@ -30,6 +31,14 @@ if TYPE_CHECKING:
     from consensus.machines.memory_queries import MemoryQueries
 
 declare_types(__name__, {"consensus.group.member": ("GroupMember",)})
+
+_IMPORTED_ON_USE: Final = (
+    "consensus.codec.reading.fields",
+    "consensus.codec.table.evaluation",
+    "consensus.codec.table.index",
+    "consensus.codec.table.lookups",
+)
+"""Commands import them. A member does so first: later, no file descriptor may be free."""
 
 
 class Node(BaseNode):
@@ -100,6 +109,8 @@ class Node(BaseNode):
     def _load_group(self) -> GroupMember:
         from consensus.group.member import GroupMember
 
+        for module in _IMPORTED_ON_USE:
+            import_module(module)
         return GroupMember(self._parts, self.machine, self.check_serializable, **self._options)
 
     @cached_property

@@ -7,6 +7,7 @@ import atexit
 import os
 from collections.abc import Callable
 from functools import partial
+from importlib import import_module
 from typing import TYPE_CHECKING, Final, Self, TypeVar
 
 from consensus.calls.callers import blocking
@@ -42,6 +43,8 @@ class RunnerThread:
 
     def __init__(self, runner: Runner, name: str, switch_interval_s: float | None = None) -> None:
         from consensus.runtime.system.gil import GilKeepingLoop  # it loads ctypes
+
+        import_module("consensus.hosting.operations")  # a status needs no free file descriptor
 
         self.runner = runner
         self.thread = LoopThread(name, GilKeepingLoop)

@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from functools import cached_property, partial
 from typing import Any
 
-from consensus.errors import ConsensusError
+from consensus.errors import ConsensusError, StorageError
 from consensus.group.failures import messages
 from consensus.group.failures.decisions import Decisions
 from consensus.group.failures.pauses import Pauses
@@ -22,7 +22,8 @@ from consensus.machines.labels import how_to_deploy_fix
 from consensus.machines.outcomes.errors import UncertainFailure
 from consensus.node.layer import Pause
 from consensus.node.parts import NodeParts
-from consensus.runtime.concurrency.steps import wait_steps
+from consensus.runtime.concurrency.steps import shortage_steps, wait_steps
+from consensus.runtime.system.shortage import is_shortage
 from consensus.statemachine import GroupTime, Steps, failed_entry
 from consensus.types import EngineStatus, Entry
 
@@ -115,12 +116,16 @@ class FailureService(Service):
 
     def next_part(self, entries: Sequence[Entry]) -> Steps[range | Pause]:
         indexes = range(entries[0].index, entries[-1].index + 1)
-        if (progress := self._progress) is None:
+        while (progress := self._progress) is None:
             directory = self._parts.engine.data_directory
-            progress = self._progress = ReplayProgress(
-                directory, self._at_start.log_index, self._fix()
-            )
-            yield from self.resolver.open_steps(self._at_start, indexes[0] - 1)
+            try:
+                self._progress = ReplayProgress(directory, self._at_start.log_index, self._fix())
+            except StorageError as error:
+                if not is_shortage(error):
+                    raise
+                yield from shortage_steps()
+            else:
+                yield from self.resolver.open_steps(self._at_start, indexes[0] - 1)
         marked = self._decisions.marked
         part = progress.next_part(indexes, marked)
         if self.gate is not None:

@@ -4,9 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Iterable
+import time
+from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future
 from typing import Any
+
+from consensus.runtime.concurrency.threadpool import ThreadPool
+from consensus.runtime.system.shortage import PAUSE_S, SPARE, lacks_descriptors
 
 
 def is_waiting(step: Future[Any] | None) -> bool:
@@ -24,6 +28,13 @@ def call_when_done(
             loop.call_soon_threadsafe(callback)
 
     future.add_done_callback(notify)
+
+
+def shortage_steps() -> Iterator[Future[Any]]:
+    """Wait until the process has some free file descriptors, without blocking the event loop."""
+    with contextlib.closing(ThreadPool("pause", 1)) as pool:
+        while lacks_descriptors(SPARE):
+            yield pool.submit(time.sleep, PAUSE_S)
 
 
 async def wait_step(step: Future[Any] | None) -> None:

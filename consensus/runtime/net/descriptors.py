@@ -1,6 +1,6 @@
 """Accepts connections without using the last file descriptors of the process.
 
-A member that cannot open a file must stop. Every port therefore closes new connections while only
+A member that cannot open a file must wait. Every port therefore closes new connections while only
 the reserved descriptors are free, as etcd does.
 """
 
