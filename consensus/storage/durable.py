@@ -5,10 +5,11 @@ from __future__ import annotations
 import contextlib
 import os
 from pathlib import Path
-from typing import BinaryIO, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from consensus.errors import StorageError
 from consensus.runtime.system import forksafety
+from consensus.runtime.system.files import create_private as create_private
 from consensus.runtime.system.files import (
     lock_directory,
     open_descriptor,
@@ -20,7 +21,7 @@ from consensus.runtime.system.files import sync_data as sync_data
 from consensus.runtime.system.files import sync_directory as sync_directory
 from consensus.runtime.system.files import sync_file as sync_file
 from consensus.runtime.system.host import process_scope
-from consensus.runtime.system.shortage import begin_waiting, end_waiting, when_available
+from consensus.runtime.system.shortage import begin_waiting, end_waiting
 
 _OWNER_BYTES: Final = 32
 """The length of a lock file's first line, which has the process id. Release 0.7 reads no more."""
@@ -51,12 +52,6 @@ def sync_parent(path: Path) -> None:
     """Make the name of a directory durable, unless its parent may not be read."""
     with contextlib.suppress(PermissionError):
         sync_directory(path.absolute().parent)
-
-
-def create_private(path: Path) -> BinaryIO:
-    """Open an empty file for writing; only its owner can read a new one."""
-    when_available(path, lambda: path.touch(0o600))
-    return when_available(path, lambda: path.open("wb"))
 
 
 def write_private(path: Path, text: str) -> None:

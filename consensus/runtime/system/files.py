@@ -16,10 +16,11 @@ import os
 import sys
 import time
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import BinaryIO, Final, NamedTuple
 
 from consensus.runtime.system import IS_LINUX, IS_WINDOWS
-from consensus.runtime.system.shortage import when_available
+from consensus.runtime.system.shortage import is_shortage as is_shortage
+from consensus.runtime.system.shortage import when_available as when_available
 
 with contextlib.suppress(ImportError):
     import fcntl
@@ -41,6 +42,12 @@ def open_descriptor(path: Path | str, flags: int) -> int:
     if sys.platform == "win32":
         return windows.open_descriptor(path, flags)
     return when_available(path, lambda: os.open(path, flags, 0o600))
+
+
+def create_private(path: Path) -> BinaryIO:
+    """Open an empty file for writing; only its owner can read a new one."""
+    when_available(path, lambda: path.touch(0o600))
+    return when_available(path, lambda: path.open("wb"))
 
 
 def pread(descriptor: int, size: int, offset: int) -> bytes:

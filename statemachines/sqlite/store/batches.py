@@ -16,7 +16,7 @@ from typing import Final
 from consensus import Position
 from consensus.errors import ReadFailed
 from consensus.plugins import NeedsThread, attempt_deadline_s, unpatched
-from consensus.runtime.system.shortage import when_available
+from consensus.runtime.system.files import when_available
 from statemachines.sqlite.store import leases, pending, tables
 from statemachines.sqlite.store.errors import is_statement_error, storage_errors
 from statemachines.sqlite.store.leases import Queue

@@ -19,8 +19,12 @@ from typing import Any, BinaryIO, Final
 
 from consensus import Position
 from consensus.plugins import Step, Steps, sync_data, sync_directory
-from consensus.runtime.system.files import matching_files, remove_leftover, replace_file
-from consensus.storage.durable import create_private
+from consensus.runtime.system.files import (
+    create_private,
+    matching_files,
+    remove_leftover,
+    replace_file,
+)
 from statemachines.sqlite.store import tables
 from statemachines.sqlite.store.errors import storage_errors
 from statemachines.sqlite.store.session import SessionSettings, connect

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Final
 
 from consensus.errors import DataDamaged, StorageError
-from consensus.runtime.system.shortage import is_shortage
+from consensus.runtime.system.files import is_shortage
 
 _OF_THE_STATEMENT: Final = (
     sqlite3.SQLITE_ERROR,

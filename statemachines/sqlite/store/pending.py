@@ -13,8 +13,7 @@ from typing import Final, NamedTuple
 
 from consensus import Position
 from consensus.plugins import sync_directory, sync_file
-from consensus.runtime.system.files import replace_file
-from consensus.storage.durable import create_private
+from consensus.runtime.system.files import create_private, replace_file
 from statemachines.sqlite.store.leases import Place, Queue
 
 FORMAT: Final = 1

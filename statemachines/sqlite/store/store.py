@@ -20,7 +20,7 @@ from consensus.plugins import (
     sync_directory,
     unpatched,
 )
-from consensus.runtime.system.shortage import is_shortage, when_available
+from consensus.runtime.system.files import is_shortage, when_available
 from statemachines.sqlite.definitions import defined_names
 from statemachines.sqlite.store import tables
 from statemachines.sqlite.store.batches import Batches

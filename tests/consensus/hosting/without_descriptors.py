@@ -18,6 +18,8 @@ import resource
 import sys
 import threading
 import time
+from base64 import b64decode, b64encode
+from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 from unittest import mock
 
@@ -28,7 +30,6 @@ from consensus.engines.native.snapshots.outgoing import OutgoingSnapshots
 from consensus.errors import Halted, ReadFailed
 from consensus.launcher.ports import ReservedPorts
 from consensus.storage import wal
-from kvstore.client import EtcdError
 from kvstore.embed import EmbeddedCluster
 from kvstore.server.member import Server
 from statemachines.sqlite import SqliteMachine
@@ -158,12 +159,11 @@ class Replicas:
 
 
 class Kvstore:
-    """The same for kvstore. gRPC's client gets descriptors to connect: it is not under test."""
+    """The same for kvstore. It is called through HTTP, because gRPC's client is not under test."""
 
-    errors = (EtcdError, TimeoutError)
+    errors = (OSError, HTTPException)
 
-    def __init__(self, shortages):
-        self.shortages = shortages
+    def __init__(self):
         self.cluster = EmbeddedCluster(snapshot_count=SNAPSHOT_ENTRIES)
         self.cluster.start()
         self.put("first", "use")
@@ -188,12 +188,21 @@ class Kvstore:
         self.cluster.members[2].stop()
 
     def put(self, key, value):
-        self.cluster.members[0].client.put(key, value)
+        self._post(self.cluster.members[0], "put", key=key, value=value)
 
     def values(self, key):
         self.cluster.wait_ready()
-        with self.shortages.disarmed():
-            return [each.client.get(key).value.decode() for each in self.cluster.members]
+        found = [self._post(each, "range", key=key).get("kvs") for each in self.cluster.members]
+        return [pairs and b64decode(pairs[0]["value"]).decode() for pairs in found]
+
+    @staticmethod
+    def _post(member, method, **fields):
+        body = json.dumps({name: b64encode(it.encode()).decode() for name, it in fields.items()})
+        with contextlib.closing(HTTPConnection(member.host, member.port, TIMEOUT_S)) as connection:
+            connection.request("POST", f"/v3/kv/{method}", body)
+            if (response := connection.getresponse()).status != 200:
+                raise HTTPException(response.read())
+            return json.load(response)
 
 
 class Errors(logging.Handler):
@@ -238,7 +247,7 @@ def main(kind, directory, duration_s="0.15"):
     shortages.is_armed = True
     lmdb.open, OutgoingSnapshots.open = audited_open, send_if_armed
     machines = {"memory": InMemory, "sqlite": InSqlite}
-    group = Kvstore(shortages) if kind == "kvstore" else Replicas(machines[kind], Path(directory))
+    group = Kvstore() if kind == "kvstore" else Replicas(machines[kind], Path(directory))
     repeat(group.values, "first")
     sys.addaudithook(shortages.audit)
     for number in itertools.count():
