@@ -15,6 +15,7 @@ from consensus.errors import StorageError
 from consensus.runtime.system import shortage
 from consensus.runtime.system.shortage import is_shortage, lacks_descriptors
 from tests.consensus.hosting.without_descriptors import (
+    EXPECTED,
     LIMITS,
     ROOT,
     InMemory,
@@ -26,26 +27,15 @@ from tests.waiting import wait_until_sync
 
 pytestmark = pytest.mark.slow
 
-OF_ALL = {"_add_segment", "reset", "writer", "finish", "verify_received", "contents", "_accept"}
 LARGE = "x" * 600_000  # more than the first segment of the log holds
 
 
-@pytest.mark.parametrize(
-    ("kind", "functions"),
-    [
-        ("memory", {"prune"}),
-        ("sqlite", {"write_checkpoint", "_copy_log", "snapshot", "_set_position"}),
-        ("kvstore", {"_open_environment", "replace_database"}),
-    ],
-)
+@pytest.mark.parametrize("kind", EXPECTED)
 @pytest.mark.timeout(900)
-def test_a_group_survives_a_shortage_at_each_place(tmp_path, kind, functions):
+def test_a_group_survives_a_shortage_at_each_place(tmp_path, kind):
     program = [sys.executable, "-m", "tests.consensus.hosting.without_descriptors"]
     ended = subprocess.run([*program, kind, tmp_path], cwd=ROOT, stdout=subprocess.PIPE, check=True)
-    found = json.loads(ended.stdout)
-    assert not found["errors"]
-    reached = {frame.split(":")[1] for *_, stack in found["places"] for frame in stack}
-    assert reached >= functions | OF_ALL
+    assert not json.loads(ended.stdout)["errors"]
 
 
 @contextlib.contextmanager

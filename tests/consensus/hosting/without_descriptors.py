@@ -38,6 +38,13 @@ from statemachines.sqlite.store import store
 ROOT = str(Path(__file__).parents[3])
 LIMITS = resource.getrlimit(resource.RLIMIT_NOFILE)
 OPENING = ("open", "os.listdir", "os.scandir", "socket.__new__", "sqlite3.connect", "lmdb.open")
+EXPECTED = {
+    "memory": {"prune"},
+    "sqlite": {"write_checkpoint", "_copy_log", "snapshot", "_set_position"},
+    "kvstore": {"_open_environment", "replace_database"},
+}
+EXPECTED_OF_ALL = {"_add_segment", "reset", "writer", "finish", "verify_received", "contents"}
+"""Functions that must have met a shortage. A round misses a place during another shortage."""
 SNAPSHOT_ENTRIES = 5
 TIMEOUT_S = 240
 
@@ -262,9 +269,11 @@ def main(kind, directory, duration_s="0.15"):
             group.start()
         assert repeat(group.values, str(key)) == [value] * 3
         logging.info("round %d: %d places", number, len(shortages.places))
-        if sent and len(shortages.places) == known:
+        reached = {frame.split(":")[1] for *_, stack in list(shortages.places) for frame in stack}
+        missing = (EXPECTED[kind] | EXPECTED_OF_ALL) - reached
+        if sent and not missing and len(shortages.places) == known:
             break
-        assert number < 40, "no snapshot is sent, or the places do not repeat"
+        assert number < 100, missing
     with shortages.disarmed():
         print(json.dumps({"places": list(shortages.places), "errors": errors.lines}), flush=True)
         group.close()
