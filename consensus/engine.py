@@ -83,8 +83,9 @@ class Capabilities:
         read_index: a linearizable read adds no entry to the log.
         leadership_transfer: ``transfer_leadership`` can hand leadership to a chosen member.
         notes: the engine's limitations, as sentences for an operator.
-        state_transfer: the engine implements ``request_state`` and ``match_indexes``, which are
-            needed to switch to a new program. Without this capability, program labels are ignored.
+        state_transfer: the engine implements ``request_state`` and ``match_indexes``, so a
+            member can replace its state with the leader's. Deployments need that (see
+            ``TransferControl``); without it, the labels (build IDs) of state machines are ignored.
         peer_network: the engine connects its members through the options ``network``,
             ``tls_server`` and ``tls_client``, which kvstore needs for TLS, unix sockets and several
             peer URLs.
@@ -189,6 +190,9 @@ class Engine(abc.ABC):
     either ``committed`` with the proposal or ``dropped`` with the proposal's ID. A proposal that
     was dropped with ``OutcomeUnknown`` may still be committed later, but the host does not report a
     second outcome for it.
+
+    The abstract methods are all that a ``Node`` needs to replicate commands and answer reads. Each
+    of the others has a default, and adds one optional feature, such as membership changes.
     """
 
     data_directory: Path | None = None
@@ -299,8 +303,9 @@ class Engine(abc.ABC):
     def require_release(self, release: str) -> None:
         """Reject connections from members whose Raftyard release is older than ``release``.
 
-        The node calls this method with a value such as "0.4" once the group has activated that
-        release. The default implementation does nothing.
+        The node calls this method with a value such as "0.4" once all members have upgraded to that
+        release, and the log may contain formats that older releases cannot read. The default
+        implementation does nothing.
         """
         return
 
@@ -391,8 +396,8 @@ class Engine(abc.ABC):
     def elect_early(self) -> None:
         """Hint that this member can start an election without waiting for the election timeout.
 
-        The node gives this hint when it starts during a switch, because the other members are
-        restarting too. The hint may arrive late or more than once.
+        The node gives this hint at startup if all members are being restarted to run new code, so
+        there is probably no leader to wait for. The hint may arrive late or more than once.
         """
 
     def distrust(self, reason: str) -> None:
@@ -478,7 +483,7 @@ class Engine(abc.ABC):
     async def transfer_automatically(self, target: NodeId, timeout_s: float) -> None:
         """Like ``transfer_leadership``, for a transfer that no operator requested.
 
-        Leader priorities therefore still apply.
+        An engine that prefers certain members as leaders may hand leadership back to one of them.
         """
         await self.transfer_leadership(target, timeout_s)
 
@@ -486,9 +491,18 @@ class Engine(abc.ABC):
 class TransferControl:
     """Optional hooks with which a member observes and controls its engine's state transfers.
 
-    Rollouts and the failure vote use them. Each method has a default, so a subclass overrides only
-    the methods that its engine supports. The member calls them in the event loop, at the earliest
-    when ``Engine.start`` has first called its host. They must not block.
+    A *state transfer* sends the leader's snapshot to another member. Raft needs one only if that
+    member is too far behind, and an engine needs none of these hooks for that.
+
+    The framework also uses transfers to deploy new state machine code. A member that was restarted
+    with the new code must not apply commands that were logged for the old code, because it might
+    compute other results. It keeps its log and its vote, and gets its state from the leader's
+    snapshots instead. Once enough members have the new code, the group pauses commands, transfers
+    the final state, and continues with the new code. That cutover is called a *switch*.
+
+    Each method has a default, so a subclass overrides only the methods that its engine supports.
+    The member calls them in the event loop, at the earliest when ``Engine.start`` has first called
+    its host. They must not block.
 
     Args:
         engine: the engine that has this object as its ``transfer_control``.
@@ -507,10 +521,10 @@ class TransferControl:
 
         Args:
             may_send: call it with the receiver before taking a snapshot for it, and postpone the
-                transfer while it returns False. Otherwise a member with a new program could
-                replace its log with a snapshot that is missing data.
-            commands_wait: returns True while a switch pauses all commands. Throttling the transfer
-                would then only lengthen the pause.
+                transfer while it returns False. Otherwise a member with new code could
+                replace its log with a snapshot that omits data which could not be serialized.
+            commands_wait: returns True while all commands are paused until the transfer ends. Do
+                not throttle the transfer then, because that would only lengthen the pause.
             sufficient_index: returns a command index if the receiver can use any saved snapshot
                 that includes this command. The engine can then send that snapshot instead of
                 serializing the state again. None means that the receiver needs the current state.
@@ -521,8 +535,9 @@ class TransferControl:
 
         Args:
             accepts: a leader calls it just before it appends such commands, and drops them if it
-                returns False. Otherwise a learner can become the only member that has applied a
-                command, and a rollout then needs the old program on a voter again.
+                returns False. Otherwise a learner with the old code can be the only member that
+                has applied a command. No voter could then supply a state that includes it, until
+                an operator restarts one with the old code.
         """
 
     async def wait_log_delivered(self) -> None:
@@ -535,22 +550,23 @@ class TransferControl:
     def received_bytes(self) -> int:
         """Return how many bytes of the incoming snapshot have arrived. The default is 0.
 
-        The group gives up on a receiver that shows no progress for two minutes.
+        During a deployment, the group stops waiting for a member whose transfer shows no progress
+        for two minutes.
         """
         return 0
 
     def answering_members(self) -> set[NodeId]:
         """Return this leader and the members that answer it, or an empty set on other members.
 
-        Include members that are waiting for a snapshot, or a switch treats its receivers as down.
-        The default returns the members in ``Engine.match_indexes``.
+        Include members that are waiting for a snapshot. Otherwise a deployment treats them as down
+        while they receive the state. The default returns the members in ``Engine.match_indexes``.
         """
         return set(self._engine.match_indexes() or ())
 
     def has_long_log(self) -> bool:
         """Return whether the log is due for compaction. The default is False.
 
-        A member that waits with a new program applies no commands, so it cannot take a snapshot of
+        A member with new code applies no commands until the switch, so it cannot take a snapshot of
         its own. It calls ``compact_with_leaders_state`` instead when this method returns True.
         """
         return False
@@ -567,7 +583,8 @@ class TransferControl:
         """Return whether the log may have been missing entries at startup. The default is False.
 
         An engine that repairs a damaged log from other members must return True, even after the
-        repair. Otherwise the failure vote concludes from the shortened log that this member has
-        never applied the lost commands.
+        repair. Before the group skips a command that has failed, each member reports whether it may
+        have applied that command. With a shortened log, this member would wrongly report that it
+        has not.
         """
         return False
