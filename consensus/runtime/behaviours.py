@@ -4,6 +4,22 @@ All members must compute the same state from a log, whichever release they run a
 replay it. So a correction that changes a result, or a new format, applies only from the log entry
 that activates its release. The code asks ``NAME.applies_in(release)``, and keeps the old branch
 for old logs. Changing the release of a published entry would make members diverge.
+
+To find an old branch, search for the name of its entry. In addition, the following modules have
+code that only reproduces an older release. It is marked "Emulated old behaviour". Do not correct
+it, even where it is wrong; someone who reads the code for its current behaviour can skip it.
+
+- ``codec/table/unchecked.py``: lookups before ``CHECKED_LOOKUPS``.
+- ``codec/table/paths.py``: field paths before ``TUPLE_AND_FRACTION_LOOKUPS``.
+- ``codec/state/completion.py``: the step from before ``COMPLETED_MODELS`` to after it.
+- ``machines/state/escaped_names.py``: the defect ``BATCHED_INDEX_BUILDS``.
+
+These have no entry, because the data shows when they apply, whichever release is active:
+
+- ``codec/writing/deep.py``: values that nest as deeply as release 0.5 allowed.
+- ``machines/commands/runner.py``: calls that release 0.1 logged unchecked, and then rejected.
+- ``machines/calls/signatures.py``: calls with huge integers that release 0.2 logged, and then
+  rejected.
 """
 
 from __future__ import annotations

@@ -3,6 +3,8 @@
 From that release on, a model that is read gets the private defaults that it lacks. Models that are
 already in memory get them at the activation. So a member's state does not depend on whether its
 snapshot is from before or after that index. A row of a table gets them whenever it is read.
+
+Emulated old behaviour: this step runs only at the log entry that activates ``COMPLETED_MODELS``.
 """
 
 from __future__ import annotations

@@ -4,6 +4,8 @@ A command must find the same rows on every member and in every replay, so it rea
 rules of the active release. A plain tuple of names follows the current rules. An ``OldPath``
 follows earlier rules, and is not equal to that tuple. Otherwise an index or a cache that a query
 has filled on one member would change the result of a command there.
+
+Emulated old behaviour: ``OldPath`` exists only for commands from before ``LAST_CHANGE``.
 """
 
 from __future__ import annotations

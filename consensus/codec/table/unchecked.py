@@ -1,4 +1,6 @@
-"""The lookups of commands before ``CHECKED_LOOKUPS``. Old logs need them, so they never change.
+"""The lookups of commands before ``CHECKED_LOOKUPS``.
+
+Emulated old behaviour: old logs need these lookups, so they never change.
 
 A list is a value without an order, a default in a class is no value, and only an exact index is
 used. A name is accepted if any class of the machine has it.

@@ -1,6 +1,7 @@
 """The writer for values that nest so deep that the faster writers exceed the recursion limit.
 
-Stored rows must stay usable, so it takes as many frames for each level as release 0.5 does.
+Emulated old behaviour: it takes as many stack frames for each level as the writer of release 0.5,
+so that every row which that release could store can still be written.
 """
 
 from __future__ import annotations

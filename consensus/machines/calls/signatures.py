@@ -387,7 +387,8 @@ class MethodTable:
             raise InvalidCommand(f"{self._machine} has no method {call.method!r}; it has: {names}")
         try:
             if call.tagged_text and self._json_only:
-                # Release 0.2.0 logged calls with huge integers as checked. No member applied them.
+                # Emulated old behaviour: release 0.2.0 logged calls with huge integers as checked,
+                # but no member applied them.
                 call.checked = False
                 raise InvalidCommand(_NOT_JSON)
             codec = self.codec if call.checked else self._strict_codec

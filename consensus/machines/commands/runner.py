@@ -136,7 +136,7 @@ class CommandRunner:
         except InvalidCommand as error:
             return refusal_result(str(error))
         if call.tagged_text and not call.checked and self._adapter.context is not None:
-            # A member of release 0.1.0 has logged the call, and has refused it in the same way.
+            # Emulated old behaviour: release 0.1.0 logged this call unchecked, then rejected it.
             return refusal_result("not a call: expected JSON with 'method' and 'args'")
         try:
             with as_release(self._adapter.time.release):
@@ -153,6 +153,7 @@ class CommandRunner:
         if self._adapter.context is None and not call.checked:
             call.atomic = method.atomic
         elif not call.checked and self._machine._raftyard_was_refused(method, call):
+            # Emulated old behaviour: the call has an argument that release 0.1.0 did not know.
             return refusal_result(f"release 0.1.0 has refused this call of {method.name}")
         is_plain = form and call.checked and arguments.keys() == call.arguments.keys()
         if is_plain and len(self._forms) < FORMS_MAX:

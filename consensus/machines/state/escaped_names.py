@@ -1,4 +1,6 @@
-"""Repeats an error of release 0.8 while that release is active. Old logs need it, so it is final.
+"""Repeats an error of release 0.8 while that release is active.
+
+Emulated old behaviour: old logs need this error, so the module never changes.
 
 Release 0.8 rebuilds the indexes of a table when a command has changed all its rows. That fails if a
 batch of rows has one class with a non-ASCII name. The caller was told that the command has failed,

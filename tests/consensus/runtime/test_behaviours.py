@@ -26,3 +26,13 @@ def test_each_behaviour_has_a_known_release_and_a_reason():
         if isinstance(entry, ast.AnnAssign):
             assert getattr(behaviours, entry.target.id).since in RELEASES
             assert isinstance(following, ast.Expr), entry.target.id
+
+
+def test_the_table_lists_each_module_that_emulates_old_behaviour():
+    package = ROOT / "consensus"
+    marked = {
+        path.relative_to(package).as_posix()
+        for path in package.rglob("*.py")
+        if "Emulated old behaviour:" in path.read_text("utf-8")
+    }
+    assert marked == set(re.findall(r"^- ``([\w/]+\.py)``", behaviours.__doc__, re.MULTILINE))
