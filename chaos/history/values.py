@@ -18,6 +18,7 @@ from typing import Any, Final
 from chaos.mistakes import describe_error
 from consensus import ConfigError, MethodMachine, StateMachine
 from consensus.codec import ValueCodec
+from consensus.group.plain import is_plain
 from consensus.hosting.program.loading import load_machine
 from consensus.machines.adapter import adapter_of
 from consensus.machines.calls.signatures import MethodTable
@@ -66,11 +67,15 @@ class MachineTypes:
         self._machine = machine
 
     @functools.cached_property
-    def _tables(self) -> dict[str, MethodTable]:
+    def _parts(self) -> Mapping[str, StateMachine]:
         if not self._machine:
             return {}
         with sample_machine(self._machine) as machine:
-            parts = _parts_of(machine)
+            return _parts_of(machine)
+
+    @functools.cached_property
+    def _tables(self) -> dict[str, MethodTable]:
+        parts = self._parts
         tables = {
             name: type(part)._raftyard_methods
             for name, part in parts.items()
@@ -84,10 +89,10 @@ class MachineTypes:
         """Return the methods of the machine that "method" or "machine.method" refers to."""
         return self._tables.get(method.rpartition(".")[0])
 
-    @property
+    @functools.cached_property
     def is_plain(self) -> bool:
-        """Whether the tested machine is known, and has no ``MethodMachine`` at all."""
-        return bool(self._machine) and not self._tables
+        """Whether the tested machine is known, and neither is nor contains a ``MethodMachine``."""
+        return bool(self._parts) and all(map(is_plain, self._parts.values()))
 
     def codec_of(self, method: str) -> ValueCodec:
         """Return the codec for the arguments and the result of a method."""

@@ -79,6 +79,10 @@ def test_an_error_of_the_storage_is_shown_at_its_line(name, method):
         MachineTarget(f"{__name__}:{name}").check()
 
 
+def test_a_wrapper_of_a_method_machine_is_not_plain():
+    assert not MachineTypes("chaos.workloads.served:session_counter").is_plain
+
+
 def test_an_encoded_call_is_bytes():
     with pytest.raises(TypeError, match="must be bytes, not str"):
         Call("add", encoded="add 1")
