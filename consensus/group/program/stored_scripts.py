@@ -108,7 +108,7 @@ def _differences(
             if not is_compatible:
                 remedy += ". To undo its effect, append another script"
             text = f"this program is missing SQL script {number} of {machine}, which was applied"
-        elif script.split() != (declared := scripts.declared[number - 1]).split():
+        elif scripts.is_edited(script, declared := scripts.declared[number - 1]):
             accepted = scripts.digest(script), *running[number - 1 : number]
             is_compatible = scripts.digest(declared) in accepted
             text = f"SQL script {number} of {machine} was edited after it was applied"

@@ -23,6 +23,9 @@ class Scripts(Protocol):
     def digest(self, script: str) -> str:
         """Return a hash that ignores comments and white space."""
 
+    def is_edited(self, applied: str, declared: str) -> bool:
+        """Return whether two scripts differ in more than white space that has no meaning."""
+
     def only_adds(self, script: str) -> bool:
         """Return whether code that does not know a script still works after it."""
 

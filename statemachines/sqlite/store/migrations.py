@@ -16,7 +16,7 @@ from consensus.plugins import encode_call, logged_migration
 from consensus.problems import Code, Problem, advised
 from statemachines.sqlite.store import tables
 from statemachines.sqlite.store.connection import Connection
-from statemachines.sqlite.store.scripts import Scripts
+from statemachines.sqlite.store.scripts import Scripts, differs_visibly
 from statemachines.sqlite.store.writer import Writer
 
 
@@ -93,11 +93,12 @@ class Migrations:
             )
             yield problem.as_warning() if all(map(scripts.only_adds, missing)) else problem
         for number, (old, new) in enumerate(zip(applied, self._scripts, strict=False), 1):
-            if old != new and old.split() != new.split():
+            if scripts.is_edited(old, new):
                 problem = advised(
                     Code.MIGRATION_EDITED,
                     f"migration {number} of {self._machine} was edited after it was applied, which "
                     "has no effect",
                 )
-                is_harmless = scripts.digest(old) == scripts.digest(new)
-                yield problem.as_warning() if is_harmless else problem
+                # Release 0.9 accepts any edit of white space, so such a program must stay healthy.
+                is_error = differs_visibly(old, new) and scripts.digest(old) != scripts.digest(new)
+                yield problem if is_error else problem.as_warning()

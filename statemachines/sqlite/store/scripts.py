@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import hashlib
 import json
 import sqlite3
@@ -16,7 +17,10 @@ from statemachines.sqlite.syntax import statements_of, tokens_of, words_of
 
 
 class Scripts:
-    """See ``consensus.machines.source.scripts.Scripts``."""
+    """See ``consensus.machines.source.scripts.Scripts``.
+
+    Each status asks about the same scripts, which can be large, so the answers are cached.
+    """
 
     def __init__(self, declared: Sequence[str]) -> None:
         self.declared = declared
@@ -34,12 +38,30 @@ class Scripts:
         finally:
             Path(name).unlink(missing_ok=True)
 
-    def digest(self, script: str) -> str:
+    @staticmethod
+    @functools.cache
+    def digest(script: str) -> str:
         """Snapshots store the result, so it must not change."""
         return hashlib.sha256(json.dumps(tokens_of(script)).encode()).hexdigest()[:16]
 
-    def only_adds(self, script: str) -> bool:
+    @staticmethod
+    def is_edited(applied: str, declared: str) -> bool:
+        # White space matters inside a literal, and at the end of a ``--`` comment.
+        return applied != declared and (
+            differs_visibly(applied, declared)
+            or Scripts.digest(applied) != Scripts.digest(declared)
+        )
+
+    @staticmethod
+    @functools.cache
+    def only_adds(script: str) -> bool:
         return all(map(_only_adds, statements_of(script)))
+
+
+@functools.cache
+def differs_visibly(one: str, other: str) -> bool:
+    """Return whether scripts differ in more than white space, which includes byte order marks."""
+    return one.replace("\ufeff", " ").split() != other.replace("\ufeff", " ").split()
 
 
 def _only_adds(statement: str) -> bool:
