@@ -33,9 +33,7 @@ from consensus.codec.errors import (
 )
 from consensus.codec.kinds import protocol, records, registry
 from consensus.codec.kinds.classes import ClassTable
-from consensus.codec.kinds.conversions import (
-    CONVERSIONS,
-)
+from consensus.codec.kinds.conversions import CONVERSIONS, received_fraction
 from consensus.codec.kinds.forms import BY_TAG, Form, standard_form
 from consensus.codec.kinds.levels import TAG, TRAILERS, Level, unescaped
 from consensus.codec.pieces import no_garbage_collection
@@ -76,7 +74,8 @@ class ValueCodec:
         keeps_supported: without ``exact``, only unsupported subclasses become their base types.
         level: writing a value of a higher level raises ``TypeError``.
         canonical: for hashes; attributes are sorted, and cached properties are left out.
-        strict: refuse a record with a field that its class lacks, instead of dropping the field.
+        strict: for received calls; refuse a record with a field that its class lacks, instead of
+            dropping the field, and a huge ``Fraction``.
     """
 
     def __init__(
@@ -100,6 +99,8 @@ class ValueCodec:
         """Whether attributes have the order of ``vars``; otherwise declared fields come first."""
         self.readers: dict[str, Reader | None] = {**BY_TAG, "defaultdict": None}
         """By tag. ``decoding`` adds the reader of a class when it meets the first instance."""
+        if strict:
+            self.readers["Fraction"] = received_fraction
         self._writers = Writers(self)
         self.owner: dict[int, Any] = {}
         """The machine of ``for_state_of``, by its ``id``."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import functools
 import ipaddress
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Callable
@@ -14,11 +15,14 @@ from typing import Any, Final, NamedTuple
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
+from consensus.codec.current import CURRENT
 from consensus.runtime.behaviours import STORED_FRACTIONS
 from consensus.runtime.releases import Release
 from consensus.runtime.zones import decode_zone
 
 ZONE_NAME: Final = "$zone"
+FRACTION_DIGITS_MAX: Final = 20_000
+"""Reducing a fraction takes quadratic time, during which no other thread runs."""
 FIRST_FACTORIES: Final[dict[str, Any]] = {
     kind.__name__: kind for kind in (int, float, str, list, dict, set, deque, Counter, Decimal)
 }
@@ -132,6 +136,22 @@ def _ipv6_text(address: ipaddress.IPv6Address) -> str:
 def _fraction_of(parts: list[int]) -> Fraction:
     numerator, denominator = parts  # alone, a text such as "1e999999999" would take hours
     return Fraction(numerator, denominator)
+
+
+def received_fraction(parts: list[int]) -> Fraction:
+    """Read a fraction in a call that is not logged yet. Stored fractions can have any size."""
+    # A command that sets a timer has computed the value itself, and its result must not change.
+    if CURRENT.get() is None and max(map(abs, parts)) >= _fraction_limit():
+        raise TypeError(
+            f"its numerator or denominator has more than {FRACTION_DIGITS_MAX:,} digits. Round it "
+            "with limit_denominator(), or pass the two integers"
+        )
+    return _fraction_of(parts)
+
+
+@functools.cache
+def _fraction_limit() -> int:
+    return int(10**FRACTION_DIGITS_MAX)
 
 
 FIRST_CONVERSIONS: Final[dict[type, Conversion]] = {
