@@ -110,6 +110,10 @@ class IncompatibleProgram(StorageError):
     The data has not been changed, so the previous program can still use it.
     """
 
+    row_key: Any = None
+    """If a row migration failed in ``check_release``, the key of that row. The key is stored data,
+    so the message does not contain it."""
+
 
 class DataDamaged(StorageError):
     """Data that was synced to disk is missing or damaged. It is never repaired silently."""

@@ -19,14 +19,21 @@ from typing import Final, NamedTuple
 
 from consensus.backup.file import BackupReader, open_backup, storage_errors
 from consensus.backup.history import StoredState
+from consensus.backup.migrated_rows import contents_of, wrong_row_types
 from consensus.backup.replay_node import ReplayNode
-from consensus.backup.row_trial import RowVariables, general_migrations, migrates_only_rows
+from consensus.backup.row_trial import (
+    RowVariables,
+    general_migrations,
+    migrates_only_rows,
+    migrating_machines,
+)
 from consensus.codec.pieces import no_garbage_collection
 from consensus.codec.table.mapping import Table, open_row_count
 from consensus.errors import Halted, SnapshotFailed, Stopped
 from consensus.group.checks.checking import hashes_of
 from consensus.group.durable import CHECKPOINT_FILE, MACHINES_DIRECTORY
 from consensus.machines.adapter import Adapter, adapter_of
+from consensus.machines.commands.row_migrations import FailedRow
 from consensus.machines.copies import copy_machine
 from consensus.machines.durable import DurableAdapter, durable_adapters
 from consensus.machines.machine_set import MachineSet
@@ -55,6 +62,8 @@ class MigrationTrial(NamedTuple):
         difference: how a second run differs from the first one; "" if it does not.
         general: the names of the general migrations that were pending.
         has_only_rows: whether members can convert everything before commands pause.
+        wrong_rows: see ``wrong_row_types``. Only the first ``HashedRun`` looks for them.
+        failed_row: the row for which a row migration has failed.
     """
 
     problems: list[str]
@@ -62,6 +71,8 @@ class MigrationTrial(NamedTuple):
     difference: str = ""
     general: Sequence[str] = ()
     has_only_rows: bool = False
+    wrong_rows: Sequence[str] = ()
+    failed_row: FailedRow | None = None
 
 
 class SavedState(NamedTuple):
@@ -309,11 +320,13 @@ class HashedRun(TrialRun):
 
     hashes: Mapping[str, bytes] = {}
     changed_variable = ""
+    _is_repetition = False
 
     def repeat(self, first: HashedRun) -> None:
         """Make this the second run, at the time of the first one."""
         self._clock_ms = first._clock_ms
         self._steps = REPEATING, REPEATING
+        self._is_repetition = True
 
     def run_to_end(self) -> MigrationTrial:
         """Run the trial, in this thread if that is possible."""
@@ -333,7 +346,10 @@ class HashedRun(TrialRun):
         router = node.group.router
         general, has_only_rows = general_migrations(router), migrates_only_rows(router)
         variables = RowVariables(router)
+        checked = [] if self._is_repetition else migrating_machines(router)
+        before = contents_of(checked)
         trial = await super()._migrate(node)
+        after = contents_of(checked if trial.is_complete else ())
         self.changed_variable = variables.change()
         self.hashes = {
             f"{name}{part and '.'}{part}": digest
@@ -341,7 +357,13 @@ class HashedRun(TrialRun):
             if trial.is_complete and adapter.versions.has_migrated
             for part, digest in (hashes_of(adapter) or {}).items()
         }
-        return trial._replace(general=general, has_only_rows=has_only_rows)
+        rows = (versions.failed_row for versions in router.versions.values())
+        return trial._replace(
+            general=general,
+            has_only_rows=has_only_rows,
+            wrong_rows=list(wrong_row_types(before, after)),
+            failed_row=next(filter(None, rows), None),
+        )
 
 
 def _has_migrations(machine: StateMachine) -> bool:

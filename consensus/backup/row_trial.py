@@ -10,6 +10,7 @@ from collections import deque
 from collections.abc import Iterator
 from typing import Final
 
+from consensus.backup.migrated_rows import Contents, contents_of, wrong_row_types
 from consensus.codec.table.mapping import encoded_rows
 from consensus.codec.table.rows import Rows
 from consensus.errors import SnapshotFailed, Stopped
@@ -37,6 +38,11 @@ def _used_machines(router: Router) -> list[MethodAdapter]:
     return [
         adapter for name, adapter in adapters if name in router.used or adapter.position().index
     ]
+
+
+def migrating_machines(router: Router) -> list[MethodAdapter]:
+    """Return the machines in memory that have a pending migration."""
+    return [it for it in _used_machines(router) if it.versions.pending() and not it.is_durable]
 
 
 def early_migrations(router: Router) -> Iterator[tuple[MethodAdapter, list[RowMigration]]]:
@@ -101,6 +107,7 @@ class RowTrial:
         self._rows: dict[int, Rows] = {}
         """By the ``id`` of the table, which two versions may reach through different attributes."""
         self._snapshots: dict[MethodAdapter, StateSnapshot] = {}
+        self._before: Contents = {}
         self.abandoned = Flag()
         """Ends ``run`` before the next row."""
         self.digests: list[TableDigests] = []
@@ -108,6 +115,7 @@ class RowTrial:
     def read_state(self) -> Steps[str]:
         """Take the content of the tables, and a snapshot of their machines."""
         self._migrations, self._rows, self._snapshots = [], {}, {}  # of an interrupted attempt
+        self._before = contents_of(migrating_machines(self._router))
         for adapter, migrations in list(early_migrations(self._router)):
             try:
                 tables = tables_of(adapter.machine, migrations)
@@ -129,6 +137,14 @@ class RowTrial:
             for migration, _ in self._migrations:
                 migration.forget()
         return cause
+
+    def wrong_row_types(self) -> list[str]:
+        """Check the classes of the rows, if ``run`` has done all pending migrations. It blocks."""
+        after = {
+            place: content._replace(rows=self._rows.get(content.table_id, content.rows))
+            for place, content in self._before.items()
+        }
+        return list(wrong_row_types(self._before, after))
 
     def _check_snapshots(self) -> str:
         """Check the rest of the state. The conversion checks each row that it changes."""

@@ -19,6 +19,7 @@ from consensus.group.descriptions.severities import FindingKind
 from consensus.hosting.program.child import run_in_child
 from consensus.hosting.program.compatibility import check_against, program_has_auto_switch
 from consensus.hosting.program.loading import load_machines
+from consensus.machines.commands.row_migrations import failed_row
 from consensus.machines.outcomes.tracebacks import FAILURE_LISTENERS
 from consensus.runtime.progress import COPYING, LOADING, MIGRATING
 from consensus.runtime.timeouts import TRIAL_TIMEOUT_S
@@ -108,6 +109,9 @@ def _print_message(error: BaseException) -> None:
     is_shown = sys.stderr.isatty() or getattr(error, "is_loggable", False)
     message = error if is_shown else "only a terminal shows the message"
     click.echo(f"{type(error).__name__}: {message}", err=True)
+    if row := failed_row(error):
+        key = repr(row.key) if sys.stderr.isatty() else "only a terminal shows it"
+        click.echo(f"key of the row: {key}", err=True)
 
 
 def _result_of(

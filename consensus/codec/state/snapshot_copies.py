@@ -183,7 +183,7 @@ class SnapshotCopier(Copier):
         elif kind is tuple or kind is frozenset:
             items = []
             for item in value:
-                items.append((yield item))
+                items.append((yield item))  # noqa: PERF401 (a comprehension cannot yield)
             new = self.copies[id(value)] = kind(items)
         else:
             new = self.copies[id(value)] = deque(maxlen=value.maxlen) if kind is deque else kind()

@@ -43,6 +43,8 @@ _NESTING_MAX: Final = 8
 _PROPERTIES: Final = (property, functools.cached_property)
 _CONSTRUCTORS: Final = {"__new__", "__init__", "__post_init__", "__attrs_post_init__"}
 _INDIRECT_ASSIGNMENTS: Final = frozenset({"__setattr__", "setattr", "__dict__", "vars"})
+_PROMOTIONS: Final[dict[type, tuple[type, ...]]] = {float: (float, int), bytes: (bytes, bytearray)}
+"""What these annotations stand for, as in type checkers."""
 _KINDS: Final[dict[type, Kind]] = {
     **dict.fromkeys([bool, int, float, Decimal], Rank.NUMBER),
     **dict.fromkeys([IPv4Address, IPv6Address], Rank.ADDRESS),
@@ -103,6 +105,10 @@ class RowType:
     def classes(self) -> set[type]:
         """Return the classes that the annotations name for the rows."""
         return {each.kind for hint in self.hints for each in self._members(hint, False)}
+
+    def allows(self, kind: type) -> bool:
+        """Return False if the annotations certainly exclude rows of a class."""
+        return any(_allows(hint, kind) for hint in self.hints)
 
     def inner_classes(self) -> set[type]:
         """Return the classes that the annotations name for the values in the rows, at any depth."""
@@ -175,6 +181,19 @@ class RowType:
             known = () if is_standard(origin) else self._known
             for kind in origin, *(each for each in known if origin in each.__mro__):
                 yield _Member(kind, is_element)
+
+
+def _allows(hint: Any, kind: type, depth: int = 0) -> bool:
+    hint = unaliased(hint)
+    origin, arguments = typing.get_origin(hint) or hint, typing.get_args(hint)
+    if len(alternatives_of(hint)) > 1 or origin is typing.Literal:
+        parts = map(type, arguments) if origin is typing.Literal else arguments
+        return depth > _NESTING_MAX or any(_allows(each, kind, depth + 1) for each in parts)
+    if not _is_concrete(origin):
+        return True
+    if issubclass(origin, dict) and hasattr(origin, "__total__"):  # a TypedDict
+        origin = dict
+    return issubclass(kind, _PROMOTIONS.get(origin) or without_parameters(origin))
 
 
 def _unpacked(members: Iterable[_Member]) -> set[_Member]:

@@ -103,6 +103,8 @@ class Findings:
         self.has_pending_migrations = False
         self.exception: Exception | None = None
         """What the program has raised in the check. Its message may quote stored values."""
+        self.row_key: Any = None
+        """See ``IncompatibleProgram.row_key``."""
         self.states: dict[MethodAdapter, Any] = {}
         """The states that the check has decoded. They are complete unless there are errors."""
         self.sections: dict[str, Any] = {}

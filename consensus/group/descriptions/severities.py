@@ -56,6 +56,7 @@ class FindingKind(enum.Enum):
     # -- Migrations and SQL scripts. Without a switch, a failed migration stops no commands.
     FAILED_TRIAL = _ERROR, _WARNING, "the program cannot migrate a copy of the data"
     UNSTABLE_TRIAL = _BLOCKER, _BLOCKER, "the migrations give another result when they run again"
+    WRONG_ROW_TYPE = _BLOCKER, _BLOCKER, "migrated rows would not have their declared type"
     NOT_CHECKED = _BLOCKER, _BLOCKER, "the migrations have not run"
     OTHER_SCRIPTS = _BLOCKER, _BLOCKER, "the program's SQL scripts do not match the database"
     COMPATIBLE_SCRIPTS = _WARNING, _WARNING, "the SQL scripts differ, but the program can run"

@@ -193,7 +193,9 @@ def _check(
 
 def _raise_errors(findings: Findings, heading: str) -> None:
     if errors := first_few(findings.errors()):
-        raise IncompatibleProgram("\n- ".join([heading, *errors])) from findings.exception
+        error = IncompatibleProgram("\n- ".join([heading, *errors]))
+        error.row_key = findings.row_key
+        raise error from findings.exception
 
 
 def _router_of(machine: StateMachine) -> Router:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from pathlib import Path
 
+from consensus.backup import migrated_rows
 from consensus.errors import ConsensusError
 from consensus.group.descriptions.findings import Change, Findings
 from consensus.group.descriptions.severities import FindingKind
@@ -55,7 +56,10 @@ def run_trial(
         causes = "; ".join(map(cause_of, trial.problems)) or "a migration has had no effect"
         text = f"this program cannot migrate a copy of the data: {causes}"
         findings.add(Change(text, "Correct the program or the data"), kind=FindingKind.FAILED_TRIAL)
+        findings.row_key = trial.failed_row.key if trial.failed_row else None
         return
+    for text in trial.wrong_rows:
+        findings.add(Change(text, migrated_rows.REMEDY), kind=FindingKind.WRONG_ROW_TYPE)
     for problem in map(Problem.of, trial.problems):
         if problem.code not in (Code.MIGRATION_EDITED, Code.MIGRATION_UNKNOWN):  # see ScriptCheck
             text = f"in a copy of the data, {cause_of(problem)}"

@@ -25,6 +25,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from consensus.backup import migrated_rows
 from consensus.backup.row_trial import RowTrial, early_migrations, migrates_only_rows
 from consensus.backup.saving import on_disk, save_backup
 from consensus.backup.stored_state import BackupSource, backup_source, earlier_source
@@ -195,8 +196,11 @@ class TrialRunner:
         run = TrialRun(self._node.machine, backup, skip_calls, self._directory, snapshots=snapshots)
         return await self._first_outcome(run, begun)
 
-    async def _try_rows(self, state: SwitchState) -> str:
-        """Convert the rows that have changed since the last trial; return why that fails, or ""."""
+    async def _try_rows(self, state: SwitchState, wrong_rows: list[str] | None = None) -> str:
+        """Convert the rows that have changed since the last trial; return why that fails, or "".
+
+        ``wrong_rows`` receives the result of ``RowTrial.wrong_row_types``.
+        """
         if not any(early_migrations(self._router)):
             return ""
         await on_disk(NOTE.write, self._data, self._note(state))
@@ -206,6 +210,8 @@ class TrialRunner:
         try:
             async with asyncio.timeout(self._timeout_s):
                 cause = await self._read_state(trial) or await in_thread(trial.run)
+                if not cause and wrong_rows is not None and migrates_only_rows(self._router):
+                    wrong_rows += await in_thread(trial.wrong_row_types)
         except TimeoutError:
             return self._timed_out()
         finally:
@@ -268,10 +274,11 @@ class TrialRunner:
 
         self._directory.mkdir(0o700, exist_ok=True)
         self._check_backup_space()
-        if cause := await self._try_rows(state):
+        wrong_rows: list[str] = []
+        if cause := await self._try_rows(state, wrong_rows):
             return Trial.FAILED, rollout_messages.failed_for_earlier_rows(cause)
         if migrates_only_rows(self._router):
-            return Trial.PASSED, ""
+            return _outcome_of_rows(wrong_rows)
         backup = await self._earlier_backup()
         skip_calls = self._group.context.skipped_calls
         new_run = partial(HashedRun, self._node.machine, backup, skip_calls, self._directory)
@@ -286,7 +293,7 @@ class TrialRunner:
             return trial, f"in a second run, {cause}"
         if difference := difference_of(first, second, second.result()):
             return Trial.FAILED, f"a second run of the migrations on the same data {difference}"
-        return Trial.PASSED, ""
+        return _outcome_of_rows(first.result().wrong_rows)
 
     async def _earlier_backup(self) -> Path | None:
         """Save any stored state. A snapshot that replaces it meanwhile must not fail the trial."""
@@ -430,6 +437,13 @@ class TrialRunner:
     async def _remove_copy(self) -> None:
         if self._directory.exists():
             await on_disk(partial(shutil.rmtree, self._directory, ignore_errors=True))
+
+
+def _outcome_of_rows(wrong_rows: Sequence[str]) -> Outcome:
+    """They are a blocker, so they fail only the early trial, and not that of a forced switch."""
+    if wrong_rows:
+        return Trial.FAILED, f"{'; '.join(wrong_rows)}. {migrated_rows.REMEDY}"
+    return Trial.PASSED, ""
 
 
 async def _save(source: BackupSource, path: Path) -> None:

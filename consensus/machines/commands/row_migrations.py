@@ -33,6 +33,7 @@ from consensus.runtime.releases import Release
 from consensus.statemachine import GroupTime, run_steps
 
 _FAILED_TABLE: Final = "_raftyard_failed_table"
+_FAILED_ROW: Final = "_raftyard_failed_row"
 _PAIRED_ROWS: Final = (int, float, str, bytes, tuple)
 """A migration may well turn such a row into a pair whose first item happens to equal the key."""
 
@@ -41,6 +42,17 @@ class RowMigrationError(Exception):
     """A row migration has broken a rule. The message follows "failed with", and quotes no data."""
 
     is_loggable = True
+
+
+class FailedRow:
+    """The key of a row that could not be converted.
+
+    A key is stored data. This class has no ``repr``, and no codec knows it, so the key reaches
+    neither a log nor the result of a command.
+    """
+
+    def __init__(self, key: Any) -> None:
+        self.key = key
 
 
 class _Prepared(NamedTuple):
@@ -172,6 +184,12 @@ class _RowCall(TableUser):
         CURRENT.set(self)
         try:
             return self._new_text(text)
+        except BaseException as error:
+            with contextlib.suppress(Exception):  # the key itself may be unreadable
+                row = FailedRow(self._codec.loads(text.partition(SEPARATOR)[0]))
+                for each in error, error.__cause__ or error:  # either may be announced
+                    vars(each)[_FAILED_ROW] = row
+            raise
         finally:
             if self.tables:  # a constant table outlives this call, and must not stay attached to it
                 with contextlib.suppress(TypeError):  # only the returned row has to be storable
@@ -233,6 +251,11 @@ def _is_key_and_row(result: Any, key: Any, row: Any) -> bool:
 def failed_table(error: BaseException) -> str:
     """Return the name of the table whose row migration has raised an error, or ""."""
     return str(vars(error).get(_FAILED_TABLE, ""))
+
+
+def failed_row(error: BaseException) -> FailedRow | None:
+    """Return the row for which a row migration has raised an error."""
+    return vars(error).get(_FAILED_ROW)
 
 
 def check_row_function(name: str, member: Any) -> None:

@@ -23,8 +23,10 @@ from consensus.machines.calls.encoding import Call, decode_call
 from consensus.machines.commands.migrations import Migration, migrations_of
 from consensus.machines.commands.prepared import PreparedCommand, needs_thread, prepare_steps
 from consensus.machines.commands.row_migrations import (
+    FailedRow,
     RowMigration,
     RowMigrationError,
+    failed_row,
     failed_table,
     fingerprint_of_rows,
     migrate_tables,
@@ -161,6 +163,8 @@ class Versions:
         self._first_index = 0
         self._failure = 0, ""
         """The version whose migration has failed since this start, and why."""
+        self.failed_row: FailedRow | None = None
+        """Where that migration has failed, if it is a row migration."""
         self.attempted: Callable[[], None] = lambda: None
         """Called after each attempt to activate a version, in the thread of the commands."""
         self.may_leave_loop = False
@@ -348,6 +352,7 @@ class Versions:
         except BaseException as error:
             self.active = version - 1
             self._failure = version, describe_failure(error, self._kind, version)
+            self.failed_row = failed_row(error)
             log.error("a migration has failed", version=version, exc_info=error)
             ordinary = cast(Any, adapter_of(machine)).ordinary_errors
             if (

@@ -1,10 +1,13 @@
 """Row migrations on real members: in a rollout, a switch, a replay, a restore and a check."""
 
 import contextlib
+import pickle
 import re
+import sys
 import threading
 import uuid
 from dataclasses import dataclass, field
+from functools import partial
 
 import pytest
 
@@ -19,7 +22,9 @@ from consensus import (
     query,
 )
 from consensus.backup.replay import Replay
+from consensus.cli.deploy import checker
 from consensus.hosting.program.compatibility import check_against
+from consensus.machines.outcomes import tracebacks
 from consensus.problems import Code
 from consensus.runtime.progress import WorkProgress
 from tests.consensus.group.program.rollout.groups import roll, wait_for_label, wait_for_preparation
@@ -215,7 +220,8 @@ def test_a_bad_function_changes_no_data(
     else:
         with pytest.raises(IncompatibleProgram, match=f"Shop.orders.*{in_rollout}") as raised:
             check_release(shop(convert)(), backup)
-        assert RARE not in str(raised.value)
+        assert RARE not in str(raised.value) + repr(raised.value)
+        assert raised.value.row_key == (RARE if convert in (raises, returns_none) else KEYS[0])
     redeploy(group, shop(convert))
     problem = advice(group, f"was not deployed.*Shop.orders.*{in_rollout}").string
     assert "Shop.orders" in caplog.text and RARE not in problem + caplog.text
@@ -223,6 +229,57 @@ def test_a_bad_function_changes_no_data(
     roll(group, shop())
     assert bytes_on(group, "a") == before
     SEEN.clear()
+
+
+def test_only_a_terminal_shows_the_key_of_a_failed_row(
+    replica_group, tmp_path, monkeypatch, capsys, caplog
+):
+    filled(replica_group, size=1).replicas["a"].backup(backup := tmp_path / "backup")
+    monkeypatch.setattr(tracebacks, "FAILURE_LISTENERS", [checker._print_message])
+    for convert, key in (returns_none, RARE), (is_unstorable, KEYS[0]):
+        for is_terminal in True, False:
+            monkeypatch.setattr(sys.stderr, "isatty", partial(bool, is_terminal))
+            with pytest.raises(IncompatibleProgram) as raised:
+                check_release(shop(convert)(), backup)
+            shown = repr(key) if is_terminal else "only a terminal shows it"
+            assert f"key of the row: {shown}\n" in capsys.readouterr().err
+            assert pickle.loads(pickle.dumps(raised.value)).row_key == key
+    assert RARE not in caplog.text
+
+
+def returns_field(key, order):
+    return order.notes if key == RARE else order
+
+
+@pytest.mark.parametrize("has_general", [False, True])
+def test_rows_of_another_class_stop_a_rollout(replica_group, tmp_path, has_general):
+    def release(convert):
+        class Shop(shop(convert), version=3):
+            if has_general:
+
+                @migration(3)
+                def count_orders(self):
+                    self.count = len(self.orders)
+
+        return Shop
+
+    group, backup = filled(replica_group, size=1), tmp_path / "backup"
+    group.replicas["a"].backup(backup)
+    (finding,) = check_release(release(returns_field)(), backup)
+    assert (finding.severity, finding.code) == ("blocker", "wrong-row-type")
+    assert "Shop.orders declares rows of type Order" in finding and "1 of type list" in finding
+    redeploy(group, release(returns_field))
+    advice(group, "was not deployed.*1 of type list. Correct the migration")
+    assert codes(group) == {Code.ROLLOUT_FAILED}
+    roll(group, release(in_cents))
+    assert calls(group).prices()[RARE] == 400
+    group.problems()
+
+
+def test_a_manual_switch_applies_rows_of_another_class(replica_group):
+    group = filled(replica_group, size=1)
+    group.switch(shop(lambda key, order: {"price": 0}, auto_switch=False))
+    assert bytes_on(group, "a").count(b'{"price":0}') == len(KEYS)
 
 
 def test_a_corrected_row_passes_after_the_member_has_caught_up(replica_group):
