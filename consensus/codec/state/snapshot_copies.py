@@ -27,6 +27,7 @@ from consensus.codec.state.copying import Copier, _are_constants, deep_copy
 from consensus.codec.state.sharing import is_mutable
 from consensus.codec.table.mapping import Table
 from consensus.codec.values import ValueCodec
+from consensus.runtime import fast_paths
 from consensus.runtime.behaviours import COPIES_OF_LINKED_OBJECTS
 
 _CREATION: Final = ("new", "call", "keywords")
@@ -63,7 +64,8 @@ class SnapshotCopier(Copier):
         """
         count = len(self.copies)
         try:
-            return self.copy(value)
+            if fast_paths.ENABLED or not COPIES_OF_LINKED_OBJECTS.applies_in(active_release()):
+                return self.copy(value)
         except Exception as error:
             self._keep_first(count)
             is_too_deep = RecursionError in (type(error), type(error.__context__))
@@ -174,6 +176,7 @@ class SnapshotCopier(Copier):
         return self._fill_record(key, (yield content))
 
     def _container_steps(self, value: Any, kind: Any) -> _Steps:
+        new: Any
         if kind in MAPPINGS:
             new = self.copies[id(value)] = value.copy()
             if not _are_constants(map(type, value)):

@@ -43,6 +43,11 @@ class Order:
     notes: list = field(default_factory=list)
 
 
+@dataclass
+class Refund:
+    price: int
+
+
 def in_cents(key, order):
     shared = [key]
     return order if key == "eve" else Order(100 * order.price, [shared, shared])
@@ -278,8 +283,8 @@ def test_rows_of_another_class_stop_a_rollout(replica_group, tmp_path, has_gener
 
 def test_a_manual_switch_applies_rows_of_another_class(replica_group):
     group = filled(replica_group, size=1)
-    group.switch(shop(lambda key, order: {"price": 0}, auto_switch=False))
-    assert bytes_on(group, "a").count(b'{"price":0}') == len(KEYS)
+    group.switch(shop(lambda key, order: Refund(0), auto_switch=False))
+    assert bytes_on(group, "a").count(b"class Refund") == len(KEYS)
 
 
 def test_a_corrected_row_passes_after_the_member_has_caught_up(replica_group):
