@@ -15,7 +15,7 @@ The functions also work in unit tests that call a command directly; see ``testin
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
 from datetime import time as datetime_time
@@ -24,6 +24,7 @@ from typing import Any
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
+from consensus.machines.calls.metadata import checked_metadata, metadata_of
 from consensus.machines.running import (
     EPOCH,
     UNIT_TEST,
@@ -35,7 +36,12 @@ from consensus.machines.running import (
 from consensus.machines.timers import pending
 from consensus.machines.timers.keys import Key, enumerations_of, key_text
 from consensus.machines.timers.local_times import LocalTime
-from consensus.runtime.behaviours import ENUM_CLASSES_IN_KEYS, EXTENDED_TIMER_API, UUID7
+from consensus.runtime.behaviours import (
+    CALL_METADATA,
+    ENUM_CLASSES_IN_KEYS,
+    EXTENDED_TIMER_API,
+    UUID7,
+)
 from consensus.types import Entry
 
 __all__ = [
@@ -46,6 +52,7 @@ __all__ = [
     "entry",
     "epoch_ms",
     "group_id",
+    "metadata",
     "now",
     "random",
     "release",
@@ -63,6 +70,21 @@ __all__ = [
 def entry() -> Entry:
     """Return the log entry of the running command."""
     return running_command("context.entry()").entry
+
+
+def metadata() -> dict[str, str]:
+    """Return the strings that the caller has attached to the running command.
+
+    They are the caller's claim, not an authenticated identity. If the call belongs to a trace,
+    "traceparent" has its trace context. The result is empty in a command that a timer has called.
+    """
+    running = running_command("context.metadata()")
+    if not CALL_METADATA.applies_in(running.time.release):  # old members raise the same class
+        raise AttributeError(
+            "context.metadata() needs Raftyard 0.10 on all members. Upgrade and start them, then "
+            "call again"
+        )
+    return metadata_of(running.entry.command)
 
 
 def now() -> datetime:
@@ -341,12 +363,15 @@ def emit(event: Any) -> None:
 
 @contextmanager
 def testing(
-    now: datetime = datetime(2030, 1, 1, tzinfo=UTC), version: int | None = None
+    now: datetime = datetime(2030, 1, 1, tzinfo=UTC),
+    version: int | None = None,
+    *,
+    metadata: Mapping[str, str] | None = None,
 ) -> Iterator[UnitTest]:
     """Provide a fixed time and repeatable random numbers to commands that a test calls directly.
 
     If you pass ``version``, ``context.version()`` returns it instead of the version that the state
-    machine declares.
+    machine declares. ``context.metadata()`` returns ``metadata``, which is new in 0.10.
 
     Example::
 
@@ -355,7 +380,7 @@ def testing(
             test.advance(timedelta(hours=1))  # also runs the timers
         assert test.events == [order]
     """
-    test = UnitTest(now, version=version)
+    test = UnitTest(now, version=version, metadata=checked_metadata(metadata or {}))
     token = UNIT_TEST.set(test)
     try:
         yield test

@@ -26,6 +26,7 @@ from consensus.group.events.consumers import CONSUMERS
 from consensus.group.program.switch.entries import without_program_headers
 from consensus.group.time.schedule import TIME
 from consensus.machines.calls.encoding import decode_call
+from consensus.machines.calls.metadata import metadata_of
 from consensus.machines.commands.versions import is_activation
 from consensus.machines.running import EPOCH
 from consensus.machines.state.machine_record import MachineRecord
@@ -71,6 +72,7 @@ class LoggedCommand:
         committed: False if the member does not know whether the group has accepted the entry.
         error: the class of the exception that the command raised, if a running member saw it and it
             was not ``Refused``. A member remembers the last 1,000 errors of each command.
+        metadata: the strings that the caller has attached; see ``context.metadata``.
     """
 
     index: int
@@ -84,6 +86,7 @@ class LoggedCommand:
     verdict: str | None = None
     committed: bool = True
     error: str = attrs.field(default="", eq=False)
+    metadata: dict[str, str] = attrs.Factory(dict)
 
     def to_json(self) -> dict[str, Any]:
         """Return the fields as JSON values."""
@@ -112,7 +115,8 @@ class LoggedCommand:
             "" if self.committed else "uncommitted",
         )
         words = (*(f"[{each}]" for each in remarks if each), self.name, _text(self.arguments))
-        return f"{self.index}  {format_time(self.time)}  {' '.join(filter(None, words))}"
+        metadata = f"  metadata {_text(self.metadata)}" if self.metadata else ""
+        return f"{self.index}  {format_time(self.time)}  {' '.join(filter(None, words))}{metadata}"
 
 
 def _optional(kind: type) -> Any:
@@ -141,7 +145,7 @@ class LogFilter:
         command: the name of a method, of a machine, or ``machine.method``. A renamed method is
             logged under its oldest name.
         kind: see ``LoggedCommand``.
-        contains: a string that must occur in the JSON-encoded arguments.
+        contains: a string that must occur in the JSON-encoded arguments or metadata.
         last: return only this many of the most recent matching entries.
         omit_renewals: leave out entries that only renew the claim of a running event consumer.
     """
@@ -172,7 +176,7 @@ class LogFilter:
                 self.command in (None, each.machine, each.command, each.name)
                 and self.kind in (None, each.kind)
                 and not (self.omit_renewals and each.is_renewal)
-                and (self.contains is None or self.contains in _text(each.arguments))
+                and (self.contains is None or _contains(each, self.contains))
             ):
                 found.appendleft(each)
         return list(found)
@@ -291,7 +295,7 @@ class Describer:
             kind = "timer"
         elif is_activation(command):
             kind = "version"
-        return {"kind": kind, "machine": machine, **call}
+        return {"kind": kind, "machine": machine, "metadata": metadata_of(command), **call}
 
 
 def describe_call(command: bytes) -> dict[str, Any]:
@@ -311,6 +315,11 @@ def _data(command: bytes) -> dict[str, str]:
         if "\0" not in (text := command.decode()):
             return {"text": text}
     return {"base64": base64.b64encode(command).decode()}
+
+
+def _contains(command: LoggedCommand, text: str) -> bool:
+    in_metadata = bool(command.metadata) and text in _text(command.metadata)
+    return in_metadata or text in _text(command.arguments)
 
 
 def _text(arguments: dict[str, Any]) -> str:

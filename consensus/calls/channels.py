@@ -19,6 +19,7 @@ from consensus.codec import SCALARS
 from consensus.errors import InvalidCommand, Unsupported
 from consensus.machines.calls.contradictions import warn_caller
 from consensus.machines.calls.encoding import Call
+from consensus.machines.calls.metadata import with_metadata
 from consensus.machines.calls.signatures import Method
 from consensus.machines.calls.sizes import as_sent
 from consensus.machines.method_machine import MethodMachine
@@ -148,6 +149,8 @@ class MachineChannel(Channel):
             if is_local and (answer := queries.answer_here(request, options.timeout_s)):
                 return self.decode(answer[0], options)
             return self.decode(queries.pending(request, options).run(), options)
+        if options.metadata:
+            request = with_metadata(request, options.metadata)
         kind = self.target, options.timeout_s, options.idempotency_key
         dispatcher.replicate_blocking(command := PendingCommand(dispatcher, kind, request, checked))
         return self.decode(command.outcome().result, options)
@@ -166,6 +169,8 @@ class MachineChannel(Channel):
                 request = queries.addressed(self.target, request)
                 result = await queries.pending(request, options).run_async()
             return self.decode(result, options)
+        if options.metadata:
+            request = with_metadata(request, options.metadata)
         kind = self.target, options.timeout_s, options.idempotency_key
         await dispatcher.portal.wait_async(
             command := PendingCommand(dispatcher, kind, request, checked)

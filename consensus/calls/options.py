@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Final
 
 import attrs
@@ -43,3 +44,5 @@ class CallOptions:
     consistency: Consistency = attrs.field(converter=_consistency)
     timeout_s: float = attrs.field(converter=_seconds)
     idempotency_key: str | None = attrs.field(default=None, converter=_key)
+    metadata: Mapping[str, str] | None = attrs.field(default=None, repr=False, hash=False)
+    """A result of ``checked_metadata``."""

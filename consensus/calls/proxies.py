@@ -4,18 +4,23 @@ from __future__ import annotations
 
 import functools
 import inspect
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
+from sys import modules
 from typing import Any, NoReturn, TypeVar, cast
+
+import attrs
 
 from consensus.calls.callers import AnyCaller, dispatcher_getter
 from consensus.calls.channels import Channel, MachineChannel
 from consensus.calls.dispatcher import Dispatcher, Target
 from consensus.calls.options import CallOptions
 from consensus.calls.streams import Stream
+from consensus.machines.calls.metadata import checked_metadata
 from consensus.machines.calls.signatures import Method
 from consensus.machines.method_machine import MethodMachine
 from consensus.runtime.concurrency.pickling import ProcessBound
 from consensus.runtime.timeouts import PROPOSE_TIMEOUT_S
+from consensus.runtime.tracing import API, call_span, is_recording
 from consensus.types import Consistency
 
 Machine = TypeVar("Machine", bound=MethodMachine)
@@ -42,11 +47,21 @@ class ProxyMethod(ProcessBound):
         return signature.replace(parameters=list(signature.parameters.values())[1:])
 
     def __call__(self, /, *args: Any, **named: Any) -> Any:
+        if API in modules and is_recording():
+            with call_span(self.__qualname__) as trace:
+                return self._channel.invoke(self._method, args, named, self._with(trace))
         return self._channel.invoke(self._method, args, named, self._options)
 
     async def aio(self, /, *args: Any, **named: Any) -> Any:
         """Call the method without blocking the running event loop."""
+        if API in modules and is_recording():
+            with call_span(self.__qualname__) as trace:
+                options = self._with(trace)
+                return await self._channel.invoke_async(self._method, args, named, options)
         return await self._channel.invoke_async(self._method, args, named, self._options)
+
+    def _with(self, metadata: Mapping[str, str]) -> CallOptions:
+        return attrs.evolve(self._options, metadata={**(self._options.metadata or {}), **metadata})
 
     def watch(self, /, *args: Any, **named: Any) -> Stream[Any]:
         """Return the result of a query now and whenever it has changed."""
@@ -148,9 +163,9 @@ def client_proxy(proxy: Machine, timeout_s: float) -> Machine:
     raises ``CommandFailed`` instead, so that a database driver can distinguish the failure from an
     exception raised in its own thread.
     """
-    own, _ = channel_of(proxy, "client_proxy")
+    own, own_options = channel_of(proxy, "client_proxy")
     channel = MachineChannel(own.machine, own.target, own.dispatcher)
-    options = CallOptions(Consistency.LINEARIZABLE, timeout_s)
+    options = CallOptions(Consistency.LINEARIZABLE, timeout_s, metadata=own_options.metadata)
     return cast(Machine, create_proxy(own.machine, channel, options))
 
 
@@ -160,6 +175,7 @@ def with_options(
     consistency: Consistency | str | None = None,
     timeout_s: float | None = None,
     idempotency_key: str | None = None,
+    metadata: Mapping[str, str] | None = None,
 ) -> Machine:
     """Return a proxy for the same state machine with different call options.
 
@@ -174,12 +190,15 @@ def with_options(
         timeout_s: the timeout for a call in seconds, including all retries.
         idempotency_key: identifies one command for deduplication. If any process retries the
             command with this key, it gets the original result, and the command does not run again.
+        metadata: up to 1 KiB of strings that are logged with each command, such as the name of a
+            user; see ``context.metadata``. It replaces the proxy's metadata. New in 0.10.
     """
     machine, channel, options = _parts_of(proxy, "with_options")
     options = CallOptions(
         options.consistency if consistency is None else consistency,
         options.timeout_s if timeout_s is None else timeout_s,
         options.idempotency_key if idempotency_key is None else idempotency_key,
+        options.metadata if metadata is None else checked_metadata(metadata),
     )
     return cast(Machine, create_proxy(machine, channel, options))
 

@@ -95,7 +95,7 @@ def _state_options(command: Callable[..., None]) -> Callable[..., None]:
     "--kind", metavar="KIND", help="Only entries of this kind: call, repeat, data, vote, ..."
 )
 @click.option(
-    "--contains", metavar="TEXT", help="Only entries whose JSON arguments contain this text."
+    "--contains", metavar="TEXT", help="Only entries whose arguments or metadata contain this text."
 )
 @click.option(
     "-n",

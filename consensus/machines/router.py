@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final
 from consensus.errors import InvalidCommand, StorageError
 from consensus.machines.adapter import Adapter
 from consensus.machines.calls.encoding import decode_call, encode_call, prefix_of
+from consensus.machines.calls.metadata import metadata_of, with_metadata
 from consensus.machines.commands.unknown_calls import UnknownCall
 from consensus.machines.commands.versions import Versions
 from consensus.machines.method_adapter import MethodAdapter
@@ -195,7 +196,9 @@ class Router:
             name, _, method = call.method.rpartition(".")
             # Only plain JSON can be encoded again without the machine's classes.
             if name in self.adapters and not call.tagged_text:
-                return name, encode_call(method, call.arguments)
+                return name, with_metadata(
+                    encode_call(method, call.arguments), metadata_of(request)
+                )
         if not name and self.default():
             return self.default(), request
         raise InvalidCommand(

@@ -25,6 +25,7 @@ from consensus.codec.current import CURRENT, TableUser
 from consensus.errors import InvalidCommand
 from consensus.machines.calls.contradictions import warn_caller
 from consensus.machines.calls.encoding import decode_call
+from consensus.machines.calls.metadata import with_metadata
 from consensus.machines.calls.signatures import MethodTable
 from consensus.machines.timers.pending import CHANGE, Duration, Timers, duration_ms
 from consensus.machines.timers.pending import EPOCH as EPOCH
@@ -211,6 +212,7 @@ class UnitTest:
     events: list[Any] = attrs.Factory(list)
     indexes: Iterator[int] = attrs.field(factory=lambda: itertools.count(1), repr=False)
     version: int | None = None
+    metadata: dict[str, str] = attrs.Factory(dict)
     _timers: dict[int, tuple[Any, Timers]] = attrs.field(factory=dict, init=False, repr=False)
 
     def record(self, running: RunningCommand) -> None:
@@ -240,7 +242,11 @@ class UnitTest:
             if timer := timers.take(timers.request(number, now_ms), now_ms, 0):
                 call = decode_call(timer.call.encode())
                 method, arguments = type(machine)._raftyard_methods.resolve(call)
-                method.function(machine, **arguments)
+                metadata, self.metadata = self.metadata, {}  # a timer has no caller
+                try:
+                    method.function(machine, **arguments)
+                finally:
+                    self.metadata = metadata
         self.now = end
 
 
@@ -288,4 +294,7 @@ def direct_clock_ms() -> int:
 def direct_entry() -> Entry:
     """Return the entry for a command on a machine that belongs to no node."""
     test = UNIT_TEST.get()
-    return Entry(1, next(test.indexes if test else _indexes), direct_clock_ms(), b"")
+    call = (
+        with_metadata(b'{"args":{},"method":""}', test.metadata) if test and test.metadata else b""
+    )
+    return Entry(1, next(test.indexes if test else _indexes), direct_clock_ms(), call)

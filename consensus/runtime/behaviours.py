@@ -160,3 +160,5 @@ source: their classes can be stored, and an ``OSError`` that they raise starts n
 COMPILED_PROGRAMS: Final = Behaviour((0, 10))
 """Compiled code can raise an ``OSError`` without a failure vote, and a lookup accepts any field of
 a class with a compiled constructor."""
+CALL_METADATA: Final = Behaviour((0, 10))
+"""``context.metadata()`` exists. Until then, a member may drop the metadata of a call."""

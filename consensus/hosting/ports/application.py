@@ -6,7 +6,7 @@ import asyncio
 import base64
 import json
 import os
-from collections.abc import AsyncGenerator, Sequence
+from collections.abc import AsyncGenerator, MutableMapping, Sequence
 from contextlib import aclosing
 from functools import partial
 from http import HTTPStatus
@@ -36,9 +36,13 @@ from consensus.remote.wire import (
     encode_result,
 )
 from consensus.report import to_json
+from consensus.runtime.logs import get_logger
+from consensus.runtime.net.addresses import join_address
 from consensus.runtime.security.rights import Right, needed_by, needs
 from consensus.statemachine import releasing
 from consensus.types import Consistency, NodeStatus
+
+log = get_logger("consensus.administration")
 
 METRICS_CONTENT_TYPE: Final = b"text/plain; version=0.0.4; charset=utf-8"
 SERVE_STATE_VARIABLE: Final = "RAFTYARD_SERVE_STATE"
@@ -168,6 +172,13 @@ class ClientApplication(MonitoringApplication):
         }
         if os.environ.get(SERVE_STATE_VARIABLE) == "1":
             self.routes["GET", "/state"] = self._state
+
+    def _note_administration(self, request: str, scope: MutableMapping[str, Any]) -> None:
+        """Log the request without its body, which can quote stored data."""
+        if request != "GET /hash":  # it neither changes nor reveals anything, and tests poll it
+            peer = join_address(*scope["client"]) if scope.get("client") else "unknown"
+            credential = scope["state"]["credential"]
+            log.info("administrative request", request=request, peer=peer, credential=credential)
 
     async def _status(self, _: Request) -> dict[str, Any]:
         """Return this member's status.

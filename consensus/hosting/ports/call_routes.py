@@ -11,6 +11,7 @@ from typing import Any, Final
 from consensus.calls.member.link import NodeLink
 from consensus.errors import (
     CommandFailed,
+    CommandTooLarge,
     ConsensusError,
     InvalidCommand,
     ProposalDropped,
@@ -21,6 +22,11 @@ from consensus.errors import (
 from consensus.group.calls import headers
 from consensus.hosting.ports.conversion import CallConversion, describe_methods
 from consensus.hosting.ports.routing import Attempt, Request, Response, Route, json_response
+from consensus.machines.calls.metadata import (
+    checked_metadata,
+    with_metadata,
+    without_trace_context,
+)
 from consensus.machines.outcomes.large import is_large, outside_loop
 from consensus.machines.outcomes.results import ErrorResult, raise_error
 from consensus.machines.outcomes.tracebacks import last_own_line
@@ -51,18 +57,22 @@ class CallRoutes:
     async def _propose(self, request: Request) -> dict[str, Any]:
         """Apply a command.
 
-        Body: a call
+        Body: a call, ``metadata``
 
         Response: ``term``, ``index``, ``result``
         """
         conversion = CallConversion(self._link.node, request)
-        command = await _call_of(request, conversion)
+        command = with_metadata(await _call_of(request, conversion), _metadata_of(request))
         timeout_s = _timeout_s(request)
         check_command(self._link.node, command, request.right)
         key = self._key_of(request)
         began_s = perf_counter()
         try:
             applied = await self._apply(_with_headers(command, key, request.attempt), timeout_s)
+        except CommandTooLarge:
+            if _has_raw_command(request) or not (shorter := without_trace_context(command)):
+                raise
+            applied = await self._apply(_with_headers(shorter, key, request.attempt), timeout_s)
         finally:
             self._link.stats.commands.observe(perf_counter() - began_s)
         is_repeated = request.attempt is not None and request.attempt.first_sent_ms is not None
@@ -141,6 +151,20 @@ class CallRoutes:
 def _timeout_s(request: Request) -> float:
     timeout_s = wire.decode_timeout_s(request)
     return timeout_s if request.attempt is None else request.attempt.timeout_s
+
+
+def _has_raw_command(request: Request) -> bool:
+    """Return whether the body has bytes that need not be a call; see ``wire.decode_command``."""
+    return isinstance(request.get("command"), str)
+
+
+def _metadata_of(request: Request) -> dict[str, str]:
+    if _has_raw_command(request) or (metadata := request.get("metadata")) is None:
+        return {}
+    try:
+        return checked_metadata(metadata)
+    except (TypeError, ValueError) as error:
+        raise wire.BadRequest(str(error)) from None
 
 
 def _with_headers(command: bytes, key: str | None, attempt: Attempt | None) -> bytes:

@@ -140,6 +140,8 @@ class HttpRouter:
         path: str = scope["path"]
 
         async def call(route: Route) -> Response | dict[str, Any]:
+            if needed_by(route) is Right.ADMIN:
+                self._note_administration(f"{method} {path}", scope)
             if method != "POST":
                 return await route(Request(headers, right, None))
             if (body := await _read_body(receive)) is None:
@@ -147,6 +149,9 @@ class HttpRouter:
             return await self._post(route, headers, right, body, None)
 
         return await self._response_of(call, method, path, right)
+
+    def _note_administration(self, request: str, scope: MutableMapping[str, Any]) -> None:
+        """Called before a permitted request runs, if its route is only for administrators."""
 
     async def post(
         self, path: str, headers: dict[str, str], right: Right, body: bytes, attempt: Attempt

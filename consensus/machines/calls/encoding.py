@@ -10,6 +10,8 @@
 - ``"defaults"``: the encoded defaults of omitted arguments. A member ignores those of arguments
   that its release of the machine does not have.
 - ``"atomic": true``: an exception undoes the command's changes.
+- ``"meta"``: the caller's metadata (see ``metadata``). It is not part of the call's identity.
+  Before 0.10, members drop this key from a call that they receive, and ignore it in their log.
 """
 
 from __future__ import annotations
@@ -30,6 +32,7 @@ from consensus.codec.pieces import (
 )
 from consensus.codec.plain import ENCODER, LARGE_CHARACTERS, plain_text
 from consensus.errors import InvalidCommand
+from consensus.machines.calls.metadata import METADATA_KEY, around_metadata, metadata_text
 from consensus.machines.calls.prefixes import prefix_of as prefix_of
 from consensus.runtime import fast_paths
 
@@ -68,6 +71,8 @@ class Call:
     atomic: bool = False
     arguments_text: str = ""
     """The encoded arguments with their key, for ``encode``. Decoding sets it for a large call."""
+    metadata: Any = None
+    """As it was received, without a check. Commands read theirs with ``metadata_of``."""
 
     def encode(self, codec: ValueCodec | None) -> bytes:
         """Return the call with the exact types of its arguments; without ``codec`` as JSON.
@@ -85,6 +90,8 @@ class Call:
             text += f',"defaults":{{{",".join(items)}}}'
         if self.atomic:
             text += ',"atomic":true'
+        if self.metadata:
+            text += metadata_text(self.metadata)
         return f'{{{text},"method":{_quote(self.method)}}}'.encode()
 
     def encode_arguments(self, codec: ValueCodec | None) -> str:
@@ -156,6 +163,7 @@ def decode_call(data: bytes) -> Call:
     if len(call) > 2 + checked:
         decoded.encode_exception = call.get("encode_result") == 2
         decoded.atomic = call.get("atomic") is True
+        decoded.metadata = call.get("meta")
         if checked and type(defaults := call.get("defaults")) is dict:
             decoded.defaults = defaults
     return decoded
@@ -164,7 +172,8 @@ def decode_call(data: bytes) -> Call:
 def split_call(data: bytes) -> tuple[dict[str, Any], Hashable]:
     """Return the arguments of a call without tags, and its form; None for other data.
 
-    Calls of equal form differ only in the values of their arguments, not in their types.
+    Calls of equal form differ only in the values of their arguments, not in their types, and in
+    the content of their metadata.
     """
     if len(data) > LARGE_BYTES:  # another thread decodes it
         return {}, None
@@ -175,7 +184,10 @@ def split_call(data: bytes) -> tuple[dict[str, Any], Hashable]:
         ):
             scan = _scan if len(text) < LARGE_CHARACTERS else _scan_large
             arguments, end = scan(text, len(_START) - 1)
-            return arguments, (text[end:], *arguments, *map(type, arguments.values()))
+            rest: Any = text[end:]
+            if METADATA_KEY in rest:
+                rest = around_metadata(rest.encode()) or rest
+            return arguments, (rest, *arguments, *map(type, arguments.values()))
     except (ValueError, StopIteration):
         pass
     return {}, None

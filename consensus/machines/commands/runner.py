@@ -23,6 +23,7 @@ from consensus.machines.calls.encoding import FORMS_MAX, Call, decode_call, spli
 from consensus.machines.calls.signatures import Method
 from consensus.machines.calls.slow_calls import SLOW_CALL_S
 from consensus.machines.commands.iterated import COMMAND_BYTES_MIN, release_items
+from consensus.machines.commands.spans import CommandSpans
 from consensus.machines.commands.unknown_calls import refuse_logged_call
 from consensus.machines.commands.versions import PREFIX
 from consensus.machines.outcomes.errors import UncertainFailure
@@ -87,6 +88,8 @@ class CommandRunner:
         self._large = LargeWork()
         self._forms: dict[Hashable, tuple[Method, Call]] = {}
         """Logged calls that match their method as they are; see ``split_call``."""
+        self.spans: CommandSpans | None = None
+        """Set when the member has started, unless it only replays a log."""
         self._apply_one: Callable[[Entry], Any] = self.apply
         if adapter.own.apply:
             self._apply_one = functools.partial(self._apply_through, adapter.own.apply)
@@ -183,6 +186,8 @@ class CommandRunner:
             running, run = outer, _call
         else:
             running, run = RunningCommand(self._machine, entry, self._adapter.time), Context().run
+        if call.metadata and self.spans:  # around the checking mode, which runs a command twice
+            run = functools.partial(run, self.spans.run)
         stats = self._adapter.stats[method.name]
         try:
             result = run(

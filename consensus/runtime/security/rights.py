@@ -57,6 +57,14 @@ def right_of(transport: asyncio.BaseTransport) -> Right:
     return context.right if isinstance(context, RestrictedContext) else Right.ADMIN
 
 
+def credential_of(transport: asyncio.BaseTransport) -> str:
+    """Return what has given an accepted connection ``Right.ADMIN``, for the log."""
+    session = transport.get_extra_info("ssl_object")
+    if session is None or not session.getpeercert(binary_form=True):
+        return "none"
+    return "secret" if getattr(session.context, "identity", None) else "certificate"
+
+
 def needs(right: Right, handler: Handler) -> Handler:
     """Return the handler of a route or operation, declared to need ``right``."""
     declared = functools.partial(handler)
