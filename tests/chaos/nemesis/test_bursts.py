@@ -210,12 +210,14 @@ async def test_the_outage_without_the_gate_is_found(system, plant, tmp_path):
 @pytest.mark.slow
 @pytest.mark.timeout(300)
 async def test_a_rejected_command_that_is_sent_anyway_is_found(plant, tmp_path):
+    """Only pushes are rejected: a rejected pop that is sent anyway would remove the evidence."""
     plant(
         "from consensus import QueueFull\n"
         "from consensus.node.flow_control import FlowControl\n"
         "def reject_and_keep(self, wanted, now_s):\n"
-        "    for sequence in [*self.waiting][:wanted]:\n"
-        "        self._fail(sequence, QueueFull('rejected'))\n"
+        "    for sequence, command in self.waiting.items():\n"
+        "        if b'push' in command:\n"
+        "            self._fail(sequence, QueueFull('rejected'))\n"
         "assert FlowControl._shed_late\n"
         "FlowControl._shed_late = reject_and_keep\n"
     )
