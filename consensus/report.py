@@ -263,7 +263,8 @@ class MemberView:
         role: "leader", "follower", "learner", "candidate" or "pre_candidate".
         release: the release of Raftyard that the member runs. It is "" if that is not known.
         reachable: whether the member answers its peers. It is None if that is not known.
-        available: whether it is reachable, has its state, and has not stopped applying commands.
+        available: whether it is reachable, has its state, keeps up with the leader's log, and has
+            not stopped applying commands.
         last_contact_s: the time since the member's last message. It is None if there was none.
         lag: the number of committed commands that the member has not applied, or None if unknown.
             If the member has reported no details, this is the number of entries missing from its
@@ -272,6 +273,8 @@ class MemberView:
             nothing.
         refusal: why a connection was rejected, if the member is running but unreachable for that
             reason; otherwise "".
+        problem: why a running member is behind or unreachable, if the member does not report the
+            cause itself; otherwise None. New in 0.10.
     """
 
     name: str
@@ -284,6 +287,7 @@ class MemberView:
     lag: int | None = None
     details: MemberDetails | None = None
     refusal: str = ""
+    problem: Problem | None = None
 
 
 @attrs.frozen
@@ -336,13 +340,17 @@ class GroupReport:
 
     @property
     def tolerated_failures(self) -> int | None:
-        """How many more voters can fail without causing an outage, or None if unknown."""
+        """How many more voters can fail without causing an outage, or None if unknown.
+
+        A slow voter does not count. Only the leader knows whether a voter keeps up.
+        """
         voters = self._voters()
         if self.leader is None:
             return 0
         if any(voter.reachable is None for voter in voters):
             return None
-        return max(0, self.applying_voters - quorum_size(len(voters)))
+        count = max(0, sum(map(_is_reliable, voters)) - quorum_size(len(voters)))
+        return None if count and not self.from_leader else count
 
     @property
     def applying_voters(self) -> int:
@@ -395,13 +403,15 @@ class GroupReport:
             if member.refusal:
                 text = f"connections with {member.name} are refused: {member.refusal}"
                 yield Problem(Code.MEMBER_REFUSED, text, [member.name])
+            elif member.problem:
+                yield member.problem
             elif member.reachable is False:
                 text = f"the member {member.name} does not answer at {member.address}"
                 yield Problem(Code.MEMBER_UNREACHABLE, text, [member.name])
         voters = self._voters()
         tolerated = self.tolerated_failures
         preparing = {name: each for name, each in self._current().items() if each.preparation}
-        missing = [it.name for it in voters if not (it.available or it.name in preparing)]
+        missing = [it.name for it in voters if not (_is_reliable(it) or it.name in preparing)]
         if missing and self.leader and tolerated is not None:
             further = f"only {tolerated} further" if tolerated else "no further"
             text = f"without {', '.join(missing)}, the group tolerates {further} failure"
@@ -448,7 +458,7 @@ class GroupReport:
 
     def _current(self) -> dict[str, MemberDetails]:
         """Return the details without those from before a member was lost."""
-        lost = {member.name for member in self.members if member.reachable is False}
+        lost = {it.name for it in self.members if it.reachable is False and not it.problem}
         return {
             name: details
             for name, details in self.details.items()
@@ -468,6 +478,22 @@ class GroupReport:
                 {**problem.to_json(), "members": names} for problem, names in self.problems.items()
             ],
         }
+
+
+def is_slow(details: MemberDetails | None) -> bool:
+    """Return whether a member has reported that it is slow."""
+    return details is not None and any(it.code is Code.MEMBER_SLOW for it in details.problems)
+
+
+def cut_off(name: str, address: str) -> Problem:
+    """Return the problem of a member that is running, but that its peers cannot reach."""
+    text = f"the member {name} is running, but its peers get no answer from it at {address}"
+    remedy = "Unless it reports another cause, check the network and the firewall between them"
+    return advised(Code.MEMBER_UNREACHABLE, text, [name], remedy=remedy)
+
+
+def _is_reliable(member: MemberView) -> bool:
+    return member.available and not is_slow(member.details)
 
 
 def recent_failures(report: GroupReport) -> list[FailingTimer]:

@@ -18,7 +18,7 @@ from consensus.machines.source.distributions import RELEASE_NAMES
 from consensus.operations import LISTED_TIMERS_MAX
 from consensus.problems import COMMANDS_WAIT_CODES, Code, Problem, problems_in
 from consensus.remote.client import SyncClient
-from consensus.report import GroupReport, MemberView, to_json
+from consensus.report import GroupReport, MemberView, is_slow, to_json
 
 NAMED_CONSUMERS_MAX: Final = 5
 _PREPARATIONS: Final = {"running": "preparing", "failed": "FAILED", "aborted": "ABORTED"}
@@ -123,6 +123,10 @@ def member_state(member: MemberView) -> str:
         return "halted"
     if member.refusal:
         return "REFUSED"
+    if is_slow(details) and (member.reachable or member.problem):
+        return "SLOW"
+    if member.problem:
+        return "SLOW" if member.problem.code is Code.MEMBER_SLOW else "CUT OFF"
     if not member.reachable:
         return "unknown" if member.reachable is None else "DOWN"
     if details and details.preparation:

@@ -32,6 +32,7 @@ from consensus.hosting.program.startup_warnings import report_findings, warn_abo
 from consensus.hosting.program.trial import TrialRunner, check_trial_timeout
 from consensus.hosting.reports import membership
 from consensus.hosting.reports.reporter import Reporter
+from consensus.hosting.reports.slowness import Slowness
 from consensus.hosting.start.accepted_secret import AcceptedSecret
 from consensus.hosting.stuck_leader import leave_leadership_when_stuck
 from consensus.machines.adapter import adapter_of
@@ -152,6 +153,7 @@ class Runner:
         self._skip_calls = skip_calls
         self._pause_at = pause_at
         self.reporter = Reporter(self, asks_leader=node is None)
+        self._slowness = Slowness(self.reporter.seen_by_leader)
         self._leader = LeaderService(lambda: self.node, self.reporter)
         self.answers: dict[bytes, AnswerHandler] = {}
         self._new_node: Callable[..., Node] = partial(
@@ -300,6 +302,13 @@ class Runner:
         return not (halted or self._ended.is_set())
 
     def status(self) -> NodeStatus:
+        """Return ``own_status``, with the reason for which the leader finds this member behind."""
+        status, seen = self.own_status(), self.reporter.seen_by_leader()
+        if seen is None or seen.problem is None:
+            return status
+        return attrs.evolve(status, problems=(*status.problems, seen.problem))
+
+    def own_status(self) -> NodeStatus:
         """Return the node's status with the problems of the host."""
         status = self._last_status or self.node.status()
         failing = (*self.tasks.failing, *self._node_tasks.failing)
@@ -308,6 +317,7 @@ class Runner:
             *self._repair_problems(status.engine.leader),
             *membership.problems(self.node.engine),
             *self._space.problems,
+            *self._slowness.problems,
             *self._provider.problems.values(),
             *(Problem(Code.TASK_FAILING, f"background task failing: {it}", [it]) for it in failing),
             *(self.backups.problems() if self.backups else ()),
@@ -409,6 +419,7 @@ class Runner:
                     )
                     self._node_tasks.start("trials", trials.run)
                 self._node_tasks.start("report", self.reporter.run)
+                self._node_tasks.start("slowness", partial(self._slowness.watch, node))
                 if (backups := self.backups) is not None:
                     save = partial(
                         backups.run, node, self.wait_for_state, lambda: self.is_catching_up

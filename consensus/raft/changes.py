@@ -5,7 +5,8 @@ callers do not undo each other. Like etcd with ``strict-reconfig-check``, the le
 change after which the group would depend on members that never started or cannot be reached.
 
 One rule keeps overlapping operations apart: each counts only the ``available_members``. A member
-that joins, is being rebuilt or repaired, or is down is not among them.
+that joins, is being rebuilt or repaired, or is down is not among them. A slow member is, so that it
+can be replaced, but no change may make the quorum depend on it.
 """
 
 from __future__ import annotations
@@ -113,7 +114,7 @@ def next_configuration(state: RaftState, changes: Sequence[MemberChange]) -> Con
     Raises:
         ChangeRefused: and its subclasses, as ``Engine.change_membership`` lists them.
         ChangeUnderWay: the leader is new and does not know yet which members are active, or the
-            change would depend on a member that needs a snapshot.
+            change would depend on a member that is slow or needs a snapshot.
     """
     if not changes:
         raise errors.ChangeRefused("a change of members needs at least one step")
@@ -142,6 +143,8 @@ def _check_ready(state: RaftState, node: NodeId) -> None:
             f"{node!r} has the log up to {reached} of {state.log.last_index}; it can be promoted "
             f"once it has {READY_PERCENT} % of it"
         )
+    if not state.keeps_up(node):
+        raise errors.LearnerNotReady(f"{node!r} can be promoted once it has caught up with the log")
 
 
 def _check_safe(state: RaftState, now: Configuration, draft: _Draft) -> None:
@@ -206,7 +209,7 @@ def expect_rebuild(state: RaftState, peer: NodeId) -> None:
 
 
 def _check_majority(state: RaftState, voters: set[NodeId]) -> None:
-    """Raise an error unless a majority of these voters is available, and can take log entries.
+    """Raise an error unless a majority of these voters is available, and keeps up with the log.
 
     A change must not depend on a snapshot. A leader that is paused at a failed command can send
     none before the members' votes are committed, and those would need the new majority.
@@ -220,8 +223,12 @@ def _check_majority(state: RaftState, voters: set[NodeId]) -> None:
     followers = (voters - missing) & state.progress.keys()
     base_index = state.log.snapshot.index
     behind = {node for node in followers if state.progress[node].match_index < base_index}
+    behind |= {node for node in voters - missing if not state.keeps_up(node)}
     if not is_quorum(len(voters - missing - behind), len(voters)):
-        raise errors.ChangeUnderWay(f"{_names(behind)} has not caught up with the leader's log yet")
+        raise errors.ChangeUnderWay(
+            f"{_names(behind)} has not caught up with the leader's log, and the group could not "
+            "commit without it after this change. Wait, or follow the remedy in the status"
+        )
 
 
 def _names(nodes: set[NodeId]) -> str:

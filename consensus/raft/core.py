@@ -198,7 +198,7 @@ class Core(RaftState):
         self.rejected_proposals.clear()
         self._snapshot = None
         if ready.must_sync:
-            self.writes.append(Write(ready.number, self.writing_index, has_vote))
+            self.writes.append(Write(ready.number, self.writing_index, has_vote, self.now_ticks))
         return ready
 
     def _take_entries(self) -> tuple[LogEntry, ...]:

@@ -17,6 +17,7 @@ from consensus.types import NodeId
 
 def tick(state: RaftState) -> None:
     """Send heartbeats, step down without a majority, and transfer leadership in a disk stall."""
+    state.recent_last_indexes.append(state.log.last_index)
     state.heartbeat_elapsed += 1
     state.quorum_elapsed += 1
     if state.quorum_elapsed >= state.config.election_timeout_ticks:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 import attrs
 
@@ -22,6 +22,9 @@ from consensus.types import NodeId, Role
 
 if TYPE_CHECKING:
     import random
+
+KEEP_UP_TIMEOUTS: Final = 5
+"""A member that takes more election timeouts than this to store an entry is slow."""
 
 
 @attrs.define(slots=True)
@@ -40,6 +43,7 @@ class Write:
     number: int
     last_index: int
     has_vote: bool
+    began_tick: int = 0
 
 
 class RaftState:
@@ -111,6 +115,9 @@ class RaftState:
         self.seen_proposals = SeenProposals()
         self.early_commit_index = 0
         # Timers and transfer: leader.py.
+        self.recent_last_indexes = deque(
+            [0], maxlen=KEEP_UP_TIMEOUTS * self.config.election_timeout_ticks + 1
+        )
         self.heartbeat_elapsed = 0
         self.quorum_elapsed = 0
         self.transfer_target: NodeId | None = None
@@ -159,6 +166,22 @@ class RaftState:
     def disk_stalled(self) -> bool:
         """Whether a sync has taken an election timeout or longer."""
         return bool(self.writes) and self.persist_elapsed >= self.config.election_timeout_ticks
+
+    @property
+    def unsynced_ticks(self) -> int:
+        """How long the oldest data that is not on disk yet has waited, including its sync."""
+        return self.now_ticks - self.writes[0].began_tick if self.writes else 0
+
+    def keeps_up(self, node: NodeId) -> bool:
+        """Whether a member has stored all that this leader had ``KEEP_UP_TIMEOUTS`` ago.
+
+        A slow member answers heartbeats, so only this shows that the group could not commit with
+        it. A new leader assumes that all members keep up, and so does a leader without new entries.
+        """
+        if node == self.node_id:
+            return self.unsynced_ticks < KEEP_UP_TIMEOUTS * self.config.election_timeout_ticks
+        progress = self.progress.get(node)
+        return progress is not None and progress.match_index >= self.recent_last_indexes[0]
 
     @property
     def hard_state(self) -> HardState:

@@ -11,7 +11,7 @@ from consensus.errors import ReadFailed
 from consensus.machines.source.distributions import RELEASE_NAMES
 from consensus.problems import Problem, problems_in
 from consensus.remote.groups import different_groups
-from consensus.report import GroupReport, MemberDetails, MemberView, from_json
+from consensus.report import GroupReport, MemberDetails, MemberView, cut_off, from_json
 
 RECENT_S: Final = 3.0
 
@@ -71,15 +71,20 @@ def _knowledge(report: GroupReport) -> tuple[Any, ...]:
 
 
 def _completed(seen: MemberView, own: MemberView) -> MemberView:
-    """Return a member as its group sees it, and as it sees itself where the group knows less."""
-    reachable = own.reachable if seen.reachable is None else seen.reachable
+    """Return the more pessimistic of the group's view of a member, and the member's own view.
+
+    The member has just answered, so the report must not advise starting it.
+    """
+    if seen.reachable is None:
+        seen = attrs.evolve(seen, reachable=own.reachable, available=own.available)
+    if seen.reachable is False and not seen.problem:
+        seen = attrs.evolve(seen, problem=cut_off(seen.name, seen.address))
     # A member that starts or is busy may have answered only ``GET /status``, which tells less.
     knows_more = not own.release and seen.details and seen.details.age_s < RECENT_S
     return attrs.evolve(
         seen,
         release=seen.release or own.release,
-        reachable=reachable,
-        available=bool(reachable) and own.available,
+        available=seen.available and own.available,
         lag=own.lag if seen.lag is None else seen.lag,
         details=seen.details if knows_more else own.details,
     )

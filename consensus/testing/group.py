@@ -469,8 +469,8 @@ class ReplicaGroup:
             return
         if problem.code is Code.LABEL_DIFFERS and self._switches_itself():
             return  # the last member of a rolling restart has that problem
-        if problem.code in (Code.DISK_LOW, Code.OVERLOADED):  # the host can be the cause
-            return
+        if problem.code in (Code.DISK_LOW, Code.OVERLOADED, Code.MEMBER_SLOW):
+            return  # the host can be the cause
         if problem.code is Code.LABEL_INCOMPLETE:  # tests often subclass a labelled machine
             return
         # Each comparison of the states names another index.

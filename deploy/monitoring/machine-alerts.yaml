@@ -85,10 +85,18 @@ groups:
           summary: "{{ $labels.job }} is overloaded, and rejects calls of the kind {{ $labels.kind }}"
           description: Send fewer calls, or make them faster. raftyard_command_seconds_total shows which commands take the time.
 
+      - alert: RaftyardMemberSlow
+        expr: max by (job) (max_over_time(raftyard_problem{job=~"raftyard.*", code="member-slow"}[1m])) > 0
+        for: 3m
+        labels: { severity: warning }
+        annotations:
+          summary: "A member of {{ $labels.job }} does not keep up, and does not count as redundancy"
+          description: "Run `raftyard status` to see which member it is, and whether its disk, network, commands, CPU or file descriptors are the cause."
+
       - alert: RaftyardWarning
         expr: |
           max by (job, code) (raftyard_problem{job=~"raftyard.*", severity="warning",
-            code!~"member-unreachable|redundancy-lost|timer-failing|consumer-stuck|backup-overdue|switch-open|rollout-open|rollout-paused|disk-low|overloaded"}) > 0
+            code!~"member-unreachable|member-slow|redundancy-lost|timer-failing|consumer-stuck|backup-overdue|switch-open|rollout-open|rollout-paused|disk-low|overloaded"}) > 0
         for: 30m
         labels: { severity: warning }
         annotations:

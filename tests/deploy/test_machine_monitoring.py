@@ -55,7 +55,12 @@ SERIES = {
         problem("clock-differs", "warning"): ("1", None),
     },
     "Overloaded": {"raftyard_calls_rejected_total": ("500", "0+10")},
+    "MemberSlow": {
+        problem("member-slow", "warning"): (None, "1"),
+        problem("clock-differs", "warning"): ("1", None),
+    },
     "Warning": {
+        problem("member-slow", "warning"): ("1", None),
         problem("overloaded", "warning"): ("1", None),
         problem("disk-low", "warning"): ("1", None),
         problem("clock-differs", "warning"): (None, "1"),

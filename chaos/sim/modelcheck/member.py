@@ -29,8 +29,8 @@ READIES_MAX: Final = 50
 """More ``Ready`` objects after one event indicate an endless loop."""
 FORWARDED_REQUEST: Final = 1
 """The id of all forwarded requests: a second one is a repetition."""
-_IGNORED_FIELDS: Final = frozenset({"config", "prng", "_ready_number"})
-"""Fields of a core that are the same in every state, or only count."""
+_IGNORED_FIELDS: Final = frozenset({"config", "prng", "_ready_number", "recent_last_indexes"})
+"""Fields of a core that are the same in every state, only count, or affect no modelled event."""
 
 Disk = tuple[HardState, tuple[LogEntry, ...]]
 
@@ -83,7 +83,7 @@ def _state_of(core: Core, disk: Disk, unsynced: Sequence[Ready] = ()) -> MemberS
     numbers = {ready.number: number for number, ready in enumerate(unsynced, 1)}
     core._ready_number = len(numbers)
     for write in core.writes:
-        write.number = numbers[write.number]
+        write.number, write.began_tick = numbers[write.number], 0
     writes = tuple(
         attrs.evolve(ready, number=numbers[ready.number], messages=(), committed=(), reads=())
         for ready in unsynced

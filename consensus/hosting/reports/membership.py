@@ -17,7 +17,7 @@ from consensus.types import EngineStatus, NodeId
 
 def problems(engine: Engine) -> Iterator[Problem]:
     """Yield the problems about other groups and about replaced members."""
-    if (running := _running_member(engine)) is None:
+    if (running := running_member(engine)) is None:
         return
     members = running.peers.members
     refusals = running.transport.refusals()
@@ -40,7 +40,7 @@ def problems(engine: Engine) -> Iterator[Problem]:
 
 def refusal_of(engine: Engine, peer: NodeId) -> str:
     """Return why this member and a running peer have no connection; "" if that is not so."""
-    if (running := _running_member(engine)) is None:
+    if (running := running_member(engine)) is None:
         return ""
     transport = running.transport
     refusal = transport.refused_peers.recent().get(peer) or transport.refusals().get(peer)
@@ -49,14 +49,14 @@ def refusal_of(engine: Engine, peer: NodeId) -> str:
 
 def awaits_first_connection(engine: Engine, peer: NodeId) -> bool:
     """Return whether this member dials a peer, and has not reached it since its startup."""
-    running = _running_member(engine)
+    running = running_member(engine)
     traffic = running.transport.traffic.get(peer) if running else None
     return traffic is not None and not (traffic.connected or traffic.disconnects)
 
 
 def lasting_failure(engine: Engine, peer: NodeId, lasting_s: float) -> str:
     """Return why this member has been unable to connect to a peer for that long; otherwise ""."""
-    running = _running_member(engine)
+    running = running_member(engine)
     return running.transport.failure(peer, lasting_s) if running else ""
 
 
@@ -68,12 +68,12 @@ def identity_fields(engine: Engine, status: EngineStatus) -> dict[str, Any]:
     names = [member.id for member in status.members]
     if status.leader is None or status.node_id not in names:
         return {}
-    running = _running_member(engine)
+    running = running_member(engine)
     ids = {name: running.peers.directory_id(name) if running else "" for name in names}
     return {"name": status.node_id, "directory_ids": ids}
 
 
-def _running_member(engine: Engine) -> RunningMember | None:
+def running_member(engine: Engine) -> RunningMember | None:
     with contextlib.suppress(Stopped):  # it has not started
         if isinstance(engine, NativeEngine) and not engine.member.driver.closed:
             return engine.member

@@ -28,6 +28,7 @@ from consensus.hosting.reports.membership import (
     lasting_failure,
     refusal_of,
 )
+from consensus.hosting.reports.slow_peers import SlowPeers, keeps_up
 from consensus.problems import Code, Problem
 from consensus.report import (
     CommandCounts,
@@ -76,6 +77,7 @@ class Reporter:
         self._told: dict[NodeId, idle.View] = {}
         """The last answer to each follower."""
         self._watches = idle.ReportWatches(lambda: runner.node.engine, SILENCE_S)
+        self._slow_peers = SlowPeers(lambda: runner.node.engine, SILENCE_S)
         self._paused_index = 0
         self._paused_since_s = 0.0
         self._stalled: dict[tuple[str, str, int], float] = {}
@@ -93,6 +95,7 @@ class Reporter:
             before = self._exchanged
             await self.refresh()
             self._consumers()
+            self._slow_peers.observe()
             if self._watches:
                 self._confirm_unchanged()
                 self._watches.end_outdated(self._own_view(self._runner.status().engine))
@@ -228,6 +231,14 @@ class Reporter:
         )
         return attrs.evolve(member, available=False, refusal=refusal)
 
+    def seen_by_leader(self) -> MemberView | None:
+        """Return this member in the leader's view, if this member has a recent one."""
+        engine = self._runner.node.engine
+        received_s, members = self._leaders_view
+        if monotonic() - received_s >= engine.scaled_timeout_s(SILENCE_S):
+            return None
+        return next((member for member in members if member.name == engine.node_id), None)
+
     def has_told_state(self, name: NodeId) -> bool:
         """Return whether another member has said in its last details that it has its state."""
         if name not in self._heard:
@@ -286,9 +297,12 @@ class Reporter:
                 lag = max(0, status.commit_index - details.applied_index)
             has_state = matches is None or monotonic() - self._started_s < silence_s
         is_stopped = details is not None and _has_stopped(details, silence_s)
-        available = bool(reachable) and has_state and not is_stopped
+        available = bool(reachable) and has_state and not is_stopped and keeps_up(engine, name)
         release = __version__ if is_own else (engine.peer_releases() or {}).get(name, "")
         refusal = refusal_of(engine, name) if reachable is False else ""
+        problem = None
+        if leads and not (available or is_stopped or is_own):
+            problem = self._slow_peers.problem(member, details, self._runner.node)
         return MemberView(
             name,
             member.address,
@@ -300,6 +314,7 @@ class Reporter:
             lag,
             details,
             refusal,
+            problem,
         )
 
     def _contact(
@@ -341,7 +356,7 @@ class Reporter:
         """Return what this member says about itself."""
         runner = self._runner
         node = self._runner.node
-        status = runner.status()
+        status = runner.own_status()
         query = node.queries.long_query()
         if status.paused_index != self._paused_index:
             self._paused_index = status.paused_index

@@ -59,6 +59,11 @@ class Diagnosis:
             cause = f"this member has moved to {self.address}, and finds no leader"
             return LinkFault(cause, self.remedy_for_move())
         if leader and not (self.leader or self.is_joining):
+            if self.links[leader].is_heard:
+                return LinkFault(
+                    f"{leader} leads and is connected, but its messages arrive late or are lost",
+                    "If this persists, check the network's bandwidth, packet loss and MTU",
+                )
             cause = f"{leader} leads, but its messages do not reach this member at {self.address}"
             return LinkFault(cause, "If this persists, check the firewall and the leader's log")
         return None

@@ -1,0 +1,88 @@
+"""The leader's explanation for a member that is running, but does not receive the log.
+
+A member reports its own disk, commands, CPU and file descriptors (see ``slowness``). If it is
+behind without reporting any of them, the cause is between the two members.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from time import monotonic
+from typing import Final
+
+from consensus.engine import Engine
+from consensus.group.node import Node
+from consensus.hosting.reports.membership import lasting_failure, running_member
+from consensus.problems import Code, Problem, advised
+from consensus.raft.progress import ProgressState
+from consensus.report import MemberDetails, cut_off, is_slow
+from consensus.types import Member, NodeId
+
+BEHIND_S: Final = 4.0
+"""A member has this long to report its own cause, or to catch up after a restart."""
+
+
+def keeps_up(engine: Engine, name: NodeId) -> bool:
+    """Return False if this member leads, and knows that a member is behind; see ``RaftState``."""
+    running = running_member(engine)
+    core = running.driver.core if running else None
+    return core is None or not core.is_leader or core.keeps_up(name)
+
+
+class SlowPeers:
+    """Remembers since when the leader has been hearing from each member that is behind."""
+
+    def __init__(self, engine: Callable[[], Engine], silence_s: float) -> None:
+        self._engine = engine
+        self._silence_s = silence_s
+        self._behind_s: dict[NodeId, float] = {}
+
+    def observe(self) -> None:
+        """Note which members are behind. It must be called about once a second."""
+        engine = self._engine()
+        self._behind_s = {
+            name: self._behind_s.get(name, monotonic())
+            for name in engine.stats().peers
+            if not keeps_up(engine, name) and self._is_heard(name)
+        }
+
+    def problem(
+        self, member: Member, details: MemberDetails | None, leader: Node
+    ) -> Problem | None:
+        """Return why a member that is not available is behind; None if it is down or knows why."""
+        engine, name = self._engine(), member.id
+        running = running_member(engine)
+        if running is None or not (running.transport.hears(name) and self._is_heard(name)):
+            return None
+        if lasting_failure(engine, name, engine.scaled_timeout_s(self._silence_s)):
+            return cut_off(name, member.address)
+        behind_s = monotonic() - self._behind_s.get(name, monotonic())
+        if behind_s < engine.scaled_timeout_s(BEHIND_S) or keeps_up(engine, name):
+            return None
+        if is_slow(details) or (details and not details.has_state):
+            return None
+        core = running.driver.core
+        progress = core.progress.get(name)
+        if progress and (
+            progress.state is ProgressState.SNAPSHOT
+            or progress.next_index <= core.log.snapshot.index
+        ):
+            return _awaits_snapshot(name, leader)
+        cause = f"the network does not deliver the log from {engine.node_id} to {name} in time"
+        remedy = "Check the bandwidth, packet loss and MTU between these members"
+        return advised(Code.MEMBER_SLOW, cause, [name], remedy=remedy)
+
+    def _is_heard(self, name: NodeId) -> bool:
+        engine = self._engine()
+        traffic = engine.stats().peers.get(name)
+        since_s = monotonic() - engine.scaled_timeout_s(self._silence_s)
+        return traffic is not None and (traffic.received_s or since_s) > since_s
+
+
+def _awaits_snapshot(name: NodeId, leader: Node) -> Problem:
+    cause = f"{name} is behind, and waits for a snapshot from {leader.engine.node_id}"
+    remedy = "Wait. If that takes too long for the size of the state, check the network"
+    if leader.status().paused_index:
+        cause += ", which is paused"
+        remedy = "Follow the remedy for the paused member"
+    return advised(Code.MEMBER_SLOW, cause, [name], remedy=remedy)

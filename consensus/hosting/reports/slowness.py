@@ -1,0 +1,141 @@
+"""Finds out whether this member is slow because of its disk, commands, CPU or file descriptors.
+
+Each cause has two tests. One needs no other member: a single write or command has waited for
+``SLOW_S``. The other covers a member that finishes each of them in time, but takes too few entries:
+the leader finds it behind while its disk or its machine is almost never idle. Without that test,
+the leader would blame the network (see ``slow_peers``).
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable, Sequence
+from itertools import pairwise
+from time import monotonic
+from typing import Final, NamedTuple
+
+from consensus.group.node import Node
+from consensus.hosting.reports.membership import running_member
+from consensus.problems import Code, Problem, advised
+from consensus.report import MemberView
+from consensus.runtime.logs import get_logger
+from consensus.runtime.system.shortage import lacks_descriptors
+
+log = get_logger(__name__)
+
+SAMPLE_S: Final = 0.25
+SLOW_S: Final = 5.0
+"""Five default election timeouts. Shorter timeouts do not lower it, or a busy host would warn."""
+BLOCKED_S: Final = 0.75
+"""The event loop was blocked if two samples are this far apart, and also an election timeout."""
+BLOCKS_MIN: Final = 3
+"""A single pause of the process is over by the time that the member can report it."""
+BUSY_SHARE: Final = 0.8
+
+_DISK: Final = "its disk does not sync the log in time", "Check or replace that disk"
+_COMMANDS: Final = (
+    "its commands take too long, or its process gets too little CPU",
+    "Check the slow calls in the status, and the CPU load of its host and its process",
+)
+_DESCRIPTORS: Final = (
+    "its process has no file descriptors left",
+    "Close connections or files in that process, or raise its limit (ulimit -n, LimitNOFILE=)",
+)
+
+
+class _Sample(NamedTuple):
+    time_s: float
+    due_index: int
+    """The last delivered command; 0 if the machine is not expected to apply commands now."""
+    is_applying: bool
+    unsynced_s: float | None
+    """The age of the oldest write to the log; None if there is none."""
+    lacks_descriptors: bool
+
+
+class Slowness:
+    """Samples one node at a time.
+
+    Args:
+        seen_by_leader: returns this member in the leader's view, if that is known.
+    """
+
+    def __init__(self, seen_by_leader: Callable[[], MemberView | None]) -> None:
+        self._seen_by_leader = seen_by_leader
+        self._samples: deque[_Sample] = deque()
+        self._timer: asyncio.TimerHandle | None = None
+        self.problems: Sequence[Problem] = ()
+
+    async def watch(self, node: Node) -> None:
+        """Keep ``problems`` up to date until the task is cancelled."""
+        self._sample(node)
+        try:
+            await asyncio.Event().wait()
+        finally:
+            if self._timer is not None:
+                self._timer.cancel()
+            self._samples.clear()
+            self.problems = ()
+
+    def _sample(self, node: Node) -> None:
+        # A sleeping task would need two turns of the loop, and measure two commands as one pause.
+        self._timer = asyncio.get_running_loop().call_later(SAMPLE_S, self._sample, node)
+        samples, slow_s = self._samples, node.engine.scaled_timeout_s(SLOW_S)
+        samples.append(_sample_of(node))
+        while len(samples) > 1 and samples[1].time_s < samples[-1].time_s - 2 * slow_s:
+            samples.popleft()
+        problems = []
+        if found := self._cause(node, slow_s):
+            name, (cause, remedy) = node.engine.node_id, found
+            problems = [
+                advised(Code.MEMBER_SLOW, f"{name} is slow: {cause}", [name], remedy=remedy)
+            ]
+            if problems != self.problems:
+                log.warning(problems[0].text, code=Code.MEMBER_SLOW.value)
+        self.problems = problems
+
+    def _cause(self, node: Node, slow_s: float) -> tuple[str, str] | None:
+        since_s = self._samples[-1].time_s - slow_s
+        earlier = [each for each in self._samples if each.time_s <= since_s]
+        recent = [*self._samples][len(earlier) :]
+        if sum(each.lacks_descriptors for each in recent) > 1:
+            return _DESCRIPTORS
+        if any((each.unsynced_s or 0) >= slow_s for each in recent):
+            return _DISK
+        if not earlier:
+            return None
+        applied_index = node.group.parts.applier.applied.index
+        is_late = earlier[-1].due_index > applied_index and all(it.due_index for it in recent)
+        if is_late or self._is_blocked(max(BLOCKED_S, node.engine.election_timeout_s), slow_s):
+            return _COMMANDS
+        seen = self._seen_by_leader()
+        if seen and seen.reachable and not seen.available:
+            if sum(each.is_applying for each in recent) >= BUSY_SHARE * len(recent):
+                return _COMMANDS
+            if sum(each.unsynced_s is not None for each in recent) >= BUSY_SHARE * len(recent):
+                return _DISK
+        return None
+
+    def _is_blocked(self, blocked_s: float, slow_s: float) -> bool:
+        """Return whether the event loop was blocked repeatedly, and for half of the time."""
+        gaps_s = [after.time_s - before.time_s for before, after in pairwise(self._samples)]
+        blocks_s = [gap_s for gap_s in gaps_s if gap_s >= blocked_s]
+        return len(blocks_s) >= BLOCKS_MIN and sum(blocks_s) >= slow_s
+
+
+def _sample_of(node: Node) -> _Sample:
+    applier, engine = node.group.parts.applier, node.engine
+    # A pause, a restore, a deployment and a long query have their own problems.
+    applies = node.group.can_lead() and not (applier.paused.is_set() or applier.is_restoring)
+    unsynced_s = None
+    if (running := running_member(engine)) and (core := running.driver.core).writes:
+        timeouts = core.unsynced_ticks / core.config.election_timeout_ticks
+        unsynced_s = timeouts * engine.election_timeout_s
+    return _Sample(
+        monotonic(),
+        applier.delivered_index if applies else 0,
+        applies and applier.scheduler.has_batches,
+        unsynced_s,
+        lacks_descriptors(),
+    )
