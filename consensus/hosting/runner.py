@@ -153,7 +153,7 @@ class Runner:
         self._skip_calls = skip_calls
         self._pause_at = pause_at
         self.reporter = Reporter(self, asks_leader=node is None)
-        self._slowness = Slowness(self.reporter.seen_by_leader)
+        self._slowness = Slowness(self.reporter)
         self._leader = LeaderService(lambda: self.node, self.reporter)
         self.answers: dict[bytes, AnswerHandler] = {}
         self._new_node: Callable[..., Node] = partial(

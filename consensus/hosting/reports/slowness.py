@@ -10,15 +10,15 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from itertools import pairwise
 from time import monotonic
 from typing import Final, NamedTuple
 
 from consensus.group.node import Node
 from consensus.hosting.reports.membership import running_member
+from consensus.hosting.reports.reporter import Reporter
 from consensus.problems import Code, Problem, advised
-from consensus.report import MemberView
 from consensus.runtime.logs import get_logger
 from consensus.runtime.system.shortage import lacks_descriptors
 
@@ -58,11 +58,12 @@ class Slowness:
     """Samples one node at a time.
 
     Args:
-        seen_by_leader: returns this member in the leader's view, if that is known.
+        reporter: knows how the leader sees this member, and sends it the problems.
     """
 
-    def __init__(self, seen_by_leader: Callable[[], MemberView | None]) -> None:
-        self._seen_by_leader = seen_by_leader
+    def __init__(self, reporter: Reporter) -> None:
+        self._reporter = reporter
+        self._changed = asyncio.Event()
         self._samples: deque[_Sample] = deque()
         self._timer: asyncio.TimerHandle | None = None
         self.problems: Sequence[Problem] = ()
@@ -71,7 +72,10 @@ class Slowness:
         """Keep ``problems`` up to date until the task is cancelled."""
         self._sample(node)
         try:
-            await asyncio.Event().wait()
+            while await self._changed.wait():
+                # A regular exchange needs many turns of the loop, and each may take seconds.
+                self._changed.clear()
+                await self._reporter.refresh()
         finally:
             if self._timer is not None:
                 self._timer.cancel()
@@ -93,6 +97,7 @@ class Slowness:
             ]
             if problems != self.problems:
                 log.warning(problems[0].text, code=Code.MEMBER_SLOW.value)
+                self._changed.set()
         self.problems = problems
 
     def _cause(self, node: Node, slow_s: float) -> tuple[str, str] | None:
@@ -109,7 +114,7 @@ class Slowness:
         is_late = earlier[-1].due_index > applied_index and all(it.due_index for it in recent)
         if is_late or self._is_blocked(max(BLOCKED_S, node.engine.election_timeout_s), slow_s):
             return _COMMANDS
-        seen = self._seen_by_leader()
+        seen = self._reporter.seen_by_leader()
         if seen and seen.reachable and not seen.available:
             if sum(each.is_applying for each in recent) >= BUSY_SHARE * len(recent):
                 return _COMMANDS

@@ -61,7 +61,7 @@ async def use_up_descriptors(group, member):
 FAULTS = {
     "hung disk": (injected("disk.stall"), "disk"),
     "slow disk": (injected("disk.slow", delay_ms=4000), "disk"),
-    "full disk": (injected("disk.full"), "space"),
+    "full disk": (injected("disk.full"), "does not answer"),
     "slow link": (injected("net.bandwidth", links="peers", rate_kb=10), "network"),
     "lost large packets": (lose_large_packets, "network"),
     "blocked input": (injected("net.partition", direction="in", mode="stall"), "network"),
@@ -70,7 +70,10 @@ FAULTS = {
     "slow commands": (slow_down_commands, "commands"),
     "no descriptors": (use_up_descriptors, "file descriptors"),
 }
-"""How each fault begins, and the cause that the status must name."""
+"""How each fault begins, and the cause that the status must name.
+
+A disk that is full without notice halts its member. The drill for ``disk-low`` has the warning.
+"""
 
 
 class Group:
@@ -107,22 +110,28 @@ class Group:
         }
 
     async def wait_named(self, member, cause):
-        seen = []
+        """Ask the healthy members separately too, because the faulty one delays a joint report."""
+        seen = set()
 
-        async def is_named():
-            await asyncio.sleep(0.5)
-            report = await self.report(self.cluster.members)
-            seen[:] = report.problems.items() if report else ()
-            return any(
-                cause in problem.text
-                and member in (*problem.subjects, *places, *problem.text.split())
-                for problem, places in seen
-            )
+        async def keep_asking(members):
+            while True:
+                report = await self.report(members)
+                seen.update(problem.text for problem in (report.problems if report else ()))
+                await asyncio.sleep(0.5)
 
+        def is_named():
+            return any(cause in text and member in text for text in seen)
+
+        sources = self.cluster.members, sorted(set(self.cluster.members) - {member})
+        asking = [asyncio.create_task(keep_asking(members)) for members in sources]
         try:
             await wait_until(is_named, PATIENCE_S)
-        except (AssertionError, TimeoutError):
+        except AssertionError:
             raise AssertionError(f"no problem names {member} and {cause!r}: {seen}") from None
+        finally:
+            for task in asking:
+                task.cancel()
+            await asyncio.wait(asking)
 
     async def survives_each_failure(self, faulty):
         for name in sorted(set(self.cluster.members) - {faulty}):
