@@ -21,7 +21,7 @@ from consensus.runtime.system.files import sync_data as sync_data
 from consensus.runtime.system.files import sync_directory as sync_directory
 from consensus.runtime.system.files import sync_file as sync_file
 from consensus.runtime.system.host import process_scope
-from consensus.runtime.system.shortage import begin_waiting, end_waiting
+from consensus.runtime.system.shortage import begin_waiting, forget_directory
 
 _OWNER_BYTES: Final = 32
 """The length of a lock file's first line, which has the process id. Release 0.7 reads no more."""
@@ -106,7 +106,7 @@ def lock_file(path: Path, *, subject: str, advice: str) -> int:
                 "call stop() on that member, restart the process, or use another directory"
             ) from None
         raise StorageError(f"{subject} is in use by {_owner_of(path)}; {advice}") from None
-    _locks[descriptor] = _Lock(os.getpid(), path.parent, directory, directory_descriptor)
+    _locks[descriptor] = _Lock(os.getpid(), path.parent.absolute(), directory, directory_descriptor)
     begin_waiting(path.parent)
     return descriptor
 
@@ -114,7 +114,7 @@ def lock_file(path: Path, *, subject: str, advice: str) -> int:
 def unlock_file(descriptor: int) -> None:
     """Release the locks of ``lock_file``."""
     lock = _locks.pop(descriptor)
-    end_waiting(lock.path)
+    forget_directory(lock.path)
     _close(descriptor)
     if lock.directory_descriptor is not None:
         _close(lock.directory_descriptor)

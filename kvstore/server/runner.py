@@ -16,6 +16,7 @@ from typing import Any, Final
 
 from consensus.runtime.concurrency.tasks import run_to_end
 from consensus.runtime.logs import get_logger
+from consensus.runtime.system.shortage import end_waiting
 from kvstore.auth.signed import SignedTokens
 from kvstore.auth.tokens import SimpleTokens
 from kvstore.flags.urls import Url
@@ -125,6 +126,7 @@ class ServerRunner:
         cleanup.push_async_callback(server.stop)
         cleanup.push_async_callback(stop_listeners)
         cleanup.push_async_callback(server.end_calls)
+        cleanup.callback(end_waiting, directory.db.parent)
         workers.start(config.workers, server.tasks)
 
         async def serve(app: App, port: list[tuple[Url, socket.socket]]) -> None:

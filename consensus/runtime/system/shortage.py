@@ -33,20 +33,26 @@ _SQLITE_READONLY: Final = 8  # SQLite opens a file read-only if the first attemp
 _SQLITE_CANTOPEN: Final = 14
 _CAUSES_MAX: Final = 10
 
-_directories: Final[set[Path]] = set()
+_directories: Final[dict[Path, bool]] = {}
+"""Whether threads may wait, by locked directory. The nearest one above a file decides."""
 call_in_children(_directories.clear)
 _seen_s = -math.inf
 
 
 def begin_waiting(directory: Path) -> None:
     """Let threads wait for descriptors of the files in a directory, at any depth."""
-    _directories.add(directory.absolute())
+    _directories[directory.absolute()] = True
 
 
-def end_waiting(path: Path | None) -> None:
-    """Undo ``begin_waiting`` for the directories that contain a path. Waiting threads fail."""
-    if path is not None:
-        _directories.difference_update([path.absolute(), *path.absolute().parents])
+def end_waiting(directory: Path | None) -> None:
+    """Let the threads fail that wait for the files of a member which stops."""
+    if directory is not None and directory.absolute() in _directories:
+        _directories[directory.absolute()] = False
+
+
+def forget_directory(directory: Path) -> None:
+    """Undo ``begin_waiting``."""
+    _directories.pop(directory.absolute(), None)
 
 
 def lacks_descriptors(wanted: int = 1) -> bool:
@@ -102,7 +108,8 @@ def wait_after(error: BaseException, path: Path | str) -> bool:
     if not is_shortage(error) or asyncio._get_running_loop() is not None:
         return False
     absolute = Path(path).absolute()
-    if _directories.isdisjoint([absolute, *absolute.parents]):
+    found = map(_directories.get, [absolute, *absolute.parents])
+    if not next((each for each in found if each is not None), False):
         return False
     time.sleep(PAUSE_S)
     return True

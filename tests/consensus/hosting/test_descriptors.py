@@ -68,26 +68,26 @@ def waits(monkeypatch):
 
 
 def test_a_stop_ends_the_waiting_of_its_own_member_only(tmp_path, waits):
-    (a, on_a), (b, on_b) = (alone(tmp_path / name, InMemory()) for name in "ab")
+    directories = {"a": tmp_path / "b" / "inside", "b": tmp_path / "b"}
+    (a, on_a), (b, on_b) = (alone(each, InMemory()) for each in directories.values())
 
     def waits_for_log(name):
-        return any(each.startswith(str(tmp_path / name / "wal")) for each in waits)
+        return any(each.startswith(str(directories[name] / "wal")) for each in waits)
 
-    with a, b, ThreadPoolExecutor() as pool:
+    with b, a, ThreadPoolExecutor() as pool:
         on_a.put("key", "small")
         on_b.put("key", "small")
         with no_descriptors():
             lost, delayed = (pool.submit(each.put, "key", LARGE) for each in (on_a, on_b))
             wait_until_sync(lambda: waits_for_log("a") and waits_for_log("b"), 60)
-            assert lacks_descriptors()
-            assert b.report().members
+            wait_until_sync(lambda: "file descriptors" in str(b.report()), 60)
             a.stop()
             assert lost.exception()
             waits.clear()
             wait_until_sync(lambda: waits_for_log("b"), 60)
         delayed.result()
         assert on_b.get("key") == LARGE
-    a, on_a = alone(tmp_path / "a", InMemory(), a.name)
+    a, on_a = alone(directories["a"], InMemory(), a.name)
     with a:
         assert on_a.get("key") == "small"
     wait_until_sync(lambda: not lacks_descriptors(), 60)
