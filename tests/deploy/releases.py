@@ -94,6 +94,7 @@ SOURCE_LABEL = "source_label(__name__)"
 PASSES = "pass"
 RAISES = "raise ValueError"
 RAISES_ON_MEMBERS = "if IS_MEMBER: raise ValueError"
+RAISES_AFTER_TRIAL = "assert not IS_MEMBER or threading.current_thread().name == 'raftyard-trial'"
 KILLS_MEMBERS = "if IS_MEMBER: os._exit(9)"
 
 

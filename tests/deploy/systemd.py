@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 import re
+import signal
 import socket
 import subprocess
 import sys
@@ -14,6 +15,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from tests.deploy.hosts import ROOT, SECRET, Hosts, start_unit
 from tests.deploy.releases import MACHINE
+from tests.deploy.waiting import wait_for
 
 
 def script_of(page):
@@ -78,6 +80,27 @@ class Units(Hosts):
         """Run the guide's script; return its exit code and its output."""
         return self._run(release, "deploy.sh", release, *options)
 
+    def interrupt_after(self, release, text):
+        """Run the guide's script until it has printed ``text``, and return its output."""
+        output = self.directory / "output"
+        with output.open("w") as file:
+            script = subprocess.Popen(
+                ["deploy.sh", release],
+                cwd=release,
+                env=self._environment(),
+                stdout=file,
+                stderr=file,
+                start_new_session=True,
+            )
+        try:
+            wait_for(lambda: script.poll() is not None or text in output.read_text())
+            assert script.poll() is None, output.read_text()
+        finally:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(script.pid, signal.SIGTERM)
+            script.wait()
+        return output.read_text()
+
     def restart_only(self, host, release):
         """Do one step of the guide's script, as before an interruption; return its exit code."""
         line = f"ln -sfn {release} current && systemctl restart"
@@ -91,18 +114,20 @@ class Units(Hosts):
     def release_of(self, host):
         return (self.directory / host / "current").resolve()
 
-    def _run(self, release, *command):
-        variables = {
+    def _environment(self):
+        return os.environ | {
             "PATH": f"{self.directory}:{sys.prefix}/bin:{os.environ['PATH']}",
             "HOSTS": str(self.directory),
             "RAFTYARD_ENDPOINTS": ",".join(self.endpoints),
             "RAFTYARD_SECRET": SECRET,
             "no_proxy": "*",
         }
+
+    def _run(self, release, *command):
         result = subprocess.run(
             command,
             cwd=release,
-            env=os.environ | variables,
+            env=self._environment(),
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             text=True,

@@ -3,7 +3,7 @@
 import pytest
 
 from consensus.runtime.releases import NEWEST_RELEASE, release_name
-from tests.deploy.releases import PASSES, RAISES, Load, Releases
+from tests.deploy.releases import PASSES, RAISES, RAISES_AFTER_TRIAL, Load, Releases
 from tests.deploy.systemd import Units
 from tests.deploy.waiting import wait_for
 from tests.upgrade.releases import RELEASE_0_8, RELEASE_0_9, released
@@ -94,6 +94,20 @@ def test_a_failure_on_the_third_host_and_then_a_crash_of_all_members(units, rele
         assert "first deploy the release that served last" in output
         assert load.price() == 2
         load.verify(migrated=[2])
+
+
+@pytest.mark.drill("PRODUCTION.md#when-a-release-fails", "migration-failed")
+def test_a_migration_that_fails_on_all_voters_is_explained_and_corrected(units, release, tmp_path):
+    script = tmp_path / "deploy.sh"
+    script.write_text(script.read_text().replace("sleep 30", "sleep 10"))
+    deploy(units, release(1))
+    with Load(units.endpoints) as load:  # a group without any command needs no migration
+        assert load.price() == 1
+    failing = release(2, RAISES_AFTER_TRIAL, at_import="import threading")
+    assert "migration-failed" in units.interrupt_after(failing, "remedy: Switch to a corrected")
+    deploy(units, release(3, PASSES))
+    with Load(units.endpoints) as load:
+        assert load.price() == 3
 
 
 @pytest.mark.parametrize(("commit", "active"), [(RELEASE_0_8, "0.8"), (RELEASE_0_9, "0.9")])
