@@ -395,6 +395,8 @@ class GroupReport:
             for problem in (*halted, *details.problems):
                 found[problem].append(name)
         found |= {problem: [] for problem in self.group_warnings()}
+        if self._has_migration_failed_everywhere():
+            found = {it: names for it, names in found.items() if not _advises_finishing(it)}
         return dict(sorted(found.items(), key=lambda item: item[0].is_warning))
 
     def group_warnings(self) -> Iterator[Problem]:
@@ -439,6 +441,20 @@ class GroupReport:
         if savers := self._overdue_savers():
             text = f"a backup is overdue: without {', '.join(savers)}, no member saves any"
             yield Problem(Code.BACKUP_OVERDUE, text, savers)
+
+    def _has_migration_failed_everywhere(self) -> bool:
+        """Return whether each voter with the group's program has run a migration, and failed.
+
+        A voter that does not answer may have succeeded, and a paused one has not tried.
+        """
+        voters, current = self._voters(), self._current()
+        if not self.is_migrating or any(voter.name not in current for voter in voters):
+            return False
+        migrating = [current[it.name] for it in voters if current[it.name].label == self.label]
+        return len(migrating) >= quorum_size(len(voters)) and all(
+            not each.paused_index and any(it.code is Code.MIGRATION_FAILED for it in each.problems)
+            for each in migrating
+        )
 
     def _overdue_savers(self) -> list[str]:
         """Return the members with a schedule if all are lost, and so cannot report their delay."""
@@ -508,6 +524,13 @@ def recent_failures(report: GroupReport) -> list[FailingTimer]:
 def shortened_key(key: str, limit: int = KEY_CHARACTERS_MAX) -> str:
     """Return a timer's key as reports have it. Members exchange reports once a second."""
     return key if len(key) <= limit else f"{key[:limit]}..."
+
+
+def _advises_finishing(problem: Problem) -> bool:
+    """Return whether the remedy is to wait for a switch, or to start a member with its program."""
+    if problem.code is Code.SWITCH_OPEN:
+        return problem.is_warning
+    return problem.code in (Code.LABEL_DIFFERS, Code.REDUNDANCY_LOST)
 
 
 def to_json(value: Any) -> Any:
