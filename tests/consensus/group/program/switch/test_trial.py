@@ -271,7 +271,7 @@ def test_a_trial_changes_no_object_of_the_member(replica_group, place):
     redeploy(group, create)
     assert shop_of(group).prices() == [1, 500]
     group.stop()
-    assert {problem.code for problem in group.problems()} <= {Code.ATTRIBUTE_NOT_STORED}
+    assert group.problems() == []
 
 
 def test_the_copy_of_a_database_has_the_attributes_of_the_instance(replica_group):
