@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from typing import Any
 from zoneinfo import ZoneInfoNotFoundError
 
-from consensus import ConsensusError, Node, NodeStatus
+from consensus import NodeStatus
 from consensus.codec.current import active_release
 from consensus.group.failures.notes import Notes
 from consensus.group.failures.votes import Verdict
@@ -133,7 +133,7 @@ class Hosts(Extension):
         statuses = {each.name: run.group.replicas[each.name].status() for each in live}
         needy = [it for it in live if "needs the state" in str(statuses[it.name].problems)]
         intact = [it for it in live if it.is_voter and not (it.is_leaving or it.was_rebuilt)]
-        if not needy or any(self._can_continue(statuses[each.name]) for each in intact):
+        if not needy or any(_can_continue(statuses[each.name]) for each in intact):
             self._working_s = time.monotonic()
         elif time.monotonic() > self._working_s + STUCK_S:
             self.end()
@@ -141,16 +141,6 @@ class Hosts(Extension):
             for member in needy:
                 self._restart_or_skip(member, statuses[member.name])
             self._working_s = time.monotonic()
-
-    def _can_continue(self, status: NodeStatus) -> bool:
-        """A member that is behind its leader's log needs a snapshot, which a pause prevents."""
-        leader = self.run.group.replicas.get(status.engine.leader)
-        if status.paused_index or leader is None or not leader.status().paused_index:
-            return not status.paused_index
-        try:
-            return status.engine.log_index >= leader._run(_compacted_index)
-        except ConsensusError:  # the leader has stopped
-            return True
 
     def _restart_or_skip(self, member: MemberState, status: NodeStatus) -> None:
         run, index = self.run, status.paused_index
@@ -239,9 +229,10 @@ class Hosts(Extension):
                     call.answers = [each._replace(exact=None, json=None) for each in call.answers]
 
 
-async def _compacted_index(node: Node) -> int:
-    driver = node.engine._member.driver
-    return driver.command_index_at(driver.core.log.snapshot.index)
+def _can_continue(status: NodeStatus) -> bool:
+    """A member that waits for a snapshot from a paused leader refers to that leader's remedy."""
+    remedies = [Problem.of(problem).remedy for problem in status.problems]
+    return not (status.paused_index or any("for the paused member" in it for it in remedies))
 
 
 class _Current:
