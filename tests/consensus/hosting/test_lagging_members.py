@@ -1,5 +1,7 @@
 """A member that is far behind in applying gives up its leadership, and shuts down cleanly."""
 
+import asyncio
+import itertools
 import threading
 import time
 from concurrent.futures import Future
@@ -10,6 +12,7 @@ from structlog.testing import capture_logs
 from consensus import MethodMachine, OutcomeUnknown, command, query
 from consensus.group.failures.notes import Notes
 from consensus.hosting import stuck_leader
+from consensus.machines.outcomes.large import idle_timeout
 from consensus.node import lifecycle
 from consensus.node.applier import Applier
 from consensus.report import GroupReport, MemberDetails, MemberView
@@ -153,6 +156,15 @@ def test_a_slow_shutdown_names_the_backlog(hosts, delays, monkeypatch, caplog):
     delays.end()
     stopping.join(WAIT_S)
     assert "must apply earlier commands" in caplog.text
+
+
+async def test_the_time_limit_of_a_shutdown_is_extended_while_commands_are_applied():
+    applied = itertools.count()
+    async with idle_timeout(1, applied.__next__):
+        await asyncio.sleep(1.5)
+    with pytest.raises(TimeoutError):
+        async with idle_timeout(0.1, lambda: 0):
+            await asyncio.sleep(WAIT_S)
 
 
 def test_a_leader_that_is_behind_hands_over_to_the_voter_that_keeps_up(hosts, delays, monkeypatch):
