@@ -59,7 +59,9 @@ class SlowPeers:
         behind_s = monotonic() - self._behind_s.get(name, monotonic())
         if behind_s < engine.scaled_timeout_s(BEHIND_S) or keeps_up(engine, name):
             return None
-        if is_slow(details) or (details and not details.has_state):
+        # A member without a state is expected to be behind, but a paused leader never sends one.
+        is_joining = details and not details.has_state and not leader.status().paused_index
+        if is_slow(details) or is_joining:
             return None
         core = running.driver.core
         progress = core.progress.get(name)
