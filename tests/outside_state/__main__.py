@@ -15,6 +15,8 @@ if __name__ == "__main__":
     programs = [each for each in all_programs() if re.search("".join(sys.argv[1:]), str(each))]
     with tempfile.TemporaryDirectory() as root:
         done = run(Path(root), programs)
-    summary = f"{len(programs)} programs, {len(done.losses)} lose data, {len(done.failures)} failures"
+    summary = (
+        f"{len(programs)} programs, {len(done.losses)} lose data, {len(done.failures)} failures"
+    )
     print(*done.failures, summary, sep="\n")
     sys.exit(bool(done.failures))

@@ -9,20 +9,21 @@ import tempfile
 from pathlib import Path
 
 from tests.interop import require_program
+from tests.outside_state.programs import COMPILED
 from tests.upgrade.releases import ROOT
 
 
 def install(root, installation, sources):
     """Write the modules of one distribution, given by name. Return the directory for ``sys.path``.
 
-    For "cython", call ``compile_all`` afterwards.
+    For a compiled installation, call ``compile_all`` afterwards.
     """
-    has_record = installation in ("site-packages", "cython")
+    has_record = installation in ("site-packages", *COMPILED)
     directory = root / installation / ("site-packages" if has_record else "source")
     directory.mkdir(parents=True, exist_ok=True)
     for name, text in sources.items():
         (path := directory / f"{name}.py").write_text(text)
-        if installation == "pyc":
+        if installation == "pyc" or (installation == "mixed" and name.startswith("machines")):
             py_compile.compile(path, path.with_suffix(".pyc"), doraise=True)
             path.unlink()
     if has_record:
@@ -31,9 +32,10 @@ def install(root, installation, sources):
     return directory
 
 
-def compile_all(directory):
-    """Replace all sources in a directory with extension modules, as the product guide does."""
-    compiler, sources = require_program("gcc"), sorted(directory.glob("*.py"))
+def compile_all(*directories):
+    """Replace all sources in some directories with extension modules, as the product guide does."""
+    compiler = require_program("gcc")
+    sources = [source for each in directories for source in sorted(each.glob("*.py"))]
     options = "-3", "--directive", "annotation_typing=False"
     subprocess.run([sys.executable, "-m", "cython", *options, *sources], cwd=_cython(), check=True)
     for source in sources:

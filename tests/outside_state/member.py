@@ -9,6 +9,8 @@ from consensus import Replica
 from consensus.runtime.logs import WARNING_LISTENERS
 
 TIMEOUT_S = 180
+OF_HOST = ("disk-low", "overloaded", "member-slow")
+"""A busy host can cause these problems."""
 
 replicas, callers, warnings = {}, {}, []
 
@@ -46,8 +48,6 @@ def is_ready(group):
 def call(group, method):
     getattr(replicas[group], method)()
 
-
-OF_HOST = ("disk-low", "overloaded", "member-slow")
 
 if __name__ == "__main__":
     sys.path += sys.argv[1:]

@@ -9,10 +9,13 @@ import re
 import textwrap
 from typing import NamedTuple
 
-INSTALLATIONS = ("checkout", "site-packages", "pyc", "cython")
+COMPILED = ("cython", "mixed")
+"""In "mixed", the machines are bytecode and the helpers are compiled, as the guide recommends."""
+INSTALLATIONS = ("checkout", "site-packages", "pyc", *COMPILED)
 
 HEADER = """
-import array, dataclasses, decimal, enum, functools, io, itertools, logging, os, queue, re, threading
+import array, dataclasses, decimal, enum, functools, io, itertools, logging, os, queue, re
+import threading
 import helpers
 from consensus import MethodMachine, command, query
 
@@ -121,7 +124,9 @@ ROUTES = {
     "class: self, with a reset": direct("self.data$", body=IN_CLASS + RESET),
     "class: name": direct("Machine$.data$", body=IN_CLASS),
     "class: name, with a reset": direct("Machine$.data$", body=IN_CLASS + RESET),
-    "class: variable": Text("kind = type(self)\nCHANGE<kind.data$>", "READ<Machine$.data$>", IN_CLASS),
+    "class: variable": Text(
+        "kind = type(self)\nCHANGE<kind.data$>", "READ<Machine$.data$>", IN_CLASS
+    ),
     "class: computed name": Text(
         "value = getattr(self, 'data' + '$')\nCHANGE<value>", "READ<self.data$>", IN_CLASS
     ),
@@ -295,7 +300,7 @@ class Program(NamedTuple):
     @property
     def may_warn(self):
         """Whether a harmless program changes something that its commands may use."""
-        return self.route == "memo" or (self.route, self.installation) == ("registry", "cython")
+        return self.route == "memo" or (self.route == "registry" and self.installation in COMPILED)
 
     def texts(self):
         """Return its parts of the modules ``machines`` and ``helpers``."""

@@ -13,7 +13,7 @@ import sys
 
 from tests.outside_state import builds
 from tests.outside_state.member import TIMEOUT_S
-from tests.outside_state.programs import HEADER, NOTE
+from tests.outside_state.programs import COMPILED, HEADER, NOTE
 from tests.ports import reserved_addresses
 from tests.upgrade.releases import ROOT
 from tests.waiting import wait_until_sync
@@ -53,8 +53,8 @@ def install_all(root, programs):
     """
     bundles = {}
     for program in programs:
-        is_compiled = program.installation == "cython"
-        key = bool(program.kind) if is_compiled else program
+        is_compiled = program.installation in COMPILED
+        key = (program.installation, bool(program.kind)) if is_compiled else program
         parts = bundles.setdefault(key, [[]])
         if len(parts[-1]) == COMPILED_TOGETHER:
             parts.append([])
@@ -70,15 +70,17 @@ def install_all(root, programs):
         }
         paths[installation] = builds.install(root, installation, sources)
         modules |= dict.fromkeys(bundle, f"machines{number}")
-    if "cython" in paths:
-        builds.compile_all(paths["cython"])
+    if compiled := [paths[each] for each in COMPILED if each in paths]:
+        builds.compile_all(*compiled)
     return list(paths.values()), modules
 
 
 class Run:
-    """Attributes:
-    failures: what is wrong, for each program.
-    losses: the programs that have lost data, with or without a report.
+    """The installed programs, and what they have done so far.
+
+    Attributes:
+        failures: each broken expectation.
+        losses: the programs that have lost data, with or without a report.
     """
 
     def __init__(self, root, programs):

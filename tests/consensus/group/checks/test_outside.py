@@ -6,8 +6,12 @@ import enum
 import functools
 import itertools
 import logging
+import os
+import queue
 import random
 import re
+import subprocess
+import sys
 import threading
 
 import pytest
@@ -161,3 +165,88 @@ COUNTING_LOG = CountingLogger("shop")
 
 async def test_what_a_logger_keeps_gets_no_warning():
     assert await warnings_of(lambda self: COUNTING_LOG.error("sold")) == ([], [])
+
+
+JOBS = queue.Queue()
+
+
+async def test_an_object_that_cannot_be_inspected_gets_one_warning_if_a_command_uses_it():
+    problems, (warning,) = await warnings_of(lambda self: JOBS.put(1))
+    assert warning.startswith(f"{__name__}.JOBS holds a Queue object") and not problems
+
+
+async def test_a_stored_class_attribute_gets_a_warning_only_for_what_a_snapshot_misses():
+    class Shop(MethodMachine):
+        tables = {"a": Table()}  # noqa: RUF012
+
+        @command
+        def put(self, key: str):
+            Shop.tables.setdefault(key, Table())
+            Shop.tables["a"].rows[key] = 1
+
+        @command
+        def remove(self, key: str):
+            del Shop.tables[key]
+
+    with capture_logs() as logs:
+        async with Node(Shop(), LocalEngine()) as node:
+            await node.propose(Shop.encode("put", key="b"))
+            assert "Shop.tables has changed" not in str(logs)
+            await node.propose(Shop.encode("remove", key="b"))
+            assert "Shop.tables has changed" in str(logs) and not node.status().problems
+
+
+async def test_a_module_that_a_command_imports_is_watched_from_then_on(tmp_path, monkeypatch):
+    (tmp_path / "late_orders.py").write_text("ORDERS = []")
+    monkeypatch.syspath_prepend(tmp_path)
+
+    class Shop(MethodMachine):
+        @command
+        def order(self):
+            import late_orders
+
+            late_orders.ORDERS.append(1)
+
+    with capture_logs() as logs:
+        async with Node(Shop(), LocalEngine()) as node:
+            for _ in range(2):
+                await node.propose(Shop.encode("order"))
+    del sys.modules["late_orders"]
+    assert "late_orders.ORDERS has changed" in str(logs)
+
+
+BEGINNERS_TEST = """
+from consensus import MethodMachine, command
+
+class Cart:
+    lines = []
+
+class Shop(MethodMachine):
+    def __init__(self):
+        self.cart = Cart()
+
+    @command
+    def add(self):
+        self.cart.lines.append(1)
+
+def test_add(replica_group):
+    replica_group(Shop).proxy(Shop).add()
+"""
+
+
+@pytest.mark.slow
+def test_pytest_shows_the_warning_once_and_passes(tmp_path):
+    (tmp_path / "test_shop.py").write_text(BEGINNERS_TEST)
+    pytest_command = [
+        sys.executable,
+        "-m",
+        "pytest",
+        "-p",
+        "consensus.pytest_plugin",
+        "-W",
+        "error",
+    ]
+    variables = os.environ | {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "PYTEST_ADDOPTS": ""}
+    output = subprocess.check_output(pytest_command, cwd=tmp_path, env=variables, text=True)
+    assert "1 passed, 1 warning" in output
+    assert "test_shop.py:15: RuntimeWarning: Cart.lines has changed" in output

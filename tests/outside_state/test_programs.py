@@ -1,0 +1,42 @@
+"""A sample of the generated programs. ``python -m tests.outside_state`` runs all of them."""
+
+import pytest
+
+from tests.outside_state.programs import all_programs
+from tests.outside_state.runs import run
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(1200)]
+
+LOSING = [
+    ("checkout", "helper class: attribute", "list"),
+    ("checkout", "class: self, with a reset", "object"),
+    ("checkout", "class: name", "object in dict"),
+    ("checkout", "class: own dump_state", "number"),
+    ("checkout", "module: closure", "decimal"),
+    ("site-packages", "class: self", "helper's object"),
+    ("site-packages", "helper class: other module", "nested"),
+    ("site-packages", "module: local import", "iterator"),
+    ("pyc", "class: self", "queue"),
+    ("pyc", "class: computed name", "array"),
+    ("pyc", "module: default value", "buffer in list"),
+    ("cython", "class: name", "list"),
+    ("cython", "helper class: attribute", "number"),
+    ("cython", "module: function", "queue"),
+]
+OTHERS = [
+    ("site-packages", "instance: self", "records"),
+    ("pyc", "instance: self", "records"),
+    ("checkout", "constants", ""),
+    ("checkout", "memo", ""),
+    ("checkout", "registry", ""),
+    ("site-packages", "django", ""),
+    ("site-packages", "pydantic", ""),
+    ("pyc", "enum", ""),
+    ("pyc", "functools", ""),
+]
+
+
+def test_no_program_loses_data_silently_and_the_harmless_ones_roll_out(tmp_path):
+    done = run(tmp_path, [each for each in all_programs() if each[1:] in LOSING + OTHERS])
+    assert done.failures == []
+    assert {each[1:] for each in done.losses} == set(LOSING)
