@@ -17,10 +17,10 @@ from consensus.calls.options import CallOptions
 from consensus.calls.streams import Stream
 from consensus.machines.calls.metadata import checked_metadata
 from consensus.machines.calls.signatures import Method
+from consensus.machines.calls.tracing import API, call_span, is_recording
 from consensus.machines.method_machine import MethodMachine
 from consensus.runtime.concurrency.pickling import ProcessBound
 from consensus.runtime.timeouts import PROPOSE_TIMEOUT_S
-from consensus.runtime.tracing import API, call_span, is_recording
 from consensus.types import Consistency
 
 Machine = TypeVar("Machine", bound=MethodMachine)

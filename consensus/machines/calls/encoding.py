@@ -10,8 +10,8 @@
 - ``"defaults"``: the encoded defaults of omitted arguments. A member ignores those of arguments
   that its release of the machine does not have.
 - ``"atomic": true``: an exception undoes the command's changes.
-- ``"meta"``: the caller's metadata (see ``metadata``). It is not part of the call's identity.
-  Before 0.10, members drop this key from a call that they receive, and ignore it in their log.
+- ``"meta"``: the caller's metadata (see ``metadata``). It is not part of the call's identity, so
+  ``Call`` omits it. Before 0.10, members drop it from received calls, and ignore it in their log.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from consensus.codec.pieces import (
 )
 from consensus.codec.plain import ENCODER, LARGE_CHARACTERS, plain_text
 from consensus.errors import InvalidCommand
-from consensus.machines.calls.metadata import METADATA_KEY, around_metadata, metadata_text
+from consensus.machines.calls.metadata import METADATA_KEY, around_metadata
 from consensus.machines.calls.prefixes import prefix_of as prefix_of
 from consensus.runtime import fast_paths
 
@@ -71,8 +71,6 @@ class Call:
     atomic: bool = False
     arguments_text: str = ""
     """The encoded arguments with their key, for ``encode``. Decoding sets it for a large call."""
-    metadata: Any = None
-    """As it was received, without a check. Commands read theirs with ``metadata_of``."""
 
     def encode(self, codec: ValueCodec | None) -> bytes:
         """Return the call with the exact types of its arguments; without ``codec`` as JSON.
@@ -90,8 +88,6 @@ class Call:
             text += f',"defaults":{{{",".join(items)}}}'
         if self.atomic:
             text += ',"atomic":true'
-        if self.metadata:
-            text += metadata_text(self.metadata)
         return f'{{{text},"method":{_quote(self.method)}}}'.encode()
 
     def encode_arguments(self, codec: ValueCodec | None) -> str:
@@ -163,7 +159,6 @@ def decode_call(data: bytes) -> Call:
     if len(call) > 2 + checked:
         decoded.encode_exception = call.get("encode_result") == 2
         decoded.atomic = call.get("atomic") is True
-        decoded.metadata = call.get("meta")
         if checked and type(defaults := call.get("defaults")) is dict:
             decoded.defaults = defaults
     return decoded

@@ -11,12 +11,15 @@ import re
 from collections.abc import Mapping
 from typing import Any, Final
 
-from consensus.runtime.tracing import TRACE_CONTEXT, TRACEPARENT
+from consensus.errors import InvalidCommand
+from consensus.machines.calls.tracing import TRACE_CONTEXT, TRACEPARENT
 
 METADATA_BYTES_MAX: Final = 1024
 """For all names and values in UTF-8, apart from a valid trace context."""
 
 METADATA_KEY: Final = ',"meta":{'
+METADATA_MARK: Final = METADATA_KEY.encode()
+"""Calls without these bytes have no metadata. Testing that first saves a function call."""
 
 _METHOD_KEY: Final = ',"method":'
 _STRING: Final = r'"(?:[ !#-\[\]-~]|\\["\\bfnrt]|\\u[0-9a-f]{4})*+"'
@@ -55,17 +58,21 @@ def checked_metadata(metadata: Any) -> dict[str, str]:
     return dict(metadata)
 
 
-def metadata_text(metadata: Mapping[str, str]) -> str:
-    """Return the key and the value of checked metadata, or "" if it is empty."""
-    return f',"meta":{json.dumps(metadata, separators=(",", ":"))}' if metadata else ""
-
-
 def with_metadata(call: bytes, metadata: Mapping[str, str]) -> bytes:
     """Add checked metadata to an encoded call that has none."""
     if not metadata:
         return call
     start, key, end = call.rpartition(_METHOD_KEY.encode())
-    return b"".join([start, metadata_text(metadata).encode(), key, end])
+    text = json.dumps(metadata, separators=(",", ":"))
+    return b"".join([start, b',"meta":', text.encode(), key, end])
+
+
+def keep_metadata(received: bytes, logged: bytes) -> bytes:
+    """Add the metadata of a received call to its logged form; raise ``InvalidCommand`` if wrong."""
+    try:
+        return with_metadata(logged, checked_metadata(metadata_of(received)))
+    except ValueError as error:
+        raise InvalidCommand(str(error)) from None
 
 
 def metadata_of(call: bytes) -> dict[str, str]:
@@ -89,5 +96,5 @@ def without_trace_context(call: bytes) -> bytes | None:
 
 
 def _find(call: bytes) -> re.Match[bytes] | None:
-    start = call.rfind(METADATA_KEY.encode(), -_END_BYTES)
+    start = call.rfind(METADATA_MARK, -_END_BYTES)
     return _AT_END.match(call, start) if start >= 0 else None

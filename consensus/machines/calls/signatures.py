@@ -21,7 +21,6 @@ from consensus.codec.state.sharing import is_mutable
 from consensus.errors import InvalidCommand
 from consensus.machines.calls.contradictions import AnnotatedArguments
 from consensus.machines.calls.encoding import Call, decode_call, encode_call
-from consensus.machines.calls.metadata import checked_metadata
 from consensus.machines.overrides import MARK, is_method
 from consensus.runtime import fast_paths
 from consensus.runtime.annotations import (
@@ -333,11 +332,6 @@ class MethodTable:
         call = method.logged_call(arguments)
         call.encode_result = received.encode_result
         call.encode_exception = received.encode_exception
-        if received.metadata:
-            try:
-                call.metadata = checked_metadata(received.metadata)
-            except (TypeError, ValueError) as error:
-                raise InvalidCommand(str(error)) from None
         # Members of release 0.7 may not know a short name, so such a call is encoded again.
         has_short_names = not is_own and bool(self.codec.classes.short_names)
         if call.arguments.keys() == received.arguments.keys() and not has_short_names:

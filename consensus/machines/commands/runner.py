@@ -20,6 +20,7 @@ from consensus.codec import SCALARS
 from consensus.codec.corrections import as_release
 from consensus.errors import InvalidCommand, Refused, UncertainError
 from consensus.machines.calls.encoding import FORMS_MAX, Call, decode_call, split_call
+from consensus.machines.calls.metadata import METADATA_MARK, keep_metadata
 from consensus.machines.calls.signatures import Method
 from consensus.machines.calls.slow_calls import SLOW_CALL_S
 from consensus.machines.commands.iterated import COMMAND_BYTES_MIN, release_items
@@ -97,11 +98,12 @@ class CommandRunner:
     def prepare(self, command: bytes) -> bytes:
         """Check a call, and return it as it is logged."""
         try:
-            return self._table.prepare(command)
+            logged = self._table.prepare(command)
         except InvalidCommand:
             if self._adapter.takes_only_calls:
                 raise
             return command
+        return keep_metadata(command, logged) if METADATA_MARK in command else logged
 
     def apply_steps(self, entries: Sequence[Entry]) -> Steps[list[Any]]:
         """Apply entries in steps, unless the class has its own ``apply_batch``."""
@@ -186,7 +188,8 @@ class CommandRunner:
             running, run = outer, _call
         else:
             running, run = RunningCommand(self._machine, entry, self._adapter.time), Context().run
-        if call.metadata and self.spans:  # around the checking mode, which runs a command twice
+        if METADATA_MARK in entry.command and self.spans:
+            # The span encloses the checking mode, which runs a command twice.
             run = functools.partial(run, self.spans.run)
         stats = self._adapter.stats[method.name]
         try:

@@ -1,5 +1,6 @@
 """The metadata of commands, from each kind of caller to the command, the log and a backup."""
 
+import json
 import logging
 from datetime import date
 
@@ -20,7 +21,7 @@ from consensus import (
 )
 from consensus.cli.app import main
 from consensus.errors import CommandTooLarge
-from consensus.machines.calls.encoding import Call, decode_call, split_call
+from consensus.machines.calls.encoding import Call, split_call
 from consensus.machines.calls.metadata import checked_metadata, metadata_of, with_metadata
 from consensus.testing import ReplicaGroup
 from tests.consensus.calls.desk import Desk
@@ -114,11 +115,12 @@ def test_invalid_metadata_is_rejected_without_being_quoted(group, metadata, erro
     before = desk.signed()
     with pytest.raises(error, match=text) as in_proxy:
         with_options(desk, metadata=metadata)
-    with pytest.raises(InvalidCommand, match=text) as in_member:
-        group.client().propose(Call("sign", {}, metadata=metadata).encode(None), 60)
+    if error is ValueError:  # from a client that has not checked it
+        with pytest.raises(InvalidCommand, match=text):
+            group.client().propose(with_metadata(Desk.encode("sign"), metadata), 60)
     response = post(group, method="sign", metadata=metadata)
     assert response["outcome"] == "bad_request" and text in response["message"]
-    assert "private" not in f"{in_proxy.value} {in_member.value} {response}"
+    assert "private" not in f"{in_proxy.value} {response}"
     assert desk.signed() == before
 
 
@@ -174,7 +176,7 @@ TEXTS = st.text(max_size=9) | st.sampled_from(["meta", "method", ',"meta":{', "\
 def test_any_metadata_is_read_back_and_does_not_change_the_form(metadata, name):
     plain = Call("sign", {name: 1, "meta": {"a": "b"}}, checked=True).encode(None)
     call = with_metadata(plain, checked_metadata(metadata))
-    assert metadata_of(call) == decode_call(call).metadata == metadata
+    assert metadata_of(call) == json.loads(call)["meta"] == metadata
     assert metadata_of(plain) == {} and call.endswith(b',"method":"sign"}')
     assert split_call(call) == split_call(with_metadata(plain, ADA)) != split_call(plain)
 

@@ -6,6 +6,7 @@ import pytest
 
 from consensus import MethodMachine, command, context
 from consensus.machines.calls.encoding import Call
+from consensus.machines.calls.metadata import with_metadata
 from consensus.types import Entry
 
 METADATA = {"user": "zoë", "traceparent": "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"}
@@ -30,7 +31,7 @@ class Desk(MethodMachine):
 @pytest.mark.parametrize(("metadata", "text"), [(METADATA, META), ({}, b"")])
 def test_a_call_is_written_and_read_as_in_the_sample(paper, logged, metadata, text):
     desk = Desk()
-    call = Call("sign", {"paper": paper}, metadata=metadata).encode(Desk._raftyard_methods.codec)
-    assert desk.prepare_command(call) == logged % text
+    call = Call("sign", {"paper": paper}).encode(Desk._raftyard_methods.codec)
+    assert desk.prepare_command(with_metadata(call, metadata)) == logged % text
     for index in 1, 2:  # the second run has a cached form
         assert desk.apply(Entry(1, index, 0, logged % text)) == (paper, metadata)
