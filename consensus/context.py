@@ -83,6 +83,9 @@ def metadata() -> dict[str, str]:
         raise AttributeError(
             "context.metadata() needs Raftyard 0.10 on all members. Upgrade and start them, then "
             "call again"
+            if running.time.has_timers
+            else "context.metadata() does not work in a machine that another one wraps, or that "
+            "has its own position(). Replicate the machine directly, or pass an argument"
         )
     return metadata_of(running.entry.command)
 
