@@ -111,25 +111,27 @@ def failover():
 
 
 def replays():
-    with ReplicaGroup(Desk, size=1, ports=True) as group:
+    with ReplicaGroup(Desk, power_loss=True) as group:
         desk = group.proxy(Desk)
+        desk.sign()
+        group.settle()
+        group.stop("c")
         with tracer.start_as_current_span("request"):
             desk.sign()
-        group.restart(crash=True)  # the clock stands still
-        assert desk.signed() == 1
+        group.settle()
+        expected = {"Desk.sign": 1, "apply Desk.sign": 2}
+        assert own_names() == expected
+        group.lose_power("a", "b")  # they forget that the command is committed
+        group.start("a", "b")  # the clock stands still, so only the index shows the replay
+        assert desk.signed() == 2 and own_names() == expected
         group.advance(1)
-        group.join("b")
-        group.settle()
-        assert group.proxy(Desk, member="b").signed() == 1
-        assert own_names() == {"Desk.sign": 1, "apply Desk.sign": 1}
-        with tracer.start_as_current_span("request"):
-            desk.sign()
-        group.settle()
+        group.start("c")  # its log lacks the command, so only the time shows that it is old
+        assert group.proxy(Desk, member="c").signed() == 2
         group.stop(crash=True)
         with Replay(Desk(), group.directory / "a", rerun_from=1, uncommitted=True) as replay:
             list(replay)
             assert replay.machine.count == 2
-        assert own_names() == {"Desk.sign": 2, "apply Desk.sign": 3}
+        assert own_names() == expected
 
 
 class Notes(SqliteMachine):
