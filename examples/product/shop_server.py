@@ -1,12 +1,16 @@
 """One server of the product: the shop's web API and a member in one process."""
 
+import asyncio
 import json
 import logging
 import os
 import platform
+import resource
 import secrets
-from collections.abc import AsyncGenerator
-from contextlib import asynccontextmanager
+import signal
+import sys
+from collections.abc import AsyncGenerator, Generator
+from contextlib import asynccontextmanager, contextmanager, suppress
 from importlib.metadata import version
 from pathlib import Path
 from typing import Annotated, Any, Literal
@@ -14,21 +18,46 @@ from uuid import UUID
 
 from fastapi import APIRouter, Depends, FastAPI, Header, HTTPException, Request
 from fastapi.responses import JSONResponse, PlainTextResponse
+from pydantic import TypeAdapter
 from shop import Line, Order, Shop
+from shop_admin import setting
 
 import consensus
 from consensus import ChangeRefused, ConsensusError, Consistency, Refused, Replica, with_options
 from statemachines import Lease, Locks, singleton
 
+
+@contextmanager
+def exit_on_errors() -> Generator[None]:
+    try:
+        yield
+    except ConsensusError as error:  # the member is not running, so nothing is left to save
+        logging.error("%s", error)
+        # In the lifespan, uvicorn would replace sys.exit() with a traceback and its own status.
+        os._exit(78 if isinstance(error, consensus.Removed) else 1)
+
+
+def new_addresses() -> dict[str, str]:
+    try:
+        return TypeAdapter(dict[str, str]).validate_json(os.environ.get("SHOP_MEMBERS") or "{}")
+    except ValueError:
+        sys.exit("""SHOP_MEMBERS must be JSON. Quote it like this: '{"NAME":"HOST:PORT"}'""")
+
+
 logging.basicConfig(level=logging.INFO)
-home, secret = Path(os.environ["SHOP_HOME"]), os.environ["SHOP_SECRET"]
-replica = Replica.open(
-    home / "data",
-    address=os.environ.get("SHOP_ADDRESS") or None,
-    members=json.loads(os.environ.get("SHOP_MEMBERS") or "{}"),
-    secret=secret,
-    backup_directory=home / "backups",
-)
+_, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
+resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
+home, admin_password = Path(setting("SHOP_HOME")), setting("SHOP_PASSWORD")
+with exit_on_errors():
+    replica = Replica.open(
+        home / "data",
+        address=os.environ.get("SHOP_ADDRESS") or None,
+        members=new_addresses(),
+        secret=setting("SHOP_SECRET"),
+        accepted_secret=os.environ.get("SHOP_ACCEPTED_SECRET"),
+        backup_directory=home / "backups",
+        switch_interval_s=0.0005,
+    )
 shop, locks = replica.replicate(Shop()), replica.replicate(Locks())
 
 
@@ -36,14 +65,31 @@ def report_stock(lease: Lease) -> None:
     logging.info("tea in stock: %d", shop.available("tea"))
 
 
+async def shut_down_when_halted() -> None:
+    while True:
+        await asyncio.sleep(1)
+        status = await replica.status.aio()
+        if status.halted and not (await replica.health.aio()).live:  # a rebuild is no failure
+            break
+    signal.raise_signal(signal.SIGTERM)
+    if status.removed:
+        raise consensus.Removed(status.halted)
+    raise consensus.Halted("the member has halted, and the log above says why")
+
+
 @asynccontextmanager
 async def lifespan(app: FastAPI) -> AsyncGenerator[None]:
-    async with replica, singleton(locks, "report", report_stock, interval_s=10):
-        yield
+    with exit_on_errors():
+        async with replica, singleton(locks, "report", report_stock, interval_s=10):
+            watcher = asyncio.create_task(shut_down_when_halted())
+            yield
+            watcher.cancel()
+            with suppress(asyncio.CancelledError):
+                await watcher
 
 
 def log_in(password: Annotated[str, Header()]) -> None:
-    if not secrets.compare_digest(password.encode(), os.environ["SHOP_PASSWORD"].encode()):
+    if not secrets.compare_digest(password.encode(), admin_password.encode()):
         raise HTTPException(403)
 
 

@@ -3,6 +3,7 @@
 import contextlib
 import itertools
 import math
+import os
 import re
 import shlex
 import shutil
@@ -21,7 +22,14 @@ from tests.ports import reserved_addresses
 from tests.waiting import wait_until_sync
 
 GUIDE = (ROOT / "docs/library/PRODUCT.md").read_text()
-COMMANDS = re.findall(r"(?<=[`\n])(?:shop-admin|uvicorn) \w[^`\n]+", GUIDE)
+UNIT = dict(re.findall(r"(?m)^(\w+)=(.*)", (ROOT / "examples/product/shop.service").read_text()))
+COMMANDS = re.findall(r"(?<=[`\n/])shop-admin \w[^`\n]+", GUIDE)
+SYSTEMCTL = """#!/bin/sh
+echo "$1" >"$SHOP_HOME/request.tmp" && mv "$SHOP_HOME/request.tmp" "$SHOP_HOME/request"
+until test -s "$SHOP_HOME/status"; do sleep 0.05; done
+read status <"$SHOP_HOME/status" && rm "$SHOP_HOME/status" && exit "$status"
+"""
+"""A stand-in, whose requests ``Server.upgrade`` carries out."""
 PASSWORD = "the password of these tests"
 SNAPSHOT_OPTION = 'snapshot_entries=int(os.environ["SNAPSHOT_ENTRIES"])'
 """The only change of the example, so that a test needs fewer commands for a compaction."""
@@ -58,7 +66,7 @@ class Versions:
     def __init__(self, directory):
         checkout = copy_checkout(directory / "checkout")
         server = checkout / "examples/product/shop_server.py"
-        replace_in(server, "secret=secret", f"secret=secret, {SNAPSHOT_OPTION}")
+        replace_in(server, "backup_directory=", f"{SNAPSHOT_OPTION}, backup_directory=")
         environment = self.environment = Environment(directory / "env")
         environment.install(checkout, *pip_arguments("PRODUCT"))
 
@@ -93,56 +101,106 @@ class Server:
         self.address, self.web_address = reserved_addresses(2)
         self.process = None
         self._http = http
-        self._settings = {
+        self._releases = {}
+        host, _, port = self.web_address.rpartition(":")
+        self.settings = {
+            "HOST": host,
+            "PORT": port,
             "SHOP_HOME": str(home),
             "SHOP_SECRET": "a secret of these tests",
             "SHOP_PASSWORD": PASSWORD,
             "SNAPSHOT_ENTRIES": str(snapshot_entries),
         }
 
-    def _command(self, pattern, version, other=None):
-        """Return the arguments of ``Popen`` for the guide's only command that matches."""
-        (line,) = (each for each in COMMANDS if re.search(pattern, each))
-        host, _, port = self.web_address.rpartition(":")
-        line = line.replace("$HOST:7001", self.address).replace("$HOST", host)
-        line = line.replace("--port 8080", f"--port {port}")
+    def admin(self, pattern, version, other=None):
+        """Run the guide's only matching command; return its error, or None after a success."""
+        (line,) = {each for each in COMMANDS if re.search(f"^shop-admin .*{pattern}", each)}
+        line = line.replace("$HOST:7001", self.address)
         if other:
             line = line.replace("$OTHER:7001", other.address)
-        if executable := version.get("FROZEN_SHOP"):
-            line = line.replace("shop-admin", executable)
-            line = line.replace("uvicorn shop_server:app", f"{executable} serve")
-        return {"args": shlex.split(line), "cwd": self.home, "env": version | self._settings}
-
-    def admin(self, pattern, version, other=None):
-        """Run ``shop-admin``, and return its error message, or None after a success."""
-        options = self._command(f"^shop-admin .*{pattern}", version, other)
-        done = subprocess.run(**options, capture_output=True, text=True, timeout=TIMEOUT_S)
+        line = line.replace("shop-admin", version.get("FROZEN_SHOP", "shop-admin"))
+        options = {"cwd": self.home, "env": version | self.settings, "timeout": TIMEOUT_S}
+        done = subprocess.run(shlex.split(line), **options, capture_output=True, text=True)
         return done.stderr if done.returncode else None
 
     def start(self, version):
+        """Run the command of the systemd unit."""
+        line = UNIT["ExecStart"].removeprefix("/opt/shop/current/bin/")
+        line = re.sub(r"\$\{(\w+)\}", lambda name: self.settings[name[1]], line)
+        if executable := version.get("FROZEN_SHOP"):
+            line = line.replace("uvicorn shop_server:app", f"{executable} serve")
+        options = {"cwd": self.home, "env": version | self.settings, "stdout": subprocess.DEVNULL}
         with self.log.open("a") as log:
-            options = self._command("^uvicorn", version)
-            self.process = subprocess.Popen(**options, stdout=subprocess.DEVNULL, stderr=log)
+            self.process = subprocess.Popen(shlex.split(line), **options, stderr=log)
 
     def stop(self):
         self.process.terminate()
         assert self.process.wait(TIMEOUT_S) in (0, -signal.SIGTERM)  # uvicorn repeats the signal
 
-    def upgrade(self, old, new):
-        """Follow the installer's numbered steps; return the output of each check that failed."""
-        failures = []
-        for _ in range(2):
-            if self.process.poll() is None:
-                self.stop()
-            failure = self.admin("check$", new)
-            if failure is None:
-                self.start(new)
-                self.wait_for("ready")
-                break
-            failures.append(failure)
-            self.start(old)
-            self.wait_for("serving")
-        return failures
+    def _install(self, version):
+        """Return the directory of a release, as in ``/opt/shop``."""
+        for release, installed in self._releases.items():
+            if installed == version:
+                return release
+        release = self.home.resolve() / "opt" / str(len(self._releases) + 1)
+        (release / "bin").mkdir(parents=True)
+        admin = version.get("FROZEN_SHOP") or shutil.which("shop-admin", path=version["PATH"])
+        (release / "bin/shop-admin").symlink_to(admin)
+        (release / "bin/systemctl").write_text(SYSTEMCTL)
+        (release / "bin/systemctl").chmod(0o700)
+        self._releases[release] = version
+        return release
+
+    def upgrade(self, old, new, *flags, served_as=None, power_fails_at=None):
+        """Run the upgrade script, and act as systemd for it. Return its status and its output.
+
+        Args:
+            served_as: what the server runs in place of ``new``, which the check still runs.
+            power_fails_at: the action of ``systemctl`` after which all processes are killed.
+        """
+        release, current = self._install(new), self.home / "opt/current"
+        if not current.is_symlink():
+            current.symlink_to(self._install(old))
+        versions = self._releases | {release: served_as or new}
+        variables = new | self.settings | {"PATH": f"{release}/bin:{new['PATH']}"}
+        request, output = self.home / "request", self.home / "upgrade.log"
+        with output.open("w") as log:
+            options = {"env": variables, "stdout": log, "stderr": log, "start_new_session": True}
+            script = subprocess.Popen([release / "bin/shop-admin", "upgrade", *flags], **options)
+
+        def has_ended():
+            if request.exists():
+                action = request.read_text().strip()
+                request.unlink()
+                status = self._systemctl(action, versions[current.resolve()])
+                if action == power_fails_at:
+                    return True
+                (self.home / "status").write_text(f"{status}\n")
+            return script.poll() is not None
+
+        try:
+            wait_until_sync(has_ended, 2 * TIMEOUT_S)
+        finally:
+            if script.poll() is None:
+                os.killpg(script.pid, signal.SIGKILL)
+                self.kill()
+        assert "Traceback" not in output.read_text(), output.read_text()
+        return script.wait(TIMEOUT_S), output.read_text()
+
+    def _systemctl(self, action, version):
+        is_active = self.process.poll() is None
+        if action == "is-active":
+            return 0 if is_active else 3
+        if action == "stop" and is_active:
+            self.stop()
+        elif action == "start" and not is_active:
+            self.start(version)
+        return 0
+
+    def upgrade_successfully(self, old, new):
+        status, output = self.upgrade(old, new)
+        assert status == 0, output
+        return output
 
     def kill(self):
         if self.process:

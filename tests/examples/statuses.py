@@ -21,7 +21,10 @@ ERRORS = (
     *("Refused", "QueueFull", "ProposalDropped", "NotLeader", "ReadFailed", "Halted", "Stopped"),
     *("OutcomeUnknown", "InvalidValue", "CommandFailed"),
 )
-VARIABLES = ("ADDRESS", "MEMBERS", "ENDPOINTS", "RAFTYARD_ENDPOINTS", "SHOP_HOME", "SHOP_SECRET")
+VARIABLES = (
+    *("ADDRESS", "MEMBERS", "ENDPOINTS", "RAFTYARD_ENDPOINTS"),
+    *("SHOP_HOME", "SHOP_SECRET", "SHOP_PASSWORD"),
+)
 
 
 def load(path, command):

@@ -79,10 +79,10 @@ def test_a_build_without_sources_is_upgraded_with_a_migration(releases, tmp_path
         load.start()
         load.wait_for_orders()
 
-        assert a.upgrade(old, new) == []
+        a.upgrade_successfully(old, new)
         assert not a.passes("serving"), "the two builds have different labels"
         for server in b, c:
-            assert server.upgrade(old, new) == []
+            server.upgrade_successfully(old, new)
         load.stop()
         for server in servers:
             server.wait_for("serving")

@@ -1,12 +1,13 @@
 """The installed product follows each step of "Ship it inside your product", under load."""
 
 import contextlib
-import itertools
 import json
 import os
 import platform
 import re
+import resource
 import shutil
+import signal
 import subprocess
 import sys
 
@@ -16,7 +17,8 @@ import pytest
 from consensus import Replica, __version__
 from consensus.problems import Code, remedy_of
 from tests.docs.manual import ROOT
-from tests.examples.product import GUIDE, PASSWORD, TIMEOUT_S, Load, Server, Versions
+from tests.examples.product import GUIDE, PASSWORD, TIMEOUT_S, UNIT, Load, Server, Versions
+from tests.interop import require_program
 from tests.waiting import wait_until_sync
 
 pytestmark = [pytest.mark.timeout(800), pytest.mark.xdist_group("product")]
@@ -25,29 +27,91 @@ EXAMPLE = ROOT / "examples/product"
 SNAPSHOT_ENTRIES = 20
 FOUND, JOIN = r"create \S+$", r"--join \S+$"
 """Patterns of the guide's commands."""
-FIRST_ORDER, *OTHER_ORDERS = itertools.permutations(range(3))
-"""Orders of an upgrade. Server 0 has founded the group, and leads it."""
+FIRST_ORDER, *OTHER_ORDERS = (0, 1, 2), (1, 0, 2), (1, 2, 0)
+"""Orders of an upgrade. Server 0 has founded the group and leads it, and the others are alike."""
 
 
 def test_the_guide_shows_the_files_without_their_headers():
     listings = re.findall(r"(?s)as `(\w+\.\w+)`:\n\n```\w+\n(.*?)```", GUIDE)
-    files = [*EXAMPLE.glob("*.py"), EXAMPLE / "pyproject.toml"]
+    files = {*EXAMPLE.glob("*.py"), EXAMPLE / "pyproject.toml"} - {EXAMPLE / "shop_upgrade.py"}
     assert dict(listings) == {path.name: path.read_text().partition("\n\n")[2] for path in files}
 
 
 @pytest.mark.slow
-def test_a_failed_probe_has_the_remedy(tmp_path):
-    Replica.create(tmp_path / "data", "127.0.0.1:1")
-    program = "import asyncio, shop_server as s; print(asyncio.run(s.health('live')).body.decode())"
+def test_systemd_accepts_the_unit(tmp_path):
+    unit = tmp_path / "shop.service"
+    unit.write_text((EXAMPLE / unit.name).read_text().replace("/opt/shop/current", sys.prefix))
+    command = [require_program("systemd-analyze"), "verify", "--man=no", unit]
+    assert unit.name not in subprocess.check_output(command, stderr=subprocess.STDOUT, text=True)
+
+
+def run_from_checkout(home, program, **settings):
     variables = {
-        "SHOP_HOME": str(tmp_path),
+        "SHOP_HOME": str(home),
         "SHOP_SECRET": "the secret of this test",
-        "PYTHONPATH": os.pathsep.join(map(str, [EXAMPLE, ROOT / "examples/shop", ROOT])),
+        "SHOP_PASSWORD": PASSWORD,
+        "PYTHONPATH": os.pathsep.join(map(str, [home, EXAMPLE, ROOT / "examples/shop", ROOT])),
     }
-    answer = subprocess.check_output([sys.executable, "-c", program], env=os.environ | variables)
-    (problem,) = json.loads(answer)
+    options = {"env": os.environ | variables | settings, "timeout": TIMEOUT_S, "text": True}
+    return subprocess.run([sys.executable, "-c", program], capture_output=True, **options)
+
+
+@pytest.mark.slow
+def test_a_failed_probe_has_the_remedy_and_the_limit_of_files_is_raised(tmp_path):
+    Replica.create(tmp_path / "data", "127.0.0.1:1")
+    _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    program = f"""
+import asyncio, resource
+resource.setrlimit(resource.RLIMIT_NOFILE, (100, {hard}))
+import shop_server
+assert resource.getrlimit(resource.RLIMIT_NOFILE) == ({hard}, {hard})
+print(asyncio.run(shop_server.health("live")).body.decode())
+"""
+    done = run_from_checkout(tmp_path, program)
+    assert done.returncode == 0, done.stderr
+    (problem,) = json.loads(done.stdout)
     assert problem.startswith("member-halted: the member does not run")
     assert problem.endswith(remedy_of(Code.MEMBER_HALTED))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("name", "value", "message"),
+    [
+        ("SHOP_MEMBERS", "{a:127.0.0.1:7001}", "SHOP_MEMBERS must be JSON"),  # without the quotes
+        ("SHOP_PASSWORD", "", "Set the environment variable SHOP_PASSWORD"),
+        ("SHOP_ACCEPTED_SECRET", "short", "accepted_secret="),
+    ],
+)
+def test_a_wrong_setting_gives_one_line(tmp_path, name, value, message):
+    Replica.create(tmp_path / "data", "127.0.0.1:1")
+    done = run_from_checkout(tmp_path, "import shop_server", **{name: value})
+    (line,) = done.stderr.splitlines()
+    assert done.returncode == 1 and message in line
+
+
+@pytest.mark.slow
+def test_the_check_stops_for_all_but_harmless_or_accepted_warnings(tmp_path):
+    program = """
+import sys, shop_admin
+from consensus import Finding
+from consensus.group.descriptions.severities import FindingKind
+
+def passes(severity, code, *accepted):
+    shop_admin.check_release = lambda *_: [Finding("a text", severity, code)]
+    try:
+        return shop_admin.check("data", list(accepted)) is None
+    except SystemExit:
+        return False
+
+assert passes("warning", "changed-data", "changed-data")
+assert not passes("blocker", "old-type", "old-type")
+print(*(kind.name for kind in FindingKind if passes("warning", kind.code)))
+"""
+    done = run_from_checkout(tmp_path, program)
+    harmless = {"BROKEN_CLIENTS", "OUTSIDE_LABEL", "UNUSABLE_INDEX", "UNUSED_MIGRATION"}
+    assert set(done.stdout.split()) == harmless, done.stderr
+    assert "warning broken-clients: a text" in done.stderr
 
 
 @pytest.mark.slow
@@ -136,7 +200,7 @@ def pause_until_the_logs_are_compacted(servers, load):
 
 def upgrade(servers, order, versions, load):
     first, second, third = (servers[index] for index in order)
-    assert first.upgrade(versions.first, versions.second) == []
+    first.upgrade_successfully(versions.first, versions.second)
     pause_until_the_logs_are_compacted(servers, load)
     assert refuses_calls(first)
     second.wait_for("serving")
@@ -144,14 +208,14 @@ def upgrade(servers, order, versions, load):
     earlier_orders = third.orders()
     assert "has_delivery" not in earlier_orders[0]
 
-    assert second.upgrade(versions.first, versions.second) == []
+    second.upgrade_successfully(versions.first, versions.second)
     first.wait_for("serving")
     second.wait_for("serving")
     load.wait_for_orders()
     third.wait_for("serving", problem="label-differs")
     assert refuses_calls(third)
 
-    assert third.upgrade(versions.first, versions.second) == []
+    third.upgrade_successfully(versions.first, versions.second)
     third.wait_for("serving")
     load.stop()
     load.verify(*servers)
@@ -188,7 +252,7 @@ def reports_of(servers):
 
 
 @pytest.mark.slow
-@pytest.mark.drill("PRODUCT.md#back-up-and-restore", "PRODUCT.md#upgrade-to-version-2")
+@pytest.mark.drill("PRODUCT.md#back-up-and-restore", "PRODUCT.md#other-supervisors")
 def test_the_orders_survive_each_step_of_the_guide(versions, servers, load):
     a, b, c = servers
     assert a.request("POST", "/orders/ada", "1", json=[]).status_code == 409  # a used key
@@ -239,12 +303,10 @@ def test_the_orders_survive_each_step_of_the_guide(versions, servers, load):
     # A release whose migration fails stops at the first server.
     a.request("POST", "/admin/backup").raise_for_status()
     assert "IndexError" in a.admin("check shop.backup", versions.failing)
-    b.stop()
-    b.start(versions.failing)
-    b.wait_for("ready", problem="rollout-failed")
-    assert not b.passes("ready")
+    status, output = b.upgrade(versions.first, versions.second, served_as=versions.failing)
+    assert status == 1 and "The group has rejected the new release" in output, output
+    b.wait_for("serving")
     load.wait_for_orders()
-    restart(b, versions.first)
     b.log.write_text("")  # it has the traceback of the migration
 
     assert a.admin("check shop.backup", versions.second) is None
@@ -289,55 +351,106 @@ def test_an_upgrade_after_a_crash_needs_the_former_version_once(versions, server
 
 
 @pytest.mark.slow
-@pytest.mark.drill("PRODUCT.md#after-an-unclean-shutdown")
 @pytest.mark.parametrize("snapshot_entries", [10_000])
-@pytest.mark.parametrize(
-    ("is_killed", "release"), [(False, "second"), (True, "third")], ids=["clean", "killed-skipping"]
-)
-def test_a_single_server_upgrades_in_place(versions, servers, load, is_killed, release):
-    server, new = servers[0], getattr(versions, release)
-    if is_killed:
-        server.kill()
-        assert "did not shut down cleanly" in server.admin("--accept-warnings", new)
-    failures = server.upgrade(versions.first, new)
-    assert len(failures) == is_killed, failures
+def test_a_single_server_is_upgraded_although_the_power_fails(versions, servers, load):
+    server, old, new = servers[0], versions.first, versions.third
+    server.kill()
+    assert "did not shut down cleanly" in server.admin("check$", new)
+    status, _ = server.upgrade(old, new, power_fails_at="stop")
+    assert status == -signal.SIGKILL
+    assert "the shop is down during the upgrade" in server.upgrade_successfully(old, new)
+
+    upgraded = server.process
+    server.upgrade_successfully(old, new)
+    assert server.process is upgraded and upgraded.poll() is None
     load.stop()
     load.verify(server)
     oldest, *_, newest = server.orders()
     assert oldest["has_delivery"] and not newest["has_delivery"]
-    if release == "third":
-        assert (oldest["postage"], newest["postage"]) == (5, 0)
+    assert (oldest["postage"], newest["postage"]) == (5, 0)
 
 
 @pytest.mark.slow
-def test_the_installer_keeps_the_old_version_if_a_migration_fails(versions, servers, load):
-    _, failure = servers[0].upgrade(versions.first, versions.failing)
-    assert "IndexError" in failure
-    load.stop()
-    load.verify(servers[0])
-    assert "has_delivery" not in servers[0].orders()[0]
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("snapshot_entries", [10_000])
-def test_a_group_skips_a_release_although_servers_are_killed(versions, servers, load):
-    a, b, c = servers
-    for server in b, c:
-        install(server, JOIN, versions.first, a)
-    wait_until_sync(lambda: tolerated_failures(a) == 1, TIMEOUT_S)
+def test_the_old_version_stays_if_a_migration_fails_or_the_new_one_exits(versions, servers, load):
+    server = servers[0]
+    status, output = server.upgrade(versions.first, versions.failing)
+    assert status == 1 and "IndexError" in output and "keeps the old release" in output, output
     load.wait_for_orders()
-    a.kill()
-    assert a.admin("--accept-warnings", versions.third) is None
-    (failure,) = a.upgrade(versions.first, versions.third)
-    assert "warning: the member did not shut down cleanly" in failure
-    assert b.upgrade(versions.first, versions.third) == []
+
+    broken = versions.second | {"SHOP_MEMBERS": "?"}
+    status, output = server.upgrade(versions.first, versions.second, served_as=broken)
+    assert status == 1 and "The server has exited" in output, output
+    load.stop()
+    load.verify(server)
+    assert "has_delivery" not in server.orders()[0]
+
+
+@pytest.mark.slow
+@pytest.mark.drill("PRODUCT.md#after-an-unclean-shutdown")
+@pytest.mark.parametrize("snapshot_entries", [10_000])
+def test_a_group_skips_a_release_although_hosts_fail(versions, servers, load):
+    (a, b, c), old, new = servers, versions.first, versions.third
+    for server in b, c:
+        install(server, JOIN, old, a)
+    wait_until_sync(lambda: tolerated_failures(a) == 1, TIMEOUT_S)
+    c.kill()
+    a.wait_for("ready", problem="member-unreachable")
+    load.wait_for_orders()
+    running = a.process
+    status, output = a.upgrade(old, new, "--timeout=1")
+    assert status == 1 and c.address in output.partition("Gave up")[0], output
+    assert a.process is running and running.poll() is None
+
+    # All hosts lose power. The script starts its own server.
+    for server in servers:
+        server.kill()
+    for server in b, c:
+        server.start(old)
+    a.upgrade_successfully(old, new)
+    assert tolerated_failures(b) == 0
+    b.upgrade_successfully(old, new)
     b.wait_for("serving")
 
-    c.kill()
-    assert c.admin("--accept-warnings", versions.third) is None
-    c.start(versions.third)
+    c.kill()  # the old release can no longer serve
+    c.upgrade_successfully(old, new)
     for server in servers:
         server.wait_for("serving")
     load.stop()
     load.verify(*servers)
     assert [server.orders()[0]["postage"] for server in servers] == [5, 5, 5]
+
+
+@pytest.mark.slow
+@pytest.mark.drill("PRODUCT.md#rotate-the-secret")
+def test_the_secret_is_rotated_and_a_removed_server_stays_down(versions, servers, load):
+    a, b, _ = servers
+    install(b, JOIN, versions.first, a)
+    old, new = a.settings["SHOP_SECRET"], "the new secret of these tests"
+    for own, accepted in (old, new), (new, old), (new, ""):
+        for server in a, b:  # each needs the other to become ready
+            server.settings |= {"SHOP_SECRET": own, "SHOP_ACCEPTED_SECRET": accepted}
+            restart(server, versions.first)
+    load.stop()
+    load.verify(a, b)
+
+    a.request("DELETE", f"/admin/members/{members_of(a)[b.address]}").raise_for_status()
+    assert str(b.process.wait(TIMEOUT_S)) == UNIT["RestartPreventExitStatus"]
+    b.start(versions.first)  # as after a reboot
+    assert str(b.process.wait(TIMEOUT_S)) == UNIT["RestartPreventExitStatus"]
+    assert "was removed from its group" in b.log.read_text().splitlines()[-1]
+    load.verify(a)
+
+
+@pytest.mark.slow
+def test_a_server_exits_when_its_member_halts(versions, servers, load):
+    server = servers[0]
+    load.stop()
+    # All further writes to files fail, as on a full disk.
+    resource.prlimit(server.process.pid, resource.RLIMIT_FSIZE, (1, 1))
+    with contextlib.suppress(httpx.TransportError):
+        server.request("POST", "/admin/stock", "more", json={"item": "tea", "count": 1})
+    assert server.process.wait(TIMEOUT_S) == 1
+    assert UNIT["Restart"] == "always" and UNIT["RestartPreventExitStatus"] != "1"
+    server.start(versions.first)
+    server.wait_for("serving")
+    load.verify(server)
