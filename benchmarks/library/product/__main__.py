@@ -56,15 +56,22 @@ def start(trees: Sequence[Path], mode: Mode, running: ExitStack) -> list[Custome
 
 
 def measure_loads(
-    systems: list[Customers], loads: Sequence[str], rounds: int, seconds: float
+    systems: list[Customers],
+    intervals_s: Sequence[float],
+    loads: Sequence[str],
+    rounds: int,
+    seconds: float,
 ) -> dict[tuple[str, str], list[WebSample]]:
-    """Return the samples by load and system."""
+    """Return the samples by load and system. Our servers also run with each of ``intervals_s``."""
+    ours, *others = [(system.servers.name, system, None) for system in systems]
+    changed = [(f"{OURS}, {1e6 * each:,.0f} µs", systems[0], each) for each in intervals_s]
+    variants: list[tuple[str, Customers, float | None]] = [ours, *changed, *others]
     samples = defaultdict(list)
     for turn in range(rounds):
-        for load, system in product(loads, systems[:: -1 if turn % 2 else 1]):
-            sample = system.measure(LOADS[load], seconds)
-            samples[load, system.servers.name].append(sample)
-            click.echo(f"{system.servers.name:14} {sample.rate:6,.0f}/s  {load}", err=True)
+        for load, (name, system, interval_s) in product(loads, variants[:: -1 if turn % 2 else 1]):
+            sample = system.measure(LOADS[load], seconds, interval_s)
+            samples[load, name].append(sample)
+            click.echo(f"{name:18} {sample.rate:6,.0f}/s  {load}", err=True)
     for system in systems:
         system.check_stock()
     return samples
@@ -87,21 +94,30 @@ def cells(name: str, ours: Sequence[float], theirs: Sequence[float]) -> tuple[st
     """Return a system's median, and our ratio to that system."""
     if name == OURS or not all(theirs):
         return f"{median(theirs):,.0f}", NOTHING
-    ratios = list(map(truediv, ours, theirs))
-    return f"{median(theirs):,.0f}", str(Spread(median(ratios), min(ratios), max(ratios)))
+    return f"{median(theirs):,.0f}", ratio(ours, theirs)
+
+
+def ratio(dividends: Sequence[float], divisors: Sequence[float]) -> str:
+    ratios = list(map(truediv, dividends, divisors))
+    return str(Spread(median(ratios), min(ratios), max(ratios)))
 
 
 def load_table(samples: Mapping[tuple[str, str], list[WebSample]]) -> Sheet:
     rows = []
     for (load, name), theirs in samples.items():
-        our_rates, _, _, our_cpu_us = zip(*samples[load, OURS], strict=True)
-        rates, p50_ms, p99_ms, cpu_us = zip(*theirs, strict=True)
+        our_rates, _, _, our_cpu_us, _ = zip(*samples[load, OURS], strict=True)
+        rates, p50_ms, p99_ms, cpu_us, pages = zip(*theirs, strict=True)
         times = f"{median(p50_ms):.1f}", f"{median(p99_ms):.1f}"
-        # With a busy server, most of the CPU time is that of its pages.
-        cpu = cells(name, our_cpu_us, cpu_us) if LOADS[load].busy is None else (NOTHING, NOTHING)
-        rows.append((load, name, *cells(name, our_rates, rates), *times, *cpu))
+        cpu, busy = cells(name, our_cpu_us, cpu_us), (NOTHING, NOTHING)
+        if any(pages):  # most of the CPU time is then that of the pages
+            without_pages = LOADS[load]._replace(busy=None, is_partly_busy=False)
+            (idle_load,) = (each for each in LOADS if LOADS[each] == without_pages)
+            idle_rates = [sample.rate for sample in samples.get((idle_load, name), ())]
+            share = ratio(rates, idle_rates) if idle_rates else NOTHING
+            cpu, busy = (NOTHING, NOTHING), (share, f"{median(pages):,.0f}")
+        rows.append((load, name, *cells(name, our_rates, rates), *times, *cpu, *busy))
     figures = "per second", "rate ratio", "p50 ms", "p99 ms", "CPU µs", "CPU ratio"
-    return Sheet(("load", "system", *figures), tuple(rows), 2)
+    return Sheet(("load", "system", *figures, "÷ without pages", "pages/s"), tuple(rows), 2)
 
 
 def idle_table(samples: Mapping[str, list[float]]) -> Sheet:
@@ -114,14 +130,29 @@ def idle_table(samples: Mapping[str, list[float]]) -> Sheet:
 @click.option("--only", default="", help="A regular expression that selects loads.")
 @click.option("--seconds", type=click.FloatRange(min=0.05), default=2.0, help="Per measurement.")
 @click.option("--rounds", type=click.IntRange(min=1), default=5)
+@click.option(
+    "--switch-interval",
+    "intervals_s",
+    type=click.FloatRange(0.00001, 1, max_open=True),
+    multiple=True,
+    default=[0.005],
+    help="Also measure the example with this switch interval in seconds. Can be repeated.",
+)
 @against_option
-def main(delays: bool, only: str, seconds: float, rounds: int, trees: list[Path]) -> None:
+def main(
+    delays: bool,
+    only: str,
+    seconds: float,
+    rounds: int,
+    intervals_s: Sequence[float],
+    trees: list[Path],
+) -> None:
     """Compare the product example with the same API on PostgreSQL."""
     try:
         loads = list(filter(re.compile(only).search, LOADS))
     except re.error as error:
         raise click.BadParameter(str(error), param_hint="--only") from None
-    if (1 + len(loads) * (len(trees) + 1)) * rounds * seconds > DURATION_MAX_S:
+    if (1 + len(loads) * (len(trees) + len(intervals_s) + 1)) * rounds * seconds > DURATION_MAX_S:
         raise click.UsageError("orders would expire during the run; reduce --rounds or --seconds")
     if delays:
         restart_with_network_delay(NETWORK_DELAY_MS)
@@ -132,7 +163,7 @@ def main(delays: bool, only: str, seconds: float, rounds: int, trees: list[Path]
         with ExitStack() as running:
             systems = start(trees, Mode(has_delays=delays, has_secret=True), running)
             idle = measure_idle(systems, rounds, seconds)
-            samples = measure_loads(systems, loads, rounds, seconds)
+            samples = measure_loads(systems, sorted(set(intervals_s)), loads, rounds, seconds)
     except (GroupFailed, ConnectionError) as error:
         raise click.ClickException(str(error)) from None
     releases = [Raftyard.release(), *([Postgres.release()] if Postgres.name in idle else [])]

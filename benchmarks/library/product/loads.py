@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import random
+import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
-from itertools import repeat, takewhile
 from threading import Event
 from typing import Final, NamedTuple
 
@@ -20,7 +20,8 @@ BUYERS: Final = 10_000
 READERS: Final = [f"reader{number}" for number in range(20)]
 ORDERS_PER_READER: Final = 5
 PAGE_CONNECTIONS: Final = 4
-SHORT_INTERVAL_S: Final = 0.00005
+PAGE_PAUSE_S: Final = 0.015
+"""The mean pause between the pages of a partly busy server, three times a page's CPU time."""
 
 LEADER, FOLLOWER, OTHER_FOLLOWER = range(3)
 
@@ -32,7 +33,8 @@ class WebLoad(NamedTuple):
     is_read: bool = False
     busy: int | None = None
     """The server that renders pages meanwhile."""
-    has_short_interval: bool = False
+    is_partly_busy: bool = False
+    """Whether all three servers render pages for a part of the time."""
 
 
 LOADS: Final = {
@@ -42,10 +44,8 @@ LOADS: Final = {
     "order on a follower": WebLoad(1, FOLLOWER),
     "order on a follower, busy leader": WebLoad(1, FOLLOWER, busy=LEADER),
     "order on a follower, busy other follower": WebLoad(1, FOLLOWER, busy=OTHER_FOLLOWER),
-    "order on a follower, busy leader, short interval": WebLoad(
-        1, FOLLOWER, busy=LEADER, has_short_interval=True
-    ),
-    "order, 48 connections, short interval": WebLoad(48, has_short_interval=True),
+    "order on a follower, three partly busy servers": WebLoad(1, FOLLOWER, is_partly_busy=True),
+    "order, 48 connections, three partly busy servers": WebLoad(48, is_partly_busy=True),
 }
 
 
@@ -55,6 +55,8 @@ class WebSample(NamedTuple):
     p99_ms: float
     cpu_us: float
     """Of all servers, for each request."""
+    pages: float
+    """The pages that all servers have rendered per second."""
 
 
 class Customers:
@@ -68,22 +70,23 @@ class Customers:
         self._orders = set(orders)
         drive(servers.ports, 30, map(_list, READERS * 3))  # warms up the route
 
-    def measure(self, load: WebLoad, seconds: float) -> WebSample:
+    def measure(self, load: WebLoad, seconds: float, interval_s: float | None) -> WebSample:
+        """``interval_s`` replaces the servers' own switch interval."""
         servers = self.servers
         servers.restore_leader()
-        interval = f"?seconds={SHORT_INTERVAL_S}" if load.has_short_interval else ""
+        interval = f"?seconds={interval_s}" if interval_s else ""
         for port in servers.ports:
             ask(port, post(f"/bench/switch-interval{interval}"))
         ports = servers.ports if load.target is None else [servers.ports[load.target]]
         before_s = sum(servers.cpu_s())
-        with self._rendering(load.busy):
+        with self._rendering(load) as page_rates:
             result, answers = drive(ports, load.connections, _requests(load), seconds)
         cpu_us = 1e6 * (sum(servers.cpu_s()) - before_s) / result.operations
         if not load.is_read:
             self._orders.update(answers)
         elif set(map(len, answers)) != {ORDERS_PER_READER}:
             raise GroupFailed(f"{servers.name} listed a wrong number of orders")
-        return WebSample(result.rate, result.p50_ms, result.p99_ms, cpu_us)
+        return WebSample(result.rate, result.p50_ms, result.p99_ms, cpu_us, sum(page_rates))
 
     def check_stock(self) -> None:
         """Raise ``GroupFailed`` unless each acknowledged order has taken one item."""
@@ -93,19 +96,33 @@ class Customers:
                 raise GroupFailed(f"{self.servers.name} sold {sold} items, not {len(self._orders)}")
 
     @contextmanager
-    def _rendering(self, server: int | None) -> Iterator[None]:
-        if server is None:
-            yield
-            return
+    def _rendering(self, load: WebLoad) -> Iterator[list[float]]:
+        """Yield a list, which has each busy server's pages per second after the block."""
+        ports, connections, pause_s = self.servers.ports, 1, PAGE_PAUSE_S
+        if not load.is_partly_busy:
+            ports = [] if load.busy is None else [ports[load.busy]]
+            connections, pause_s = PAGE_CONNECTIONS, 0
         finished = Event()
-        pages = takewhile(lambda _: not finished.is_set(), repeat(get("/bench/page")))
-        with ThreadPoolExecutor(1) as pool:
-            rendering = pool.submit(drive, [self.servers.ports[server]], PAGE_CONNECTIONS, pages)
+        rates: list[float] = []
+        with ThreadPoolExecutor(len(self.servers.ports)) as pool:
+            renderings = [
+                pool.submit(drive, [port], connections, _pages(pause_s, finished)) for port in ports
+            ]
             try:
-                yield
+                yield rates
             finally:
                 finished.set()
-            rendering.result()
+            rates += [rendering.result()[0].rate for rendering in renderings]
+
+
+def _pages(pause_s: float, finished: Event) -> Iterator[bytes]:
+    """Yield at least one request. Random pauses keep the servers from rendering in step."""
+    while True:
+        yield get("/bench/page")
+        if finished.is_set():
+            return
+        if pause_s:
+            time.sleep(random.uniform(0, 2 * pause_s))
 
 
 def _order(customer: str) -> bytes:

@@ -1,5 +1,6 @@
 """Routes that keep a web server busy without using its data."""
 
+import functools
 import sys
 import time
 from typing import Final
@@ -9,7 +10,6 @@ from fastapi import APIRouter
 PAGE_CPU_S: Final = 0.005
 
 router = APIRouter(prefix="/bench")
-_default_interval_s = sys.getswitchinterval()
 
 
 @router.get("/page")
@@ -21,6 +21,16 @@ async def render_page() -> None:
 
 
 @router.post("/switch-interval")
-async def set_switch_interval(seconds: float = _default_interval_s) -> None:
-    """Do what ``Replica(switch_interval_s=...)`` does, without a restart."""
-    sys.setswitchinterval(seconds)
+async def set_switch_interval(seconds: float | None = None) -> None:
+    """Do what ``Replica(switch_interval_s=...)`` does. None restores the server's own interval."""
+    own_s = _own_interval_s()
+    sys.setswitchinterval(seconds or own_s)
+
+
+@functools.cache
+def _own_interval_s() -> float:
+    """The first call comes after the member's startup, which sets the interval.
+
+    Python truncates an interval to microseconds, so the result has a margin for rounding errors.
+    """
+    return sys.getswitchinterval() + 1e-7
