@@ -14,7 +14,12 @@ from django.http import HttpRequest, HttpResponse
 
 from consensus import Replica
 
-NOT_A_WRITE = re.compile(r"\s*(SELECT|PRAGMA|BEGIN|SAVEPOINT|RELEASE|ROLLBACK)\b", re.IGNORECASE)
+NOT_A_WRITE = re.compile(
+    r"(\s|--[^\n]*|/\*.*?\*/)*+"  # comments
+    r"(SELECT|VALUES|EXPLAIN|PRAGMA|BEGIN|SAVEPOINT|RELEASE|ROLLBACK"
+    r"|WITH(?!.*\b(INTO|UPDATE|DELETE)\b))\b",
+    re.IGNORECASE | re.DOTALL,
+)
 View = Callable[[HttpRequest], HttpResponse]
 
 

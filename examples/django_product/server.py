@@ -13,10 +13,16 @@ from consensus import Replica
 from examples.django_product.schema import WrongSchema, migrate
 from statemachines.sqlite.django import DjangoDatabase
 
-signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+for number in signal.SIGTERM, signal.SIGINT, signal.SIGHUP:
+    signal.signal(number, lambda *_: sys.exit())
 django.setup()
-address, secret = os.environ["RAFTYARD_ENDPOINTS"], os.environ["RAFTYARD_SECRET"]
-replica = Replica.open("data", client_address=address, secret=secret)
+replica = Replica.open(
+    "data",
+    client_address=os.environ["RAFTYARD_ENDPOINTS"],
+    secret=os.environ["RAFTYARD_SECRET"],
+    accepted_secret=os.environ.get("RAFTYARD_ACCEPTED_SECRET"),
+    switch_interval_s=0.0005,
+)
 replica.replicate(DjangoDatabase())
 with replica:
     while (health := replica.health()).live and not health.ready:
@@ -28,7 +34,8 @@ with replica:
     except WrongSchema as error:
         sys.exit(str(error))
     command = [sys.executable, "-m", "gunicorn", "examples.django_product.wsgi", *sys.argv[1:]]
-    with subprocess.Popen(command) as workers:
+    # In this process group, gunicorn would get the terminal's Ctrl-C, and drop running requests.
+    with subprocess.Popen(command, process_group=0) as workers:
         try:
             while workers.poll() is None and replica.health().live:
                 time.sleep(1)

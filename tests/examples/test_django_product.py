@@ -9,11 +9,13 @@ import sqlite3
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import httpx
 import pytest
 
 from consensus import Replica
+from examples.django_product.schema import NOT_A_WRITE
 from statemachines.sqlite import export_database
 from tests.docs.manual import ROOT
 from tests.examples.reader import blocks
@@ -126,7 +128,10 @@ class Host:
 
     def kill(self):
         if self.process and self.process.poll() is None:
-            os.killpg(self.process.pid, signal.SIGKILL)
+            pid = self.process.pid  # gunicorn has its own process group
+            for group in pid, *Path(f"/proc/{pid}/task/{pid}/children").read_text().split():
+                with contextlib.suppress(ProcessLookupError):
+                    os.killpg(int(group), signal.SIGKILL)
             self.process.wait(TIMEOUT_S)
 
     def get(self, **parameters):
@@ -166,6 +171,23 @@ def install(tmp_path):
 def test_the_page_shows_the_files_without_their_headers():
     files = [ROOT / "examples/django_product" / name for name in ("server.py", "schema.py")]
     assert blocks("ORM", SECTION, "py") == [path.read_text().partition("\n\n")[2] for path in files]
+
+
+@pytest.mark.parametrize(
+    ("sql", "is_write"),
+    [
+        ("WITH t(a) AS (SELECT 1) SELECT replace(a, 'x', 'y') AS updated FROM t", False),
+        ("/* a */ -- b\n with recursive t(a) as (values (1)) select a from t", False),
+        ("WITH t(a) AS (SELECT 1)\nINSERT INTO notes SELECT a FROM t", True),
+        ("WITH t(a) AS (SELECT 1) REPLACE/**/INTO notes SELECT a FROM t", True),
+        ("WITH t(a) AS (SELECT 1) update notes SET a = 1", True),
+        ("WITH t(a) AS (SELECT 1) DELETE FROM notes", True),
+        ("/* a */ INSERT INTO notes /* b */ SELECT 1", True),
+        ("-- SELECT\nDROP TABLE notes", True),
+    ],
+)
+def test_only_writes_take_the_write_lock(sql, is_write):
+    assert bool(NOT_A_WRITE.match(sql)) != is_write
 
 
 @pytest.mark.slow
@@ -217,8 +239,17 @@ def test_two_servers_migrate_once_and_old_workers_cannot_write(install, tmp_path
 def test_a_failed_or_interrupted_upgrade_changes_nothing(install, tmp_path):
     old = release(tmp_path / "old", 1)
     host = install("a", old)
-    host.get(add="first").raise_for_status()
-    host.stop()
+    (host.home / "first.hold").touch()
+    with ThreadPoolExecutor(1) as pool:
+        request = pool.submit(host.get, add="first")
+        try:
+            host.wait_until((host.home / "first.reached").exists)
+            os.killpg(host.process.pid, signal.SIGINT)  # Ctrl-C in a terminal
+            host.wait_until(lambda: "Handling signal" in host.log.read_text())
+        finally:
+            (host.home / "first.hold").unlink()
+        assert request.result().json() == ["first"]
+    assert host.process.wait(TIMEOUT_S) == 0
     assert "SCHEMA_VERSION" in host.failure_of(release(tmp_path / "forgotten", 1, "None"))
     assert "ZeroDivisionError" in host.failure_of(release(tmp_path / "failing", 2, "1 / 0"))
 
