@@ -1,7 +1,7 @@
 """Detects that other threads keep a member's thread from running, and sets the switch interval.
 
 A thread gives up the GIL at each system call. Next to a computing thread it gets it back only after
-``sys.getswitchinterval()``, 5 ms by default, and a command needs about ten system calls.
+``sys.getswitchinterval()``, 5 ms by default, and a command needs dozens of system calls.
 """
 
 from __future__ import annotations
@@ -19,7 +19,8 @@ from consensus.runtime.logs import get_logger
 
 log = get_logger("consensus.runtime.starvation")
 
-RECOMMENDED_S: Final = 0.00005
+RECOMMENDED_S: Final = 0.0005
+_RECOMMENDED_TEXT: Final = f"{RECOMMENDED_S:f}".rstrip("0")
 PROBE_INTERVAL_S: Final = 0.5
 STARVED_PROBES: Final = 6
 """Consecutive probes that must wait for the GIL before the warning."""
@@ -37,7 +38,7 @@ def check_switch_interval(switch_interval_s: float | None) -> None:
     if value is not None and not (isinstance(value, float) and 0.00001 <= value < 1):
         raise ConfigError(
             f"switch_interval_s={value!r}: use seconds from 0.00001 to below 1, "
-            f"such as {RECOMMENDED_S:.5f}"
+            f"such as {_RECOMMENDED_TEXT}"
         )
 
 
@@ -52,7 +53,7 @@ async def watch_starvation(switch_interval_s: float | None = None) -> None:
         starved = starved + 1 if not own_jobs and _waits_for_gil() else 0
     log.warning(
         "computing threads of this program slow down its member: pass "
-        f"switch_interval_s={RECOMMENDED_S:.5f} (it applies to the whole process), "
+        f"switch_interval_s={_RECOMMENDED_TEXT} (it applies to the whole process), "
         "or compute in another process"
     )
     await asyncio.Event().wait()
