@@ -113,7 +113,7 @@ class Upgrade:
         with suppress(ServerFailed):  # a server that cannot run is safe to stop
             report = self.wait(why_not_stop)["report"]
             if len(voters_in(report)) < 3:
-                print("With fewer than three servers, the shop is down during the upgrade.")
+                print("With fewer than three servers, the shop is down meanwhile.", flush=True)
             if others_run_another_release(report):  # it gets their state, and needs no replay
                 accepted = [*accepted, "unsaved-with-peers"]
         try:

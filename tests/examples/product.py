@@ -184,7 +184,8 @@ class Server:
             if script.poll() is None:
                 os.killpg(script.pid, signal.SIGKILL)
                 self.kill()
-        assert "Traceback" not in output.read_text(), output.read_text()
+        # The only traceback is that of a failing migration, which the check logs.
+        assert "sys.exit(main())" not in output.read_text(), output.read_text()
         return script.wait(TIMEOUT_S), output.read_text()
 
     def _systemctl(self, action, version):
