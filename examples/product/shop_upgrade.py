@@ -129,7 +129,10 @@ class Upgrade:
         """Run the check as the server's user, so that no migration runs as root."""
         owner = self.data.stat()
         command = [str(self.admin), "check", *(f"--accept={code}" for code in accepted)]
-        return not subprocess.call(command, cwd=self.data, user=owner.st_uid, group=owner.st_gid)
+        groups: list[int] | None = [] if os.geteuid() == 0 else None
+        return not subprocess.call(
+            command, cwd=self.data, user=owner.st_uid, group=owner.st_gid, extra_groups=groups
+        )
 
     def go_back(self) -> None:
         if self.previous.is_symlink():
