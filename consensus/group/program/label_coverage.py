@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from types import ModuleType
 from typing import Final
 
@@ -46,7 +46,7 @@ def label_gaps(router: Router, *, may_import: bool) -> Iterator[tuple[Change, Fi
     outside = {
         module.__name__
         for adapter in adapters
-        for module in _command_modules(adapter, may_import)
+        for module in _command_modules(adapter, hashed, may_import)
         if (path := source_path(module)) and path not in hashed and path not in reported
     }
     if outside:
@@ -60,9 +60,14 @@ def label_gaps(router: Router, *, may_import: bool) -> Iterator[tuple[Change, Fi
         )
 
 
-def _command_modules(adapter: MethodAdapter, may_import: bool) -> Iterator[ModuleType]:
+def _command_modules(
+    adapter: MethodAdapter, hashed: Container[object], may_import: bool
+) -> Iterator[ModuleType]:
+    """Yield the modules that commands use. It may omit those that are ``hashed``."""
     table = adapter.table
-    yield from used_modules(table) if may_import else whole_code_of(table).modules
+    # The cached search finds more modules, and usually saves a member the second one.
+    if may_import or any(source_path(it) not in hashed for it in whole_code_of(table).modules):
+        yield from used_modules(table, may_import=may_import)
     # That search reads the source, so it misses compiled commands.
     homes = {base.__module__ for base in own_bases(table.machine)}
     defining = {method.function.__module__ for method in table if method.mark.kind == "command"}

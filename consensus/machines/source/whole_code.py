@@ -11,13 +11,15 @@ import sys
 from collections.abc import Mapping, Set
 from pathlib import Path
 from types import FunctionType, ModuleType
-from typing import Any
+from typing import Any, Final
 
 from consensus.codec.kinds.classes import own_bases
 from consensus.codec.kinds.modules import has_stable_commands, package_of
 from consensus.machines.calls.signatures import MethodTable
 from consensus.machines.source.command_code import CommandCode, last_name, without_cache
 from consensus.machines.source.fingerprints import definition_of
+
+_LOGGING_PACKAGES: Final = frozenset({"logging", "structlog", "loguru"})
 
 
 class WholeCode(CommandCode):
@@ -70,7 +72,22 @@ class WholeCode(CommandCode):
                 self.emitted.update(map(last_name, _nodes_in([*node.args, *node.keywords])))
 
 
-class _ImportingCode(WholeCode):
+class _EffectiveCode(WholeCode):
+    """Skips loggers, and exception classes without code. Its hashes are never stored."""
+
+    def _add_global(self, module: ModuleType, name: str) -> None:
+        if package_of(type(vars(module)[name]).__module__) not in _LOGGING_PACKAGES:
+            super()._add_global(module, name)
+
+    def _add_special_methods(self, kind: type) -> None:
+        for base in own_bases(kind):
+            has_code = any(map(self._functions_of, vars(base).values()))
+            if issubclass(base, BaseException) and not has_code:
+                self._visited.add(("special", base))
+        super()._add_special_methods(kind)
+
+
+class _ImportingCode(_EffectiveCode):
     """Also runs the imports inside functions, as far as they name modules of the program."""
 
     def _follow(self, trees: list[Any], module: ModuleType, variables: Set[str]) -> None:
@@ -119,9 +136,12 @@ def whole_code_of(table: MethodTable) -> WholeCode:
     return WholeCode(table)
 
 
-def used_modules(table: MethodTable) -> set[ModuleType]:
-    """Return the program's modules that commands use. It may import some, which no member does."""
-    return _ImportingCode(table).modules
+def used_modules(table: MethodTable, *, may_import: bool) -> set[ModuleType]:
+    """Return the program's modules on which the effects of commands depend.
+
+    ``may_import`` also follows the imports inside functions, which no member may run.
+    """
+    return (_ImportingCode if may_import else _EffectiveCode)(table).modules
 
 
 def _nodes_in(trees: list[Any]) -> list[ast.AST]:

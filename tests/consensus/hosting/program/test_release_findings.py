@@ -56,6 +56,27 @@ def test_the_status_names_a_module_outside_the_label(member, release, package):
     assert member.replica.health(30).problems == ()
 
 
+@pytest.mark.parametrize(
+    ("body", "codes"),
+    [
+        ("'Only a name.'", []),
+        ("def __str__(self): return 'late'", ["label-incomplete"]),
+    ],
+)
+def test_a_logger_and_an_exception_without_code_need_no_label(
+    member, release, package, body, codes
+):
+    (package / "__init__.py").write_text(
+        f"import logging\nlog = logging.getLogger(__name__)\nclass Late(Exception):\n    {body}\n"
+    )
+    uses = (
+        ("import enum", "import enum, postage"),
+        ("+= 1", "+= 1; postage.log.debug(postage.Late)"),
+    )
+    member(release(*uses, *labelled("source_label(__name__)"))).keep(1)
+    assert [problem.code for problem in member.replica.status().problems] == codes
+
+
 @pytest.mark.slow
 @pytest.mark.drill("refusal: this program cannot bootstrap a group")
 @pytest.mark.parametrize("build", ["compiled", "frozen"])
