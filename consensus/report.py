@@ -15,7 +15,7 @@ from typing import Any, Final, TypeVar, get_args, get_origin, get_type_hints
 
 import attrs
 
-from consensus.problems import Code, Problem, advised
+from consensus.problems import Code, Problem, advised, with_addresses
 from consensus.quorum import quorum_size
 from consensus.types import MachineVersion
 
@@ -391,12 +391,16 @@ class GroupReport:
                 problem = advised(Code.NO_LEADER, text, remedy=remedy)
             found[problem] = []
         for name, details in self._current().items():
-            halted = [Problem(Code.MEMBER_HALTED, details.halted)] if details.halted else []
-            for problem in (*halted, *details.problems):
+            problems = details.problems
+            if details.halted and all(it.code is not Code.MEMBER_HALTED for it in problems):
+                problems = Problem(Code.MEMBER_HALTED, details.halted), *problems
+            for problem in problems:
                 found[problem].append(name)
         found |= {problem: [] for problem in self.group_warnings()}
         if self._has_migration_failed_everywhere():
             found = {it: names for it, names in found.items() if not _advises_finishing(it)}
+        addresses = {member.name: member.address for member in self.members}
+        found = {with_addresses(problem, addresses): names for problem, names in found.items()}
         return dict(sorted(found.items(), key=lambda item: item[0].is_warning))
 
     def group_warnings(self) -> Iterator[Problem]:

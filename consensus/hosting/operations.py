@@ -27,10 +27,11 @@ from consensus.hosting import leader
 from consensus.hosting.backups import backup_blocks
 from consensus.hosting.log_reader import LogReader
 from consensus.hosting.member_operations import MemberOperations, metrics_text
+from consensus.hosting.reports.membership import removal
 from consensus.hosting.runner import Runner
 from consensus.hosting.start import wildcards
 from consensus.operations import TIMEOUT_S, Health, check_page
-from consensus.problems import Code, Problem
+from consensus.problems import Code, Problem, with_addresses
 from consensus.report import GroupReport, PendingTimer
 from consensus.runtime.concurrency.threads import in_thread
 from consensus.types import Consistency, Member, MemberChange, NodeStatus, RemoveMember
@@ -59,6 +60,14 @@ class LocalOperations(MemberOperations):
         return self._runner.status()
 
     async def health(self, timeout_s: float | None = None) -> Health:
+        found = await self._check_health(timeout_s)
+        if not found.problems:
+            return found
+        addresses = {member.id: member.address for member in self._runner.status().engine.members}
+        problems = [with_addresses(problem, addresses) for problem in found.problems]
+        return Health(found.live, found.ready, tuple(problems), found.serving)
+
+    async def _check_health(self, timeout_s: float | None) -> Health:
         runner = self._runner
         if timeout_s is None:
             timeout_s, status = HEALTH_TIMEOUT_S, runner.status()
@@ -86,7 +95,7 @@ class LocalOperations(MemberOperations):
         if error.args and isinstance(error.args[0], Problem):
             return [error.args[0]]
         if not self._runner.is_live:
-            return [Problem(Code.MEMBER_HALTED, str(error))]
+            return removal(status) or [Problem(Code.MEMBER_HALTED, str(error))]
         if isolation := self._runner.isolation():
             return [isolation]
         has_leader = status.engine.leader is not None

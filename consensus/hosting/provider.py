@@ -55,14 +55,14 @@ QUIET_S: Final = 5.0
 """Seconds that joining or moving may take before the reason is logged."""
 
 
-def create_provider(settings: MemberSettings) -> EngineProvider:
-    """Return the provider of a member; raise ``ConfigError`` for wrong settings."""
+def create_provider(settings: MemberSettings, *, has_flags: bool = True) -> EngineProvider:
+    """Return a member's provider, or raise ``ConfigError``. See ``Diagnosis.has_flags``."""
     engine = create_engine(settings)
     if callable(settings.engine):
         return _PluginProvider(engine, partial(create_engine, settings))
     if isinstance(engine, NativeEngine):
         check_peer_port(engine)
-        return _NativeProvider(settings, engine)
+        return _NativeProvider(settings, engine, has_flags)
     return EngineProvider(engine)
 
 
@@ -83,8 +83,9 @@ class _NativeProvider(EngineProvider):
     engine: NativeEngine
     can_restart = True
 
-    def __init__(self, settings: MemberSettings, engine: NativeEngine) -> None:
+    def __init__(self, settings: MemberSettings, engine: NativeEngine, has_flags: bool) -> None:
         super().__init__(engine)
+        self._has_flags = has_flags
         self._settings = settings
         self.backup = settings.restore
         self.bootstraps = not settings.join and bool(settings.options.get("bootstrap", True))
@@ -123,6 +124,7 @@ class _NativeProvider(EngineProvider):
             leader=status.leader,
             is_joining=self.is_joining and not votes,
             has_moved=name in self._record.moved,
+            has_flags=self._has_flags,
         )
 
     async def prepare(self) -> Engine:

@@ -198,7 +198,7 @@ class Replica(ThreadedMember):
             self.directory = settings.directory
             checking = checking or fault_test.checking
         accepted = AcceptedSecret(settings, accepted_secret) if accepted_secret else None
-        provider = create_provider(accepted.settings if accepted else settings)
+        provider = create_provider(accepted.settings if accepted else settings, has_flags=False)
         backups = create_schedule(
             backup_directory,
             backup_interval_s,

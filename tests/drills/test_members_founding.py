@@ -166,7 +166,7 @@ def test_two_groups_with_equal_names_differ_by_their_directories(group):
 @pytest.mark.drill("refusal: other members cannot connect to")
 def test_a_founder_with_a_wildcard_is_refused(group):
     members = group.listed("ab")
-    with pytest.raises(ConfigError, match=r"own address in members=.*set listen="):
+    with pytest.raises(ConfigError, match=r"its own address, and set listen="):
         group.run("a", members=members | {"a": wildcard(members["a"])})
     for name in "ba":  # tests listen only on loopback
         group.run(name, members=members, listen=members[name])

@@ -12,7 +12,7 @@ from consensus.engines.native.member import RunningMember
 from consensus.engines.native.membership.replacement import recent_replacements
 from consensus.errors import Stopped
 from consensus.problems import Code, Problem, advised
-from consensus.types import EngineStatus, NodeId
+from consensus.types import EngineStatus, NodeId, NodeStatus
 
 
 def problems(engine: Engine) -> Iterator[Problem]:
@@ -36,6 +36,13 @@ def problems(engine: Engine) -> Iterator[Problem]:
     for name, former in recent_replacements(members).items():
         text = f"{name} has started with an empty directory, and has replaced {former}"
         yield Problem(Code.MEMBER_REPLACED, text, [name, former])
+
+
+def removal(status: NodeStatus) -> list[Problem]:
+    """Return the problem of a removed member, for which the usual remedy, a restart, is wrong."""
+    cause = "this member was removed from its group for good"
+    remedy = "Stop its service. To use the host again, join with a new name and an empty directory"
+    return [advised(Code.MEMBER_HALTED, cause, remedy=remedy)] if status.removed else []
 
 
 def refusal_of(engine: Engine, peer: NodeId) -> str:

@@ -27,6 +27,7 @@ from consensus.hosting.reports.membership import (
     awaits_first_connection,
     lasting_failure,
     refusal_of,
+    removal,
 )
 from consensus.hosting.reports.slow_peers import SlowPeers, keeps_up
 from consensus.problems import Code, Problem
@@ -371,7 +372,7 @@ class Reporter:
             paused_index=status.paused_index,
             paused_s=monotonic() - self._paused_since_s if status.paused_index else 0.0,
             versions=dict(status.versions),
-            problems=tuple(map(Problem.of, status.problems)),
+            problems=(*removal(status), *map(Problem.of, status.problems)),
             has_state=node.engine.has_state and not runner.is_catching_up,
             leader_priority=status.engine.details.get("leader_priority", 0),
             backup=runner.backups.status() if runner.backups else None,

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 import attrs
 
@@ -16,8 +16,6 @@ from consensus.engines.native.membership.peers import LinkState
 from consensus.hosting.start.wildcards import is_remote
 from consensus.runtime.net.sockets import is_wildcard
 from consensus.transport.handshake import Description
-
-_ADDRESS_ARGUMENT: Final = "address= (--initial-cluster)"
 
 
 class LinkFault(NamedTuple):
@@ -38,6 +36,7 @@ class Diagnosis:
         leader: the leader that the member itself knows.
         is_joining: it does not vote yet.
         has_moved: the group has not confirmed its new address yet.
+        has_flags: it was started with ``raftyard serve``, so remedies also name its flags.
     """
 
     name: str
@@ -48,6 +47,7 @@ class Diagnosis:
     leader: str | None = None
     is_joining: bool = False
     has_moved: bool = False
+    has_flags: bool = True
 
     def finding(self) -> LinkFault | None:
         """Return the most relevant fault. If a leader is known, only its connections matter."""
@@ -79,7 +79,10 @@ class Diagnosis:
         members = {peer: link.announced or link.address for peer, link in self.links.items()}
         members[self.name] = self.address
         listed = json.dumps(members, sort_keys=True, separators=(",", ":"), ensure_ascii=False)
-        return f"members={listed} (--initial-cluster)"
+        return self._argument(f"members={listed}")
+
+    def _argument(self, in_python: str = "address=", flag: str = "--initial-cluster") -> str:
+        return f"{in_python} ({flag})" if self.has_flags else in_python
 
     def _known_leader(self) -> str | None:
         """The answer of a peer that has disconnected since then is out of date."""
@@ -99,13 +102,13 @@ class Diagnosis:
             )
         cause = f"this member cannot connect to {peer} at {link.address}: {link.failure}"
         if is_remote(self.address) and not is_remote(link.address):
-            remedy = f"Restart {peer} with its real {_ADDRESS_ARGUMENT} instead of loopback"
+            remedy = f"Restart {peer} with its real {self._argument()} instead of loopback"
         elif link.is_refused:
             remedy = "Correct that, and restart the member"
         else:
             remedy = (
                 f"Check that {peer} runs and that the firewall allows that port, or restart it "
-                f"with the right {_ADDRESS_ARGUMENT}"
+                f"with the right {self._argument()}"
             )
         return LinkFault(cause, remedy)
 
@@ -131,13 +134,14 @@ class Diagnosis:
                 f"{self.address!r}) on another member (`raftyard member update`)",
             )
         if is_remote(link.address) and not is_remote(self.address):
-            remedy = f"Restart this member with its real {_ADDRESS_ARGUMENT} instead of loopback"
+            remedy = f"Restart this member with its real {self._argument()} instead of loopback"
         elif is_remote(link.address) and not (is_remote(self.listen) or is_wildcard(self.listen)):
             cause += f", because this member listens only on {self.listen}"
-            remedy = "Restart it with its real address in listen= (--listen-peer-urls)"
+            listen = self._argument("listen=", "--listen-peer-urls")
+            remedy = f"Restart it with its real address in {listen}"
         else:
             remedy = (
                 "Open that port in the firewall, and check listen= and the secret. If the address "
-                f"is wrong, restart this member with the right {_ADDRESS_ARGUMENT}"
+                f"is wrong, restart this member with the right {self._argument()}"
             )
         return LinkFault(cause, remedy)

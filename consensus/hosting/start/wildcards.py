@@ -23,9 +23,8 @@ def check_own_address(settings: MemberSettings) -> None:
     )
     if has_peers and is_wildcard(settings.address):
         raise ConfigError(
-            f"other members cannot connect to {settings.address}: give this member's own address "
-            f'in members= (--initial-cluster NAME=URL), and set listen="{settings.address}" '
-            "(--listen-peer-urls)"
+            f"other members cannot connect to {settings.address}: give this member its own "
+            f'address, and set listen="{settings.address}" (--listen-peer-urls)'
         )
 
 

@@ -2,6 +2,8 @@
 
 import itertools
 
+import attrs
+
 from consensus.engines.native.membership.peers import LinkState
 from consensus.hosting.start.diagnosis import Diagnosis
 from consensus.hosting.start.joining import NOT_JOINED
@@ -41,7 +43,7 @@ def test_each_fault_beside_a_running_peer_has_a_short_message_with_its_address()
     cases = itertools.product(LINKS, [OWN, "10.0.0.9:7001"], ["", "a"], ["joins", "moved", ""])
     for (link, listed, leader, state), is_learner in itertools.product(cases, [False, True]):
         answer = Description((Member("b", listed, is_learner),), {}, name="a", leader=leader)
-        cause, remedy = Diagnosis(
+        diagnosis = Diagnosis(
             name="b",
             address=OWN,
             listen=OWN,
@@ -49,7 +51,9 @@ def test_each_fault_beside_a_running_peer_has_a_short_message_with_its_address()
             answers={PEER: answer},
             is_joining=state == "joins",
             has_moved=state == "moved",
-        ).finding()
+        )
+        cause, remedy = diagnosis.finding()
+        assert "--" not in attrs.evolve(diagnosis, has_flags=False).finding().remedy
         assert "Wait" not in remedy or is_learner or state == "moved", "no move is requested"
         assert (PEER if link.failure else listed) in cause
         assert len(f"{NOT_JOINED} {cause} {remedy}".split()) <= WORDS_MAX

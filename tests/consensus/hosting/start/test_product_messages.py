@@ -1,0 +1,46 @@
+"""What the members of a product, which have generated names and no flags, tell an operator."""
+
+import pytest
+
+from consensus.problems import Code, advised, with_addresses
+from tests.consensus.hosting.start.product import TIMEOUT_S
+from tests.consensus.hosting.start.product import product as product
+from tests.waiting import wait_until_sync
+
+NAME, ADDRESS = "member-0123456789", "10.0.0.1:7001"
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        f"run `raftyard member remove {NAME}`",
+        f'pass members={{"{NAME}":"10.9.0.1:7001"}}',
+        f"call update_member({NAME!r})",
+        f"{NAME} does not answer at {ADDRESS}",
+        f"the settings name {NAME} at 10.9.0.1:7001",
+        "member-aaaaaaaaaa is unknown, and the operator has chosen the name b",
+    ],
+)
+def test_an_address_is_added_only_where_it_helps(text):
+    problem = advised(Code.OTHER, text, [NAME], remedy=f"Restart {NAME}").as_warning()
+    located = with_addresses(problem, {NAME: ADDRESS, "b": "10.0.0.2:7001"})
+    assert (located.cause, located.remedy) == (text, f"Restart {NAME} ({ADDRESS}).")
+    assert located.is_warning and located.subjects == (NAME,)
+
+
+@pytest.mark.slow
+def test_a_missing_member_has_its_address_and_a_removed_one_is_not_told_to_restart(product):
+    product.install("abc")
+    a, name = product["a"], product["c"].name
+    product.stop("c")
+    located = f"without {name} ({product.at['c']}), the group"
+    wait_until_sync(lambda: any(located in each for each in a.health().problems), TIMEOUT_S)
+    wait_until_sync(lambda: any(located in each for each in a.report().problems), TIMEOUT_S)
+
+    a.remove_member(name)
+    product.start("c")
+    removed = product["c"]
+    wait_until_sync(lambda: removed.status().removed, TIMEOUT_S)
+    for problems in removed.health().problems, removed.report().problems:
+        (halted,) = (each for each in problems if each.code is Code.MEMBER_HALTED)
+        assert "join with a new name" in halted.remedy and "restart" not in halted.remedy
