@@ -16,6 +16,7 @@ import pytest
 
 from consensus import Replica, __version__
 from consensus.problems import Code, remedy_of
+from consensus.runtime.concurrency.starvation import RECOMMENDED_S
 from tests.docs.manual import ROOT
 from tests.examples.product import GUIDE, PASSWORD, TIMEOUT_S, UNIT, Load, Server, Versions
 from tests.interop import require_program
@@ -35,6 +36,12 @@ def test_the_guide_shows_the_files_without_their_headers():
     listings = re.findall(r"(?s)as `(\w+\.\w+)`:\n\n```\w+\n(.*?)```", GUIDE)
     files = {*EXAMPLE.glob("*.py"), EXAMPLE / "pyproject.toml"} - {EXAMPLE / "shop_upgrade.py"}
     assert dict(listings) == {path.name: path.read_text().partition("\n\n")[2] for path in files}
+
+
+def test_the_examples_and_the_manual_use_the_recommended_switch_interval():
+    files = [*ROOT.glob("examples/**/*.py"), *ROOT.glob("docs/library/*.md")]
+    text = "".join(path.read_text() for path in files)
+    assert set(map(float, re.findall(r"switch_interval_s=([\d.]+)", text))) == {RECOMMENDED_S}
 
 
 @pytest.mark.slow
@@ -358,7 +365,7 @@ def test_a_single_server_is_upgraded_although_the_power_fails(versions, servers,
     assert "did not shut down cleanly" in server.admin("check$", new)
     status, _ = server.upgrade(old, new, power_fails_at="stop")
     assert status == -signal.SIGKILL
-    assert "the shop is down during the upgrade" in server.upgrade_successfully(old, new)
+    assert "the shop is down meanwhile" in server.upgrade_successfully(old, new)
 
     upgraded = server.process
     server.upgrade_successfully(old, new)
@@ -397,8 +404,8 @@ def test_a_group_skips_a_release_although_hosts_fail(versions, servers, load):
     a.wait_for("ready", problem="member-unreachable")
     load.wait_for_orders()
     running = a.process
-    status, output = a.upgrade(old, new, "--timeout=1")
-    assert status == 1 and c.address in output.partition("Gave up")[0], output
+    status, output = a.upgrade(old, new, "--timeout=5")
+    assert status == 1 and f"without {c.address}, stopping this server" in output, output
     assert a.process is running and running.poll() is None
 
     # All hosts lose power. The script starts its own server.
@@ -407,7 +414,7 @@ def test_a_group_skips_a_release_although_hosts_fail(versions, servers, load):
     for server in b, c:
         server.start(old)
     a.upgrade_successfully(old, new)
-    assert tolerated_failures(b) == 0
+    wait_until_sync(lambda: tolerated_failures(b) == 0, TIMEOUT_S)
     b.upgrade_successfully(old, new)
     b.wait_for("serving")
 
