@@ -573,7 +573,11 @@ async def _apply_due_commands(node: Node) -> int | None:
         await node.read_index(TIMEOUT_S)
         try:
             is_held = bool(node.group.parts.proposals.flow.waiting)  # they go before the timers
-            if not (await node.timers.propose_due() or is_held):
+            if await node.timers.propose_due() or is_held:
+                continue
+            # The member may have begun a timer by itself. It is no longer due, but still running.
+            await node.wait_delivered()
+            if not await node.timers.propose_due():
                 next_ms = node.timers.next_timer_ms()
                 return None if next_ms is None else next_ms - node.clock_ms()
         except (ProposalDropped, OutcomeUnknown):

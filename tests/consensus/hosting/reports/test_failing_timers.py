@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import contextlib
+import threading
+import time
 
 import pytest
 
-from consensus import CommandFailed, MethodMachine, Refused, Table, command, context
+from consensus import CommandFailed, MethodMachine, Node, Refused, Table, command, context
 from consensus.backup.scrub import scrub_backup
 from consensus.group.time import failing
 from consensus.hosting.reports.reporter import without_timer_keys
@@ -100,6 +102,28 @@ def test_a_failed_timer_stays_listed_after_a_restart(machine, crash):
         (before,) = listed(group)
         group.restart(crash=crash)
         assert listed(group) == (before,)
+
+
+def test_advance_waits_for_a_timer_that_the_member_has_begun_by_itself(monkeypatch):
+    has_begun = threading.Event()
+
+    class SlowReminders(StoredReminders):
+        @command
+        def remind(self) -> None:
+            has_begun.set()
+            time.sleep(0.3)
+            super().remind()
+
+    async def confirmed_before_the_timer(node, timeout_s):
+        return 0
+
+    with ReplicaGroup(SlowReminders, size=1, checking=False) as group:
+        group.proxy(SlowReminders).plan("ann")
+        assert has_begun.wait(30)
+        with monkeypatch.context() as patch:
+            patch.setattr(Node, "read_index", confirmed_before_the_timer)
+            group.advance(0)
+        assert listed(group)
 
 
 def test_only_an_operator_and_an_unscrubbed_backup_have_its_arguments(group, tmp_path):
