@@ -143,7 +143,9 @@ class Run:
         self, group: str, loads: Sequence[Load], sync_ms: float, *, secure: bool
     ) -> Iterator[Sample]:
         loads = [one for one in loads if self._selects(group, one.label)]
-        for program in self._alternating() if loads else ():
+        if not loads:
+            return
+        for program in self._alternating():
             slowed = attrs.evolve(program, command=(*sync_delay_prefix(sync_ms), *program.command))
             with fresh_cluster(
                 slowed, 3, self.directory, (bulk.QUOTA_FLAG,), tls=secure
@@ -159,7 +161,9 @@ class Run:
         group = f"1 member, {STORE_KEYS:,} keys"
         tasks = [task for task in TASKS if self._selects(group, task.label)]
         puts = self._selects(group, PUTS.label)
-        for program in self._alternating() if tasks or puts else ():
+        if not (tasks or puts):
+            return
+        for program in self._alternating():
             with ExitStack() as stack:
                 cluster = self._loaded(stack, program, STORE_KEYS)
                 for task in tasks:

@@ -94,9 +94,10 @@ def check_wgl(
                 scope += f" with the key {key!r}" if key else " without a key"
             text = f"the best order of the {scope} fails at {describe(state, blocked)}"
             findings.add(Kind.NOT_LINEARIZABLE, text, (blocked.id,))
-    for state, blocked in () if findings.counts else undecided:
-        text = f"the search for an order exceeded its limit at {describe(state, blocked)}"
-        findings.note(Kind.UNDECIDED, text, (blocked.id,))
+    if not findings.counts:
+        for state, blocked in undecided:
+            text = f"the search for an order exceeded its limit at {describe(state, blocked)}"
+            findings.note(Kind.UNDECIDED, text, (blocked.id,))
     return findings.result(CHECKER, Verdict.UNKNOWN if undecided else Verdict.OK)
 
 

@@ -210,14 +210,17 @@ class Cluster:
         reserve = self._ports.reserve
         addresses = {member: self._reserve_addresses(member) for member in self._names}
         dial = {}
-        for source, target in () if self.hosts else peer_links(self._names):
-            peer = addresses[target].peer
-            listen = self.target.link_address(source, target, self._names.index(source) + 1, peer)
-            if listen.endswith(":0"):
-                listen = reserve()
-            link = peer_link(source, target)
-            dial[source, target] = self.proxies.create(link, peer, listen)
-            self.link_addresses[link] = dial[source, target]
+        if not self.hosts:
+            for source, target in peer_links(self._names):
+                peer = addresses[target].peer
+                listen = self.target.link_address(
+                    source, target, self._names.index(source) + 1, peer
+                )
+                if listen.endswith(":0"):
+                    listen = reserve()
+                link = peer_link(source, target)
+                dial[source, target] = self.proxies.create(link, peer, listen)
+                self.link_addresses[link] = dial[source, target]
         for member in self._names:
             self._create_client_link(client_link(member), addresses[member])
         return attrs.evolve(self._layout, members=addresses, dial=dial)

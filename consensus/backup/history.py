@@ -271,8 +271,11 @@ def _read_pysyncobj(directory: Path) -> StoredHistory:
             base, entries, commit_index = log.base, list[Entry](), 0
             snapshots = [StoredState(base, [*log.chunks].__iter__)] if base.index else []
             for log_index, (term, frame) in enumerate(log.entries, log.base_index + 1):
-                for _, clock_ms, command in frame.proposals if frame else ():
-                    entries.append(Entry(term, base.index + len(entries) + 1, clock_ms, command))
+                if frame:
+                    for _, clock_ms, command in frame.proposals:
+                        entries.append(
+                            Entry(term, base.index + len(entries) + 1, clock_ms, command)
+                        )
                 if log_index <= committed:
                     commit_index = base.index + len(entries)
     return StoredHistory(directory, base.index, entries, commit_index, snapshots)

@@ -402,13 +402,15 @@ class Replay(Generic[M]):
 
     def _apply(self, entries: list[Entry]) -> list[Any]:
         results = self._run(self._node.apply_entries(entries))
-        for index in self._node.group.machine.schedule.missed_runs if self._skip else ():
-            if index > min(self._skip) and index not in self._skip:
-                raise ConfigError(
-                    f"the entry {index} finds no timer: it names a number, as release 0.3.0 does, "
-                    "and skipping has changed the numbers. Correct the state with a further "
-                    f"command instead, or also skip {index} to continue without that run"
-                )
+        if self._skip:
+            for index in self._node.group.machine.schedule.missed_runs:
+                if index > min(self._skip) and index not in self._skip:
+                    raise ConfigError(
+                        f"the entry {index} finds no timer: it names a number, as release 0.3.0 "
+                        "does, and skipping has changed the numbers. Correct the state with a "
+                        f"further command instead, or also skip {index} to continue without "
+                        "that run"
+                    )
         self.result = results[-1]
         if type(self.result) is EncodedResult:
             with contextlib.suppress(ValueError):

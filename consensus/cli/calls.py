@@ -110,8 +110,9 @@ def _propose(client: SyncClient, request: dict[str, Any]) -> Any:
 def _result(client: SyncClient, path: str, request: dict[str, Any], warns: bool = True) -> Any:
     posting = post_call(client._operations, path, request, timeout_s())
     response = client._get_dispatcher().portal.run(posting, writes=path == "/propose")
-    for warning in response.get("warnings", ()) if warns else ():
-        click.echo(f"raftyard: warning: {warning}", err=True)
+    if warns:
+        for warning in response.get("warnings", ()):
+            click.echo(f"raftyard: warning: {warning}", err=True)
     try:
         return wire.decode_result(response["result"])
     except wire.UnsupportedResult as error:

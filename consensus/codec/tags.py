@@ -165,9 +165,10 @@ def _factory_name(codec: Codec, factory: Any) -> str:
     if isinstance(factory, type) and factory in registry.BY_TYPE:
         return f"type {registry.BY_TYPE[factory].name}"
     # Without ``exact``, earlier releases store and hash such a dictionary as a ``dict``.
-    for name, since in SINCE_BY_TAG.items() if codec.exact else ():
-        if name in FACTORIES and factory is FACTORIES[name] and _is_active(codec, since):
-            return name
+    if codec.exact:
+        for name, since in SINCE_BY_TAG.items():
+            if name in FACTORIES and factory is FACTORIES[name] and _is_active(codec, since):
+                return name
     if isinstance(factory, type) and (
         records.is_value_class(factory) or codec.classes.form_of(factory)
     ):

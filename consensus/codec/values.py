@@ -280,13 +280,14 @@ class ValueCodec:
         caches = records.layout_of(type(record)).caches
         if self.canonical:
             return {name: content[name] for name in sorted(content.keys() - caches)}
-        for name in caches.intersection(content) if caches else ():
-            kind = self.stored_type(type(content[name]))
-            if kind in SCALARS or kind is list:
-                continue
-            form = self.form_of(kind)
-            if form is None or form.since or self.classes.is_hidden_object(kind):
-                del content[name]  # it is computed again
+        if caches:
+            for name in caches.intersection(content):
+                kind = self.stored_type(type(content[name]))
+                if kind in SCALARS or kind is list:
+                    continue
+                form = self.form_of(kind)
+                if form is None or form.since or self.classes.is_hidden_object(kind):
+                    del content[name]  # it is computed again
         if (
             self.keeps_order
             and (order := [*getattr(record, "__dict__", ())])

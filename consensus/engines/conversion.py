@@ -58,8 +58,9 @@ def pysyncobj_to_native(
 def _entries(log: ExportedLog) -> Iterator[LogEntry]:
     index = log.base_index + log.base.index
     for term, frame in log.entries:
-        for proposal in frame.proposals if frame is not None else ():
-            index += 1
-            yield LogEntry(index, term, EntryKind.COMMAND, encode_batch([proposal]))
+        if frame is not None:
+            for proposal in frame.proposals:
+                index += 1
+                yield LogEntry(index, term, EntryKind.COMMAND, encode_batch([proposal]))
         index += 1
         yield LogEntry(index, term, EntryKind.NOOP, b"")

@@ -255,8 +255,9 @@ class ReplicaGroup:
         """
         if options and (running := self.replicas.keys() & names):
             raise ConfigError(f"{min(running)!r} is running: use restart() to change its options")
-        for name in self.names if self._ports is not None else ():
-            self._thread.run(self._network.listen(name))
+        if self._ports is not None:
+            for name in self.names:
+                self._thread.run(self._network.listen(name))
         for name in reversed(self._chosen(names)):  # the first one campaigns when it starts
             if name not in self.replicas:
                 member = self._members[name]
@@ -428,8 +429,9 @@ class ReplicaGroup:
         again. With ``auto_switch``, a member that has a new label only needs to be prepared for the
         switch.
         """
-        for name in self.majority() if self._switches_itself() else ():
-            self.replicas[name]._run(lambda node: node.group.readiness.wait_prepared(TIMEOUT_S))
+        if self._switches_itself():
+            for name in self.majority():
+                self.replicas[name]._run(lambda node: node.group.readiness.wait_prepared(TIMEOUT_S))
         replicas = [self.replicas[name] for name in self._with_groups_label(self.majority())]
         for replica in replicas:
             replica.wait_ready()

@@ -25,10 +25,11 @@ async def worker(scheduler: Scheduler, name: str) -> None:
     async for totals in scheduler.totals.watch():
         if totals["done"] == len(TASKS):
             return
-        for work in await scheduler.claim.aio(name) if totals["assigned"] else ():
-            task, attempt = work["task"], work["attempt"]
-            await scheduler.complete.aio(name, task, attempt, result=work["payload"] ** 2)
-            print(f"{name}: did {task}, attempt {attempt}")
+        if totals["assigned"]:
+            for work in await scheduler.claim.aio(name):
+                task, attempt = work["task"], work["attempt"]
+                await scheduler.complete.aio(name, task, attempt, result=work["payload"] ** 2)
+                print(f"{name}: did {task}, attempt {attempt}")
 
 
 async def main(scheduler: Scheduler, on_n2: Scheduler, on_n3: Scheduler) -> None:

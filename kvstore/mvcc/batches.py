@@ -35,16 +35,17 @@ def read_rows(
 ) -> tuple[list[bytes], list[bytes], bool]:
     """Return the first names in [start, end), their values, and whether a limit was reached."""
     names, values, full = [], [], False
-    for name, value in cursor if cursor.set_range(start) else ():
-        if end is not None and name >= end:
-            verify_checksum(table, name, value)  # This row proves that the range ends here.
-            break
-        names.append(name)
-        values.append(value)
-        bytes_max -= len(value)
-        if len(names) >= rows_max or bytes_max < 0:
-            full = True
-            break
+    if cursor.set_range(start):
+        for name, value in cursor:
+            if end is not None and name >= end:
+                verify_checksum(table, name, value)  # This row proves that the range ends here.
+                break
+            names.append(name)
+            values.append(value)
+            bytes_max -= len(value)
+            if len(names) >= rows_max or bytes_max < 0:
+                full = True
+                break
     if names and (names[0] < start or not all(map(lt, names, names[1:]))):
         raise Damaged(table, names[0], OUT_OF_ORDER)
     verify_checksums(table, names, values)

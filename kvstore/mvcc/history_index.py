@@ -78,7 +78,10 @@ class HistoryIndex:
         expected = (main, sub) if sub else (main - 1, 1)
         read_bytes = 0
         with self._backend.txn.cursor(db=self._backend.revisions) as cursor:
-            for name, stored in cursor if cursor.set_range(start) else ():
+            if not cursor.set_range(start):
+                check_last_revision(expected[0], state.revision, state.compact_revision)
+                return run
+            for name, stored in cursor:
                 main, sub = revision_of(name)
                 check_next_revision(expected, (main, sub), state.compact_revision)
                 if name < start:

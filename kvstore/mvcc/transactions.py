@@ -158,15 +158,16 @@ class MergingCursor:
     def __iter__(self) -> Iterator[tuple[bytes, bytes]]:
         rows, names = self._rows, self._overlay.changed_names(self._db)
         at, end = bisect_left(names, self._start), len(names)
-        for row in self._base if self._base.set_range(self._start) else ():
-            replaced = False
-            while at < end and (name := names[at]) <= row[0]:
-                if (value := rows[name]) is not None:
-                    yield name, value
-                replaced = name == row[0]
-                at += 1
-            if not replaced:
-                yield row
+        if self._base.set_range(self._start):
+            for row in self._base:
+                replaced = False
+                while at < end and (name := names[at]) <= row[0]:
+                    if (value := rows[name]) is not None:
+                        yield name, value
+                    replaced = name == row[0]
+                    at += 1
+                if not replaced:
+                    yield row
         for name in map(names.__getitem__, range(at, end)):
             if (value := rows[name]) is not None:
                 yield name, value

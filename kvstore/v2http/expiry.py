@@ -68,12 +68,13 @@ def _marker_of(machine: KVStateMachine, lease: int) -> bytes | None:
 def _user_of_only_the_marker(machine: KVStateMachine, marker: bytes) -> str:
     """Return a user who could have set the time to live, but may not delete the keys, or ""."""
     auth = machine.auth
-    for user in auth.users if auth.enabled else ():
-        access = machine.authorizer.access(Caller(user=user, auth_revision=auth.revision))
-        if (
-            access
-            and access.write.covers(marker)
-            and not access.write.covers(marker, range_end(marker))
-        ):
-            return user
+    if auth.enabled:
+        for user in auth.users:
+            access = machine.authorizer.access(Caller(user=user, auth_revision=auth.revision))
+            if (
+                access
+                and access.write.covers(marker)
+                and not access.write.covers(marker, range_end(marker))
+            ):
+                return user
     return ""

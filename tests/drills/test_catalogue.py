@@ -31,7 +31,9 @@ def drilled():
     names = set()
     for path in (ROOT / "tests").rglob("test_*.py"):
         source = path.read_text(encoding="utf-8")
-        for node in ast.walk(ast.parse(source)) if "mark.drill(" in source else ():
+        if "mark.drill(" not in source:
+            continue
+        for node in ast.walk(ast.parse(source)):
             match node:
                 case ast.Call(ast.Attribute(ast.Attribute(attr="mark"), "drill"), arguments):
                     names.update(map(ast.literal_eval, arguments))

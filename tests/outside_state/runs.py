@@ -158,16 +158,20 @@ class Run:
                 is_lost = before[each.machine] != after[each.machine]
                 self._judge(each, "rebuild", is_lost, _about(each, members["a"].warnings))
 
-            for member in members.values() if groups.pop("others", None) else ():
-                member("call", "others", "stop")
-                member.warnings = []
-            for name in "abc" if groups else "":
-                restart(name, "two")
-                wait_until_sync(lambda name=name: members[name]("is_ready", "harmless"), TIMEOUT_S)
-            for member in members.values() if groups else ():
-                _wait_until_no_problem(member)
-                now = member("read", [each.machine for each in groups["harmless"]])
-                self._expect_none("the rollout", [*now.items() - before.items()])
+            if groups.pop("others", None):
+                for member in members.values():
+                    member("call", "others", "stop")
+                    member.warnings = []
+            if groups:
+                for name in "abc":
+                    restart(name, "two")
+                    wait_until_sync(
+                        lambda name=name: members[name]("is_ready", "harmless"), TIMEOUT_S
+                    )
+                for member in members.values():
+                    _wait_until_no_problem(member)
+                    now = member("read", [each.machine for each in groups["harmless"]])
+                    self._expect_none("the rollout", [*now.items() - before.items()])
 
     def _judge(self, program, step, is_lost, reports):
         if is_lost:

@@ -417,9 +417,10 @@ def source_of(place, refactoring=None):
     source = SOURCE
     if place in KEY_PLACES:
         source = source.replace("@dataclass\nclass Item:", "class Item(NamedTuple):")
-    for before, after in (*refactoring.common, *refactoring.edits.items()) if refactoring else ():
-        assert before in source, f"{refactoring.name}: the source lacks {before!r}"
-        source = source.replace(before, after)
+    if refactoring:
+        for before, after in (*refactoring.common, *refactoring.edits.items()):
+            assert before in source, f"{refactoring.name}: the source lacks {before!r}"
+            source = source.replace(before, after)
     return source
 
 

@@ -26,7 +26,9 @@ class FailingWorkers(Injector):
         number = signal.SIGKILL if self.fault.kind == "worker.kill" else signal.SIGSTOP
         for target in self.targets:
             process = self.cluster.processes[target]
-            for pid in workers_of(process.pid) if process.running else ():
+            if not process.running:
+                continue
+            for pid in workers_of(process.pid):
                 with suppress(ProcessLookupError):
                     self._workers[pid] = os.pidfd_open(pid)
                     signal.pidfd_send_signal(self._workers[pid], number)

@@ -106,7 +106,9 @@ def _program_bases(kind: type) -> Iterator[type]:
 
 
 def _unions_in(hints: Iterable[Any], depth: int) -> Iterator[list[type]]:
-    for hint in map(unaliased, hints) if depth < _NESTING_MAX else ():
+    if depth >= _NESTING_MAX:
+        return
+    for hint in map(unaliased, hints):
         alternatives = [
             typing.get_origin(each) or each for each in map(unaliased, alternatives_of(hint))
         ]

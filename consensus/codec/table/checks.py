@@ -275,9 +275,10 @@ def _kinds_until(
     """Return the kinds of a field in all rows, or only some kinds if these suffice."""
     if path not in fields:
         fields = next((each for each in indexed_fields(table, path) if path in each), ())
-        for order, _ in () if fields else sample(table):
-            if suffices(kinds := _kind_in_row(table, order, path, in_tuples)):
-                return kinds
-        fields = fields or (path,)
+        if not fields:
+            for order, _ in sample(table):
+                if suffices(kinds := _kind_in_row(table, order, path, in_tuples)):
+                    return kinds
+            fields = (path,)
         note_use(table, fields, index := present_index(table, fields))
     return index.kinds_at(fields.index(path), in_tuples)

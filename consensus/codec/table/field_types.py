@@ -115,7 +115,9 @@ class RowType:
         found: set[type] = set()
         pending = [*self.classes()]
         for outer in pending:  # grows with the classes that are found
-            for hint in () if is_standard(outer) else hints_of(outer).values():
+            if is_standard(outer):
+                continue
+            for hint in hints_of(outer).values():
                 inner = {each.kind for each in self._members(hint, False)} - found
                 found |= inner
                 pending += inner
@@ -249,9 +251,10 @@ def _hint_of_field(kind: Any, name: str) -> Any:
 def _assigned_names(kind: type) -> Iterator[str]:
     """Yield the names of the attributes that the constructors of a class may assign."""
     for base in kind.__mro__:
-        for name in () if is_standard(base) else vars(base).keys() & _CONSTRUCTORS:
-            if code := getattr(inspect.unwrap(vars(base)[name]), "__code__", None):
-                yield from _assigned_in(code)
+        if not is_standard(base):
+            for name in vars(base).keys() & _CONSTRUCTORS:
+                if code := getattr(inspect.unwrap(vars(base)[name]), "__code__", None):
+                    yield from _assigned_in(code)
 
 
 def _may_be_assigned(kind: type, name: str) -> bool:

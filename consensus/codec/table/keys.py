@@ -193,7 +193,9 @@ def _kinds(order: Order) -> list[str]:
 
     def walk(order: Order) -> Iterator[str]:
         yield f"a member of {next(classes)}" if order[0] == Rank.ENUM else DESCRIPTIONS[order[0]]
-        for part in order[1:] if order[0] == Rank.TUPLE else ():
+        if order[0] != Rank.TUPLE:
+            return
+        for part in order[1:]:
             yield from walk(part)
             if part[0] == Rank.TUPLE:
                 return

@@ -176,7 +176,9 @@ class MachineObserver(AdapterObserver):
         types = {name: type(value) for name, value in vars(machine).items()}
         yield
         self._outside.accept_changes()
-        for name, value in vars(machine).items() if own.load_state else ():
+        if not own.load_state:
+            return
+        for name, value in vars(machine).items():
             kind = type(value)
             if kind in (dict, list) and kind in types.get(name, kind).__mro__[1:]:
                 self._report(

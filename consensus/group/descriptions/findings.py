@@ -131,8 +131,9 @@ class Findings:
 
     def settle(self, are_repeated: bool) -> None:
         """Keep the counts since the last call, unless their values will be read again."""
-        for (change, place), count in self._unsettled.items() if are_repeated else ():
-            self._places[change][place] -= count
+        if are_repeated:
+            for (change, place), count in self._unsettled.items():
+                self._places[change][place] -= count
         self._unsettled.clear()
 
     def leave_to_migration(self, place: str, migration: str) -> None:

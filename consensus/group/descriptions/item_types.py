@@ -43,9 +43,10 @@ def _parts(hint: Any) -> tuple[Any, ...]:
 def _full_names(hint: Any) -> list[str]:
     """Return ``type_names``, in which a tuple also names its parts."""
     names = []
-    for alternative in alternatives_of(hint) if type_names(hint) else ():
-        parts = [" | ".join(_full_names(part)) or "Any" for part in _parts(alternative)]
-        names += [f"tuple[{', '.join(parts)}]"] if parts else type_names(alternative)
+    if type_names(hint):
+        for alternative in alternatives_of(hint):
+            parts = [" | ".join(_full_names(part)) or "Any" for part in _parts(alternative)]
+            names += [f"tuple[{', '.join(parts)}]"] if parts else type_names(alternative)
     return sorted(names)
 
 

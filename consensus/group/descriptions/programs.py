@@ -257,8 +257,9 @@ def unreadable_attributes(before: Program, adapters: Mapping[str, MethodAdapter]
     """Yield a warning for each initial value that the machine's former version cannot read."""
     for name in sorted(before.keys() & adapters.keys()):
         adapter, former = adapters[name], before[name]
-        is_newer = adapter.versions.declared > former.get("version", 1)
-        for attribute, value in _stored_attributes(adapter).items() if is_newer else ():
+        if adapter.versions.declared <= former.get("version", 1):
+            continue
+        for attribute, value in _stored_attributes(adapter).items():
             with contextlib.suppress(TypeError, ValueError):  # ``check_state`` reports it
                 if lack := missing_shape(adapter.table.codec.dumps(value), former["classes"]):
                     yield (

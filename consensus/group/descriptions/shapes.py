@@ -259,10 +259,11 @@ def changed_meaning(
 def initial_values(state: Any, codec: ValueCodec) -> dict[str, str]:
     """Return the type and a short hash of each attribute of a new machine."""
     values = {}
-    for name, value in state.items() if isinstance(state, dict) else ():
-        with contextlib.suppress(TypeError):  # it is reported elsewhere
-            for digest in run_steps(hash_steps({name: value}, codec)).values():
-                values[name] = f"{type(value).__name__} {digest[:4].hex()}"
+    if isinstance(state, dict):
+        for name, value in state.items():
+            with contextlib.suppress(TypeError):  # it is reported elsewhere
+                for digest in run_steps(hash_steps({name: value}, codec)).values():
+                    values[name] = f"{type(value).__name__} {digest[:4].hex()}"
     return values
 
 

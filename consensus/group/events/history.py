@@ -190,9 +190,10 @@ class EventHistory:
         """Yield each event that named consumers have not handled, after its machine and them."""
         for machine, history in self._machines.items():
             states = history.consumers.items()
-            for event in history.events if states else ():
-                if waiting := [name for name, each in states if each.position < event[0]]:
-                    yield machine, waiting, event
+            if states:
+                for event in history.events:
+                    if waiting := [name for name, each in states if each.position < event[0]]:
+                        yield machine, waiting, event
 
     def count_after(self, machine: str, position: int) -> int:
         """Return how many of the events that are kept follow a position."""
@@ -211,7 +212,9 @@ class EventHistory:
             for name, state in history.consumers.items():
                 if state.missed:
                     yield describe_missed(machine, name, state.missed)
-            for name in history.behind() if history.exceeds(0.5) else ():
+            if not history.exceeds(0.5):
+                continue
+            for name in history.behind():
                 yield advised(
                     Code.CONSUMER_BEHIND,
                     f"the consumer {name!r} of {machine} is {len(history.events)} events "

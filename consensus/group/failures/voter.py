@@ -111,9 +111,10 @@ class Voter:
 
     def answer_earlier_ballots(self) -> None:
         """Answer the votes about commands before a pause: the member does not reach those votes."""
-        for index in self._decisions.ballots if self._pauses.current else ():
-            if index < self._pauses.index and self._decisions.verdict(index) is None:
-                self.answer_ballot(index)
+        if self._pauses.current:
+            for index in self._decisions.ballots:
+                if index < self._pauses.index and self._decisions.verdict(index) is None:
+                    self.answer_ballot(index)
 
     def answer_during_query(self, index: int) -> None:
         """Vote about the command at ``index`` if a query keeps this member from applying."""

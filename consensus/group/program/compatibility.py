@@ -262,7 +262,9 @@ class CompatibilityCheck:
 
     def check_code(self) -> None:
         """Add the obstacles to running beside the previous release. Call it after ``run``."""
-        for name, adapter in () if self.changes_label else self._adapters.items():
+        if self.changes_label:
+            return
+        for name, adapter in self._adapters.items():
             former = self.running(name)
             if former and adapter.takes_only_calls:
                 inspectors = [values for machine, values in self._inspectors if machine == name]
@@ -512,9 +514,10 @@ class CompatibilityCheck:
             self.findings.note(f"a periodic timer of {method} never ends. {END_THE_TIMER}")
         if former:
             keys = ChangedKeys(former["classes"], present["classes"], present["dropped"])
-            for timer in timers if keys else ():
-                for change in keys.changes_of(timer):
-                    self._add("keys of timers", name in self._described, change)
+            if keys:
+                for timer in timers:
+                    for change in keys.changes_of(timer):
+                        self._add("keys of timers", name in self._described, change)
 
     def _check_events(self) -> None:
         places: dict[tuple[str, ...], _Place] = {}
@@ -531,7 +534,9 @@ class CompatibilityCheck:
         places = {name: self._inspector(name, place, Impact.WARNING) for name in self._adapters}
         for text in self._records.keyed_results():
             classes = class_names_in(text)
-            for name in places if classes and not text.startswith("!") else ():
+            if not classes or text.startswith("!"):
+                continue
+            for name in places:
                 if (former := self.snapshot_writer(name)) and classes <= former["classes"].keys():
                     places[name].values.loads(text)
                     break
@@ -618,7 +623,8 @@ class _Place:
                 former.get("annotations", {}),
                 self._commands[call.method]["annotations"],
             )
-            for name, value in arguments.items() if before != after else ():
-                subject = f"the argument {name!r} of {call.method}"
-                if change := changed_type(subject, value, before.get(name), after.get(name)):
-                    self.add(change, Impact.WARNING)
+            if before != after:
+                for name, value in arguments.items():
+                    subject = f"the argument {name!r} of {call.method}"
+                    if change := changed_type(subject, value, before.get(name), after.get(name)):
+                        self.add(change, Impact.WARNING)

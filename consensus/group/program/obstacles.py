@@ -72,8 +72,9 @@ class Obstacles:
         if self._present.get("version", 1) <= self._former.get("version", 1):
             yield from (Change(text, _SWITCH_OR_VERSION) for text in self._changed_code())
         for name, command in self._former_commands.items():
-            for text in () if name.startswith(PREFIX) else self._lost_calls(name, command):
-                yield Change(f"{text}, but other members can still log such calls", _SWITCH)
+            if not name.startswith(PREFIX):
+                for text in self._lost_calls(name, command):
+                    yield Change(f"{text}, but other members can still log such calls", _SWITCH)
         for name in sorted(self._used & self._former["classes"].keys()):
             yield from (Change(text, _SWITCH) for text in self._changed_class(name))
 

@@ -276,7 +276,9 @@ class Inspector(ValueCodec):
         return [(k, before[k], after[k]) for k in after if before.get(k, after[k]) != after[k]]
 
     def _check_types(self, name: str, content: dict[str, Any], retyped: _Retyped) -> None:
-        for field, before, after in () if self.failures else retyped:
+        if self.failures:
+            return
+        for field, before, after in retyped:
             if field in content and (
                 change := changed_type(f"{name}.{field}", content[field], before, after)
             ):

@@ -151,9 +151,13 @@ def _check_indexes(findings: Findings) -> None:
     for adapter, state in findings.states.items():
         kind = type(adapter.machine)
         stored_names = stored_names_of(kind)
-        for name, new in attributes_of(adapter.machine).items() if type(state) is dict else ():
+        if type(state) is not dict:
+            continue
+        for name, new in attributes_of(adapter.machine).items():
             stored = state.get(stored_names.get(name, name))
-            for fields in declared_indexes(new) if type(new) is type(stored) is Table else ():
+            if type(new) is not Table or type(stored) is not Table:
+                continue
+            for fields in declared_indexes(new):
                 if error := wrong_name(stored, fields, row_types_of(kind).by_attribute.get(name)):
                     text = f"no lookup can use an index of {kind.__name__}.{name}: {error}"
                     change = Change(text, "Correct the index and its lookups")

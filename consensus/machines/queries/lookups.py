@@ -44,9 +44,10 @@ def undo_defaults(sizes: Sizes) -> None:
 def _reachable(value: Any, codec: ValueCodec, arguments: Mapping[str, Any]) -> list[Any]:
     kind, found = type(value), []
     if kind in CONTAINERS and len(value) > ITEMS_MAX:
-        for key in arguments.values() if kind in MAPPINGS or kind is list else ():
-            with contextlib.suppress(TypeError, IndexError):
-                found.append(value[key] if kind is list else value.get(key))
+        if kind in MAPPINGS or kind is list:
+            for key in arguments.values():
+                with contextlib.suppress(TypeError, IndexError):
+                    found.append(value[key] if kind is list else value.get(key))
     elif kind in CONTAINERS or codec.is_record(kind):
         found += known_children(Siblings(kind, [value], []), codec)
     return found

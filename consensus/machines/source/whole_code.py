@@ -95,9 +95,10 @@ class _ImportingCode(_EffectiveCode):
         nodes = _nodes_in(trees)
         attributes = {node.attr for node in nodes if isinstance(node, ast.Attribute)}
         for node in nodes:
-            for alias in node.names if isinstance(node, ast.Import | ast.ImportFrom) else ():
-                with contextlib.suppress(Exception, SystemExit):  # the command would fail too
-                    self._follow_import(node, alias.name, module, attributes)
+            if isinstance(node, ast.Import | ast.ImportFrom):
+                for alias in node.names:
+                    with contextlib.suppress(Exception, SystemExit):  # the command would fail too
+                        self._follow_import(node, alias.name, module, attributes)
 
     def _follow_import(self, node: Any, name: str, home: ModuleType, attributes: set[str]) -> None:
         origin = name

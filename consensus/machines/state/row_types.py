@@ -48,7 +48,9 @@ class RowTypes:
         return _row_types([*hints_of(self._machine).items(), *_evaluated(self._written)])
 
     def _written_in(self, paths: set[str]) -> Iterator[_Written]:
-        for base in own_bases(self._machine) if paths else ():
+        if not paths:
+            return
+        for base in own_bases(self._machine):
             for function in functions_of(vars(base).get("__init__")):
                 if os.path.realpath(function.__code__.co_filename) in paths:
                     for name, text in annotation_texts(function):

@@ -102,11 +102,12 @@ class Model:
         self._version = adapter.versions.active
         self.timers.are_known &= id(self.machine) in _EMITTED  # a command can hide ``apply``
         emitted = _EMITTED.pop(id(self.machine), [])
-        for text in emitted if type(result) is not ErrorResult else ():
-            if text.startswith(CHANGE):
-                self.timers.change(text, self._table.codec.classes)
-            else:
-                self.events.append((entry.index, Answer.of(self._table.codec.loads(text))))
+        if type(result) is not ErrorResult:
+            for text in emitted:
+                if text.startswith(CHANGE):
+                    self.timers.change(text, self._table.codec.classes)
+                else:
+                    self.events.append((entry.index, Answer.of(self._table.codec.loads(text))))
         try:
             is_text = type(result) is ErrorResult or decode_call(entry.command).encode_result
             return Answer.of(decode_result(result, self._table) if is_text else result)

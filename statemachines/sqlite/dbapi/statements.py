@@ -61,10 +61,11 @@ def _parse(sql: str) -> Parsed:
         )
     words = list(islice(words_of(sql), _CONTROL_WORDS_MAX))
     text = "\0".join(words).strip("\0;")
-    for kind, pattern in _CONTROL.items() if len(words) < _CONTROL_WORDS_MAX else ():
-        if match := re.fullmatch(pattern, text):
-            argument = match.groupdict().get("argument")
-            return Parsed(kind, unquoted(argument) if argument else "")
+    if len(words) < _CONTROL_WORDS_MAX:
+        for kind, pattern in _CONTROL.items():
+            if match := re.fullmatch(pattern, text):
+                argument = match.groupdict().get("argument")
+                return Parsed(kind, unquoted(argument) if argument else "")
     if verb == "pragma":
         names = list(map(unquoted, words))
         is_set = "=" in words or "(" in words

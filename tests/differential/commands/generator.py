@@ -59,8 +59,9 @@ def _lines_of(tool):
             yield from (base.add(_usual(flag)) for base in bases[1:2])
         for pair in itertools.combinations(flags, 2):
             yield bases[0].add(*map(_usual, pair))
-        for flag in global_flags(tool) if name == samples.USES_GLOBAL_FLAGS[tool] else ():
-            yield from _forms(bases[0], flag, is_global=True)
+        if name == samples.USES_GLOBAL_FLAGS[tool]:
+            for flag in global_flags(tool):
+                yield from _forms(bases[0], flag, is_global=True)
     for text in samples.MANUALS[tool]:
         name = next((name for name in samples.ARGUMENTS[tool] if name in text), "")
         yield Line(tool, name, tuple(text.split()))

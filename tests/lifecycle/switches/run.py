@@ -398,6 +398,7 @@ def one_requested_program_applies_each_entry(run: Run, replay: ModelReplay) -> N
 
 @invariant
 def migrate_follows_no_failed_trial(run: Run, replay: ModelReplay) -> None:
-    for program in run.host.used_programs() if isinstance(run, SwitchRun) else ():
-        if program.defect not in (Defect.NONE, *LATE_DEFECTS, *FLAWS):
-            raise Violation(1, "bad release has passed Migrate", str(program))
+    if isinstance(run, SwitchRun):
+        for program in run.host.used_programs():
+            if program.defect not in (Defect.NONE, *LATE_DEFECTS, *FLAWS):
+                raise Violation(1, "bad release has passed Migrate", str(program))

@@ -211,12 +211,13 @@ def wanted_label(group: Group) -> str | None:
     """Return the label for which Begin needs only a source (invariants 13 to 15)."""
     state = group.state
     labels = {group.switches[name].label for name in group.answering_voters}
-    for label in () if is_operators_switch(state) else labels - {state.label, state.next_label}:
-        voters = prepared_voters(label, group)
-        prepared = [group.rollouts[name] for name in voters]
-        is_renewed = any(is_anew(each, state) and not each.is_new for each in prepared)
-        if group.is_majority(voters) and is_renewed and not needs_restore(label, group):
-            return label
+    if not is_operators_switch(state):
+        for label in labels - {state.label, state.next_label}:
+            voters = prepared_voters(label, group)
+            prepared = [group.rollouts[name] for name in voters]
+            is_renewed = any(is_anew(each, state) and not each.is_new for each in prepared)
+            if group.is_majority(voters) and is_renewed and not needs_restore(label, group):
+                return label
     return None
 
 

@@ -177,7 +177,9 @@ class SwitchRequests(Service):
 
     def _check_way_back(self, label: str) -> None:
         members = self._reports.members()
-        for name in rules.backup_holders(members) if self._gate.state.value.is_migrating else ():
+        if not self._gate.state.value.is_migrating:
+            return
+        for name in rules.backup_holders(members):
             if members[name].backup_label == label and members[name].needs_restore:
                 raise SwitchRefused(messages.has_migrated(members, self._reports.answering()).text)
 

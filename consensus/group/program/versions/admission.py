@@ -177,11 +177,12 @@ class Admission:
         for place, command in enumerate(commands if programs else ()):
             try:
                 name, call = self._decode(command)
-                for member, lack in self._lacks(programs, name, call) if name != CONSUMERS else ():
-                    raise InvalidCommand(
-                        f"the call was not logged, because the program of member {member} "
-                        f"{lack}. Call it when all members run the same release"
-                    )
+                if name != CONSUMERS:
+                    for member, lack in self._lacks(programs, name, call):
+                        raise InvalidCommand(
+                            f"the call was not logged, because the program of member {member} "
+                            f"{lack}. Call it when all members run the same release"
+                        )
             except InvalidCommand as error:
                 refused[place] = error
         return refused

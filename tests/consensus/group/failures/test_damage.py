@@ -190,8 +190,9 @@ def test_a_checkpoint_that_a_snapshot_covers_is_no_lost_state(members, deletes_f
     group.callers["a"][1].add("row")
     for machines, skipped in ([Shelf], ["Table"]), ([Shelf, Table], []):
         group.stop()
-        for name in "abc" if deletes_files else "":
-            shutil.rmtree(group.directory / name / "machines", ignore_errors=True)
+        if deletes_files:
+            for name in "abc":
+                shutil.rmtree(group.directory / name / "machines", ignore_errors=True)
         group.machines = machines
         group.start(skip_calls=skipped)
         for _ in range(30):

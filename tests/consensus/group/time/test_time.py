@@ -136,9 +136,10 @@ def test_a_restart_of_all_members_with_a_later_date_ends_no_duration(start, boot
     assert group.acquire("a")
     group.proxies["a"].remind()
     group.stop(crash=True)
-    for name in "abc" if boots else ():
-        if (path := group.directory / name / clock_file.FILE.name).exists():
-            path.write_text(json.dumps({**json.loads(path.read_text()), "boot": "earlier"}))
+    if boots:
+        for name in "abc":
+            if (path := group.directory / name / clock_file.FILE.name).exists():
+                path.write_text(json.dumps({**json.loads(path.read_text()), "boot": "earlier"}))
     group.shift("abc", 3 * DAY_S)
     group.start()
     assert not group.acquire("b")

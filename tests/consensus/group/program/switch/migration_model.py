@@ -129,7 +129,9 @@ def successors(log, members, entries_max):
         saved, crashed = Member(member.memory, member.memory), Member(member.disk, member.disk)
         for changed in {saved, crashed, *apply_next(log, member), *group.received_states(name)}:
             yield log, tuple(sorted((*members[:place], changed, *members[place + 1 :])))
-    for leader in group.leaders if len(log) < entries_max else ():
+    if len(log) >= entries_max:
+        return
+    for leader in group.leaders:
         for answering in answering_sets(leader):
             if entry := group.proposal(leader, answering):
                 yield (*log, entry), members

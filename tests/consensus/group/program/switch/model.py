@@ -166,7 +166,9 @@ def check_migrate(log, members):
     """A quorum must keep the next program, even if all silent members return with the old one."""
     reports = reports_of(log, members)
     for leader, own in reports.items():
-        for answering in answering_sets(leader) if own.label == own.state.next_label else ():
+        if own.label != own.state.next_label:
+            continue
+        for answering in answering_sets(leader):
             if sum(reports[name].label == own.label for name in answering) < 2:
                 may_migrate = rules.may_migrate(leader, reports, NAMES, answering)
                 assert not may_migrate, f"Migrate has no quorum: {log.entries}"
