@@ -29,7 +29,7 @@ from benchmarks.project.member import ENGINES
 from benchmarks.project.stock import MEMBERS as STOCK_MEMBERS
 from benchmarks.project.stock import STOCK
 from consensus.launcher.ports import free_ports
-from consensus.node.node import PROPOSE_TIMEOUT_S
+from consensus.runtime.timeouts import PROPOSE_TIMEOUT_S
 
 WINDOWS: Final = "1,64,1000"
 COMMAND_BYTES: Final = 256

@@ -15,9 +15,9 @@ from typing import TYPE_CHECKING, Any, Final
 from consensus.engine import Engine
 from consensus.errors import ConsensusError
 from consensus.group.plain import PlainMember, is_plain, was_in_set
+from consensus.node.base import BaseNode
 from consensus.node.layer import Layer
 from consensus.node.lifecycle import AnswerHandler
-from consensus.node.node import BaseNode
 from consensus.node.parts import NodeParts
 from consensus.runtime.clock import Clock
 from consensus.runtime.concurrency.steps import wait_steps

@@ -37,7 +37,7 @@ from consensus.hosting.start.accepted_secret import AcceptedSecret
 from consensus.hosting.stuck_leader import leave_leadership_when_stuck
 from consensus.machines.adapter import adapter_of
 from consensus.machines.machine_set import MachineSet
-from consensus.node.node import AnswerHandler
+from consensus.node.lifecycle import AnswerHandler
 from consensus.problems import Code, Problem
 from consensus.runtime.clock import Clock
 from consensus.runtime.concurrency.steps import wait_step

@@ -16,8 +16,8 @@ from consensus.errors import Stopped
 from consensus.hosting.runner import EngineProvider, Runner
 from consensus.hosting.start.exposure import check_peer_port
 from consensus.hosting.threaded import RunnerThread, ThreadedMember
-from consensus.node.node import READ_TIMEOUT_S
 from consensus.runtime.concurrency.starvation import check_switch_interval
+from consensus.runtime.timeouts import READ_TIMEOUT_S
 from consensus.statemachine import StateMachine
 
 

@@ -7,8 +7,8 @@ import time
 import pytest
 
 from consensus import Node, NotLeader, OutcomeUnknown, Position, ProposalDropped, QueueFull
+from consensus.node import base as node_module
 from consensus.node import flow_control
-from consensus.node import node as node_module
 from consensus.node.window import START
 from consensus.problems import Code
 from consensus.statemachine import run_steps
