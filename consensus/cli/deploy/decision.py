@@ -1,9 +1,9 @@
-"""What a rollout does next. These functions read no clock, send no request and print nothing.
+"""What a manual switch does next. These functions only compute, and do no I/O.
 
-A rollout aborts only while a majority runs the former program. Otherwise the switch stays open, so
-that either the former or a corrected program can follow. ``_fails_at_down_voter`` is the exception.
+It aborts only while a majority runs the old program. Otherwise the switch stays open, so that
+either the old or a corrected program can follow. ``_fails_at_down_voter`` is the exception.
 
-A *third label* is neither the former nor the next one. A member that the deploy command has started
+A *third label* is neither the old nor the next one. A member that the deploy command has started
 with a third label never becomes ready, so the command would wait for it. But a failed release also
 leaves a member with a third label, and its supervisor may restart that member at any time. So a
 third label counts only if its member has started during the deployment; see ``third_labels``.
@@ -42,10 +42,10 @@ class Goal(NamedTuple):
     """The report from before the deployment; None if no leader has answered."""
 
 
-class RolloutState(NamedTuple):
+class DeployState(NamedTuple):
     """The state of the deploy command, the elapsed times, and what earlier reports have shown."""
 
-    rollout_s: float = 0.0
+    elapsed_s: float = 0.0
     """The time since the start of the command."""
     since_command_s: float | None = None
     """The time since the end of the command; None while it runs."""
@@ -53,7 +53,7 @@ class RolloutState(NamedTuple):
     """For how long the group has been awaited after the end of the command."""
     failure: str = ""
     stop_cause: str = ""
-    """Why the rollout has ended the command; "" if it has not."""
+    """Why ``raftyard switch`` has ended the command; "" if it has not."""
     unanswered_s: float = 0.0
     """For how long no leader has given a current report."""
     trials_failed_s: float = 0.0
@@ -66,7 +66,7 @@ class RolloutState(NamedTuple):
     def voters(self, report: GroupReport) -> Voters:
         """Return the voters that have reported after the last start or end of the command."""
         since_s = self.since_command_s
-        return Voters(report, self.rollout_s if since_s is None else since_s)
+        return Voters(report, self.elapsed_s if since_s is None else since_s)
 
 
 class NextStep(enum.Enum):
@@ -146,7 +146,7 @@ def _problem(details: MemberDetails, *codes: Code) -> Problem | None:
     return next((problem for problem in details.problems if problem.code in codes), None)
 
 
-def decide(goal: Goal, report: GroupReport | None, state: RolloutState) -> Decision:
+def decide(goal: Goal, report: GroupReport | None, state: DeployState) -> Decision:
     """Return the next step. ``report`` is None if no leader has given a current report."""
     voters = state.voters(report) if report else None
     if state.since_command_s is None:
@@ -156,7 +156,7 @@ def decide(goal: Goal, report: GroupReport | None, state: RolloutState) -> Decis
     return decision or decide_by_time(goal, report, state)
 
 
-def _cause_to_stop(goal: Goal, voters: Voters, state: RolloutState) -> str:
+def _cause_to_stop(goal: Goal, voters: Voters, state: DeployState) -> str:
     """Return why the deploy command can only spread a program that does not work, or ""."""
     has_failed = bool(failed_migrations(goal, voters, state))
     if has_failed and (_can_abort(goal, voters) or _is_stuck(goal, voters, state)):
@@ -164,7 +164,7 @@ def _cause_to_stop(goal: Goal, voters: Voters, state: RolloutState) -> str:
     return _other_program(goal, third_labels(goal, voters, state))
 
 
-def _decide_by_report(goal: Goal, voters: Voters, state: RolloutState) -> Decision | None:
+def _decide_by_report(goal: Goal, voters: Voters, state: DeployState) -> Decision | None:
     report = voters.report
     if voters.take_commands(goal.label):
         return Decision(NextStep.SUCCEED)
@@ -189,7 +189,7 @@ def _decide_by_report(goal: Goal, voters: Voters, state: RolloutState) -> Decisi
     return Decision(NextStep.FAIL, f"{cause}, and commands wait. {remedy}")
 
 
-def _cause_to_abort(goal: Goal, voters: Voters, state: RolloutState) -> str:
+def _cause_to_abort(goal: Goal, voters: Voters, state: DeployState) -> str:
     """Return why the switch is not going to finish, or ""."""
     if failed_migrations(goal, voters, state):
         return _MIGRATION_FAILED
@@ -199,7 +199,7 @@ def _cause_to_abort(goal: Goal, voters: Voters, state: RolloutState) -> str:
     return cause or (_lateness(goal) if is_late else "")
 
 
-def decide_by_time(goal: Goal, report: GroupReport | None, state: RolloutState) -> Decision:
+def decide_by_time(goal: Goal, report: GroupReport | None, state: DeployState) -> Decision:
     """Return whether to keep waiting for a group whose report decides nothing."""
     cause = state.stop_cause or state.failure
     # A slow migration blocks the event loops, so the group then seems to be down.
@@ -212,25 +212,25 @@ def decide_by_time(goal: Goal, report: GroupReport | None, state: RolloutState) 
     return Decision(NextStep.WAIT, explains=report is not None and state.waited_s >= QUIET_S)
 
 
-def third_labels(goal: Goal, voters: Voters, state: RolloutState) -> dict[str, str]:
+def third_labels(goal: Goal, voters: Voters, state: DeployState) -> dict[str, str]:
     """Return the third labels of the members that have restarted since the start of the command.
 
     A member that was down before does not count, because it returns with the program that it had.
     """
     running = Voters(goal.before).members if goal.before else {}
-    labels = _third_labels_since(goal, voters, state.rollout_s)
+    labels = _third_labels_since(goal, voters, state.elapsed_s)
     return {name: label for name, label in labels.items() if name in running}
 
 
-def _late_third_labels(goal: Goal, voters: Voters, state: RolloutState) -> dict[str, str]:
+def _late_third_labels(goal: Goal, voters: Voters, state: DeployState) -> dict[str, str]:
     """Return the third labels since Begin that have remained after the end of the command.
 
-    With Kubernetes, the first member restarts before this rollout begins. Such a label can also be
+    With Kubernetes, the first member restarts before this switch begins. Such a label can also be
     from a switch that Begin has replaced, so it justifies only an abort, which lets commands run.
     """
     if state.waited_s < QUIET_S:
         return {}
-    return _third_labels_since(goal, voters, max(state.rollout_s, voters.report.switch_open_s))
+    return _third_labels_since(goal, voters, max(state.elapsed_s, voters.report.switch_open_s))
 
 
 def _third_labels_since(goal: Goal, voters: Voters, elapsed_s: float) -> dict[str, str]:
@@ -251,19 +251,19 @@ def _other_program(goal: Goal, labels: dict[str, str]) -> str:
     return f"{name} has started with {program(labels[name])} instead of {program(goal.label)}"
 
 
-def failed_migrations(goal: Goal, voters: Voters, state: RolloutState) -> dict[str, Problem]:
+def failed_migrations(goal: Goal, voters: Voters, state: DeployState) -> dict[str, Problem]:
     """Return the failed migrations of this switch, by their members."""
     members = voters.with_label(goal.label) if voters.report.next_label == goal.label else {}
     failed = {}
     for name, details in members.items():
         # The command may be about to install a corrected program with the same label.
-        is_outdated = state.since_command_s is None and details.uptime_s > state.rollout_s
+        is_outdated = state.since_command_s is None and details.uptime_s > state.elapsed_s
         if (problem := _problem(details, Code.MIGRATION_FAILED)) and not is_outdated:
             failed[name] = problem
     return failed
 
 
-def have_all_failed(goal: Goal, voters: Voters, state: RolloutState) -> bool:
+def have_all_failed(goal: Goal, voters: Voters, state: DeployState) -> bool:
     """Return whether the migrations have failed on all voters that have the label."""
     return 0 < len(failed_migrations(goal, voters, state)) == len(voters.with_label(goal.label))
 
@@ -273,7 +273,7 @@ def has_migrated(goal: Goal, report: GroupReport) -> bool:
     return goal.before is not None and goal.before.label != report.label == goal.label
 
 
-def _is_stuck(goal: Goal, voters: Voters, state: RolloutState) -> bool:
+def _is_stuck(goal: Goal, voters: Voters, state: DeployState) -> bool:
     return have_all_failed(goal, voters, state) and state.trials_failed_s >= TRIAL_GRACE_S
 
 
@@ -285,18 +285,18 @@ def _is_before_migrate(goal: Goal, report: GroupReport) -> bool:
     return report.next_label == goal.label and not report.is_migrating
 
 
-def _fails_at_down_voter(goal: Goal, voters: Voters, state: RolloutState) -> bool:
+def _fails_at_down_voter(goal: Goal, voters: Voters, state: DeployState) -> bool:
     """Return whether only a voter that was down before keeps a failed command from an abort.
 
-    A repeated deployment would fail at that voter again. After the abort, one voter with the former
+    A repeated deployment would fail at that voter again. After the abort, one voter with the old
     program suffices for commands, because the restarted voters keep the log.
     """
     has_failed_itself = state.failure and not state.stop_cause
     if not (has_failed_itself and goal.before) or failed_migrations(goal, voters, state):
         return False
-    former = voters.with_label(voters.report.label)
+    old = voters.with_label(voters.report.label)
     still_down = voters.down() & Voters(goal.before).down()
-    has_majority = bool(former) and voters.are_majority({*former, *still_down})
+    has_majority = bool(old) and voters.are_majority({*old, *still_down})
     return has_majority and _is_before_migrate(goal, voters.report)
 
 

@@ -25,6 +25,14 @@ import click
 
 from consensus.cli.deploy.checker import Check, CheckOutcome, CheckResult
 from consensus.cli.deploy.decision import START_GRACE_S, STILL_OPEN, Goal, Voters
+from consensus.cli.deploy.manual_switch import (
+    POLL_S,
+    DeployCommand,
+    DeploymentFailed,
+    Exit,
+    ManualSwitch,
+    leaders_report,
+)
 from consensus.cli.deploy.notices import (
     downgrade_refusal,
     reasons_to_wait,
@@ -32,14 +40,6 @@ from consensus.cli.deploy.notices import (
     warnings_before,
 )
 from consensus.cli.deploy.progress import shown_step
-from consensus.cli.deploy.rollout import (
-    POLL_S,
-    DeployCommand,
-    DeploymentFailed,
-    Exit,
-    Rollout,
-    leaders_report,
-)
 from consensus.errors import ConsensusError, SwitchRefused
 from consensus.group.program.switch.messages import program
 from consensus.machines.labels import how_to_deploy_fix
@@ -80,7 +80,7 @@ class Deployment:
         with shown_step("waiting for a leader"):
             report = self._find_group(self.timeout_s)
         goal = Goal(self.label, self.wait_s, aborts_late=True, before=report)
-        rollout = Rollout(self.client, self.command, goal)
+        manual_switch = ManualSwitch(self.client, self.command, goal)
         if report:
             _check_library(report)
             warn_about(report)
@@ -88,9 +88,9 @@ class Deployment:
         else:
             self._check_down()
             click.echo("no group answers, so nothing was checked, and no switch has begun")
-            index = self._deploy_first(rollout) if self.command.words else 0
+            index = self._deploy_first(manual_switch) if self.command.words else 0
         if self.command.words:
-            rollout.run(index)
+            manual_switch.run(index)
 
     def _find_group(self, timeout_s: float) -> GroupReport | None:
         ends_s = time.monotonic() + timeout_s
@@ -116,9 +116,9 @@ class Deployment:
                 "start, add --allow-down. If members have halted, their logs say what to do",
             )
 
-    def _deploy_first(self, rollout: Rollout) -> int:
+    def _deploy_first(self, manual_switch: ManualSwitch) -> int:
         """Run the command, and then prepare the group that it has started."""
-        rollout.run_command()
+        manual_switch.run_command()
         failure = self.command.failure
         wait_s = min(self.wait_s, START_GRACE_S) if failure else self.wait_s
         click.echo(f"waiting up to {wait_s:g} s for the group to answer")

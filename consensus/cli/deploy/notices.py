@@ -1,4 +1,4 @@
-"""What a rollout tells its operator. Like ``decision``, these functions only compute.
+"""What a manual switch tells its operator. Like ``decision``, these functions only compute.
 
 While commands wait, a line follows at least every ``REMINDER_S``. A new error is printed without
 its remedy, which follows only if the error lasts. Many remedies ask for the restarts that the
@@ -14,8 +14,8 @@ from typing import Final
 from consensus import __version__
 from consensus.cli.deploy.decision import (
     QUIET_S,
+    DeployState,
     Goal,
-    RolloutState,
     Voters,
     failed_migrations,
     have_all_failed,
@@ -47,11 +47,11 @@ REBUILD: Final = (
 )
 
 Notices = dict[Hashable, str]
-"""Lines by a key. A rollout prints one line for each key."""
+"""Lines by a key. A manual switch prints one line for each key."""
 
 
-def notices(goal: Goal, report: GroupReport | None, state: RolloutState) -> Notices:
-    """Return the lines that are due at any time of a rollout."""
+def notices(goal: Goal, report: GroupReport | None, state: DeployState) -> Notices:
+    """Return the lines that are due at any time of a manual switch."""
     if report is None:
         # A group that was down has no leader until the command has restarted a majority.
         is_expected = goal.before is None and state.since_command_s is None
@@ -77,7 +77,7 @@ def notices(goal: Goal, report: GroupReport | None, state: RolloutState) -> Noti
     return lines | _reminder(goal, voters, state)
 
 
-def without_leader(state: RolloutState) -> Notices:
+def without_leader(state: DeployState) -> Notices:
     """Return the advice for a group that gives no report."""
     line = NO_LEADER_AFTER_MIGRATE if state.has_migrated else NO_LEADER
     return {line: line}
@@ -174,12 +174,12 @@ def _line(text: str, members: list[str]) -> str:
     return f"{', '.join(members)}: {text}" if members else text
 
 
-def _reminder(goal: Goal, voters: Voters | None, state: RolloutState) -> Notices:
+def _reminder(goal: Goal, voters: Voters | None, state: DeployState) -> Notices:
     """Say how far each member is. After the command, the display of progress takes this role."""
-    if state.since_command_s is not None or state.rollout_s < QUIET_S:
+    if state.since_command_s is not None or state.elapsed_s < QUIET_S:
         return {}
-    key = "reminder", (state.rollout_s - QUIET_S) // REMINDER_S
-    elapsed = f"the deploy command has run for {state.rollout_s:.0f} s"
+    key = "reminder", (state.elapsed_s - QUIET_S) // REMINDER_S
+    elapsed = f"the deploy command has run for {state.elapsed_s:.0f} s"
     if voters is None:
         return {key: f"{elapsed}, and no leader answers"} if state.unanswered_s >= QUIET_S else {}
     if voters.take_commands(voters.report.label):

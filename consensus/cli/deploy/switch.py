@@ -12,11 +12,11 @@ from consensus.cli.deploy.check import check_options, load_label
 from consensus.cli.deploy.checker import Check
 from consensus.cli.deploy.decision import STILL_OPEN, Goal
 from consensus.cli.deploy.deployment import Deployment, begin, warn_about
-from consensus.cli.deploy.rollout import (
+from consensus.cli.deploy.manual_switch import (
     DeployCommand,
     DeploymentFailed,
     Exit,
-    Rollout,
+    ManualSwitch,
     leaders_report,
 )
 from consensus.group.program.switch.messages import program
@@ -133,4 +133,4 @@ def _switch_to(client: SyncClient, label: str, command: DeployCommand, wait_s: f
     warn_about(goal.before)
     index = begin(client, label)
     if command.words:
-        Rollout(client, command, goal).run(index)
+        ManualSwitch(client, command, goal).run(index)

@@ -11,7 +11,7 @@ from unittest import mock
 
 from consensus import ConsensusError, MachineSet, StateMachine
 from consensus.cli.deploy import checker, deployment
-from consensus.cli.deploy.rollout import DeployCommand, DeploymentFailed
+from consensus.cli.deploy.manual_switch import DeployCommand, DeploymentFailed
 from consensus.client import SyncClient
 from consensus.testing.lifecycle.classes import remember_classes
 from tests.lifecycle.switches.programs import SHOPS, Program, machine_class

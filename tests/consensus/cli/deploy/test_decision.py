@@ -1,4 +1,4 @@
-"""What a rollout does for a report, the state of its deploy command, and the elapsed times."""
+"""What a manual switch does for a report, the state of its deploy command, and elapsed times."""
 
 import attrs
 import pytest
@@ -7,9 +7,9 @@ from consensus.cli.deploy.decision import (
     QUIET_S,
     START_GRACE_S,
     TRIAL_GRACE_S,
+    DeployState,
     Goal,
     NextStep,
-    RolloutState,
     decide,
     has_migrated,
 )
@@ -30,8 +30,8 @@ from consensus.problems import Code, Problem, advised
 from consensus.report import GroupReport, MemberDetails, MemberView
 from consensus.runtime.releases import NEWEST_RELEASE, release_name
 
-RUNNING = RolloutState(rollout_s=20)
-ENDED = RolloutState(rollout_s=20, since_command_s=5, waited_s=5)
+RUNNING = DeployState(elapsed_s=20)
+ENDED = DeployState(elapsed_s=20, since_command_s=5, waited_s=5)
 FAILED = ENDED._replace(failure="deploy has failed")
 LATE = ENDED._replace(waited_s=600)
 STOPPED = FAILED._replace(stop_cause="a has started with another program")
@@ -165,7 +165,7 @@ def test_a_member_that_returns_with_a_failed_release_ends_no_command(before):
 )
 def test_a_job_that_starts_after_the_first_pod(members, open_s, waited_s, step):
     report = group(*members, uptime_s=40, switch_open_s=open_s)
-    state = RolloutState(rollout_s=waited_s, since_command_s=waited_s, waited_s=waited_s)
+    state = DeployState(elapsed_s=waited_s, since_command_s=waited_s, waited_s=waited_s)
     assert decide(GOAL._replace(before=report), report, state).step is step
 
 
@@ -173,8 +173,8 @@ def lines(report, state=ENDED, goal=GOAL):
     return list(notices(goal, report, state).values())
 
 
-def test_a_healthy_rollout_prints_nothing():
-    assert lines(group("v2~", "v1~", None), RolloutState(rollout_s=5)) == []
+def test_a_healthy_switch_prints_nothing():
+    assert lines(group("v2~", "v1~", None), DeployState(elapsed_s=5)) == []
     assert lines(None, RUNNING._replace(unanswered_s=2)) == []
     assert lines(group("v2", "v2", "v1?", **DONE), RUNNING) == []
 
@@ -225,8 +225,8 @@ def test_an_omitted_trial_is_printed_also_after_the_switch():
 def test_a_command_that_hangs_is_never_silent():
     report = with_details(group("v2", None, "v1"), trial="running")
     printed = {}
-    for rollout_s in range(int(QUIET_S + 3 * REMINDER_S)):
-        printed = notices(GOAL, report, RolloutState(rollout_s)) | printed
+    for elapsed_s in range(int(QUIET_S + 3 * REMINDER_S)):
+        printed = notices(GOAL, report, DeployState(elapsed_s)) | printed
     assert len(printed) == 3
     assert min(printed.values()) == (
         "the deploy command has run for 10 s, and commands wait "
