@@ -136,11 +136,11 @@ class GroupMachine(StateMachine):
         is_due = (
             clock_ms >= min(self._hasher.due_ms, self.capture.due_ms) or index >= self._replay.index
         )
-        if is_due or len(entries) > self.part_entries or self._has_headers(entries):
+        if is_due or len(entries) > self.part_entries or self._needs_gate(entries):
             return self._apply_parts(entries)
         return self._apply_part(entries)
 
-    def _has_headers(self, entries: Sequence[Entry]) -> bool:
+    def _needs_gate(self, entries: Sequence[Entry]) -> bool:
         return self._gate.needs_take(entries)
 
     def _apply_parts(self, entries: Sequence[Entry]) -> Steps[list[Any]]:
@@ -173,7 +173,7 @@ class GroupMachine(StateMachine):
             before = bisect.bisect_right(part, self._replay.index, key=_index_of)
             part = part[:before] or part
             taken = part
-            if self._has_headers(part):
+            if self._needs_gate(part):
                 activated = yield from self._activate(part)
                 taken = self._gate.take(activated)
             if taken:
@@ -473,7 +473,7 @@ class PlainGroupMachine(GroupMachine):
         super().__init__(*args)
         self._adapter: Adapter = self._router.adapters[self._router.unnamed]
 
-    def _has_headers(self, entries: Sequence[Entry]) -> bool:
+    def _needs_gate(self, entries: Sequence[Entry]) -> bool:
         return False
 
     def position(self) -> Position:
