@@ -58,7 +58,7 @@ class DevelopmentGroup:
     | has no majority, hangs, differs, or has a plain machine | a restore of one member's state |
     | has another engine than the native one | beginning without data |
 
-    An operator would repair the second kind with the former program, but the edit has replaced it.
+    An operator would repair the second kind with the old program, but the edit has replaced it.
 
     Args:
         machine: "module:Machine", as for ``raftyard serve``.
@@ -178,7 +178,7 @@ class DevelopmentGroup:
                 known, problems = self._problems, self._ended_members()
                 with contextlib.suppress(ConsensusError):
                     problems += (await client.report(REQUEST_TIMEOUT_S)).problems
-                # After a restart, the report may be of the former source.
+                # After a restart, the report may be of the old source.
                 if known is self._problems and not self._restarting.locked():
                     for text in known.texts(problems):
                         self._announce(text)

@@ -68,7 +68,7 @@ def _extract(machine: StateMachine, history: StoredHistory | None, backup: Path)
     """Save the state at the end of a log. Return which commands had to run again for that."""
     if history is None:
         raise StorageError("the data of no member can be read")
-    # This allows the commands of former sources to run, but only those after the saved state.
+    # This allows the commands of old sources to run, but only those after the saved state.
     rerun_from = history.last_index + 1
     with Replay(machine, history.directory, uncommitted=True, rerun_from=rerun_from) as replay:
         replay.save(backup)

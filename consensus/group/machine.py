@@ -185,9 +185,9 @@ class GroupMachine(StateMachine):
 
     def _activate(self, entries: Sequence[Entry]) -> Steps[list[Entry]]:
         """Run ``Activation.begin``, and change the states as a newly active release requires."""
-        former = self.time.release
+        previous = self.time.release
         part = self._activation.begin(entries)
-        if former < COMPLETED_MODELS.since <= self.time.release:
+        if previous < COMPLETED_MODELS.since <= self.time.release:
             for adapter in self._router.with_methods.values():
                 yield from adapter.state.complete_models()
         return part

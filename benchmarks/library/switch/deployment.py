@@ -38,7 +38,7 @@ class Case(enum.StrEnum):
     MIGRATION = "migration"
     """The same change with a general migration."""
     FAILING = "failing"
-    """The early trial fails at the first member, which then gets the former release again."""
+    """The early trial fails at the first member, which then gets the old release again."""
     RESTART = "restart"
     """The first member restarts with the same release."""
 
@@ -78,16 +78,16 @@ class Deployment:
         return max(usage_of(member, 0).peak_memory_mib for member in self._cluster.members)
 
     def _changed(self, case: Case) -> ShopRelease:
-        former = self._release
+        previous = self._release
         migrates = case in (Case.ROWS, Case.MIGRATION, Case.FAILING)
-        row_versions = former.row_versions
+        row_versions = previous.row_versions
         if case is Case.ROWS and not version_of(self._tree).startswith("0.8."):
-            row_versions += (former.version + 1,)
+            row_versions += (previous.version + 1,)
         return attrs.evolve(
-            former,
+            previous,
             number=next(self._numbers),
-            further_fields=former.further_fields + (migrates or case is Case.FIELD),
-            version=former.version + migrates,
+            further_fields=previous.further_fields + (migrates or case is Case.FIELD),
+            version=previous.version + migrates,
             row_versions=row_versions,
             is_broken=case is Case.FAILING,
         )
@@ -101,10 +101,10 @@ class Deployment:
         return members
 
     def _fail(self, member: MemberProcess, environment: dict[str, str]) -> None:
-        former = self._cluster.program
+        previous = self._cluster.program
         self._cluster.program = program_of(self._tree, environment)
         self._restart(member, _has_failed)
-        self._cluster.program = former
+        self._cluster.program = previous
 
     def _restart(self, member: MemberProcess, is_done: Callable[[MemberProcess], bool]) -> None:
         assert member.process is not None

@@ -97,9 +97,9 @@ def measure(
     """Yield the figures without and with a trial, for copies of one data directory."""
     with contextlib.ExitStack() as running:
         directory = Path(running.enter_context(tempfile.TemporaryDirectory(prefix="raftyard-")))
-        former, new = release(directory, 1), release(directory, 2)
+        previous, new = release(directory, 1), release(directory, 2)
         program = Program.serve(name)
-        program = attrs.evolve(program, ready_path="/readyz", environment=former.environment)
+        program = attrs.evolve(program, ready_path="/readyz", environment=previous.environment)
         cluster = running.enter_context(Cluster(program, directory, size=1))
         with SyncClient(cluster.endpoints) as client:
             orders = proxy(client, machine, timeout_s=TIMEOUT_S)

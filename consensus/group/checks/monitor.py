@@ -313,7 +313,7 @@ class Monitor(Service):
             problems.report(topic, problem)
 
     def _save_table(self) -> None:
-        if not self._gate.is_current:  # the former program may return
+        if not self._gate.is_current:  # the old program may return
             return
         table = self._table
         fix = self._fix_fields()

@@ -137,7 +137,7 @@ class Findings:
         self._unsettled.clear()
 
     def leave_to_migration(self, place: str, migration: str) -> None:
-        """Turn the warnings about former types in a place into notes."""
+        """Turn the warnings about old types in a place into notes."""
         for change in self.changes_in(place):
             if change.needs_migration:
                 count = self._places[change].pop(place)

@@ -185,8 +185,8 @@ def lost_calls(name: str, before: CallDescription, after: CallDescription) -> It
     for argument in before["arguments"] or ():
         if after["arguments"] is not None and argument not in after["arguments"]:
             yield f"{name} has no argument {argument!r} any more"
-        former_types = set(before["types"].get(argument, ["object"]))
-        if not former_types.issubset(after["types"].get(argument, former_types)):
+        previous_types = set(before["types"].get(argument, ["object"]))
+        if not previous_types.issubset(after["types"].get(argument, previous_types)):
             yield f"{name} refuses some former types of {argument!r}"
     for names in after["required"]:
         if set(names).isdisjoint(before["arguments"] or ()):
@@ -254,14 +254,14 @@ def changed_attributes(before: Program, after: Program) -> Iterator[str]:
 
 
 def unreadable_attributes(before: Program, adapters: Mapping[str, MethodAdapter]) -> Iterator[str]:
-    """Yield a warning for each initial value that the machine's former version cannot read."""
+    """Yield a warning for each initial value that the machine's old version cannot read."""
     for name in sorted(before.keys() & adapters.keys()):
-        adapter, former = adapters[name], before[name]
-        if adapter.versions.declared <= former.get("version", 1):
+        adapter, previous = adapters[name], before[name]
+        if adapter.versions.declared <= previous.get("version", 1):
             continue
         for attribute, value in _stored_attributes(adapter).items():
             with contextlib.suppress(TypeError, ValueError):  # ``check_state`` reports it
-                if lack := missing_shape(adapter.table.codec.dumps(value), former["classes"]):
+                if lack := missing_shape(adapter.table.codec.dumps(value), previous["classes"]):
                     yield (
                         f"the former release {lack}, which __init__ puts into {name}.{attribute}, "
                         "so it cannot read this member's snapshots. Create the value in the "

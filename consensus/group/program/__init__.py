@@ -9,7 +9,7 @@
 | ``label_coverage`` | the code that ``source_label`` does not hash |
 | ``received`` | gets the verdict for a state that a running member has received |
 | ``obstacles`` | the changes that a restart under the same label cannot make |
-| ``clients`` | the changes that break the clients of the former program |
+| ``clients`` | the changes that break the clients of the old program |
 | ``switch`` | replaces the program of all members at one log index |
 | ``rollout`` | begins a switch after a rolling restart, for a program with ``auto_switch`` |
 | ``readiness`` | decides when a member is ready during a switch or a rollout |

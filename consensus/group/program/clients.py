@@ -1,6 +1,6 @@
-"""Finds the changes that break the clients of the former program.
+"""Finds the changes that break the clients of the old program.
 
-There is one rule: the reader of a value must know all that its writer can send. A former client
+There is one rule: the reader of a value must know all that its writer can send. An old client
 writes calls, and reads results and events. No check can see which program the clients have, or
 which methods they call, so each finding is a warning.
 """
@@ -29,24 +29,24 @@ class ClientChanges:
 
     Args:
         table: the methods of the present program.
-        former, present: the descriptions.
+        previous, present: the descriptions.
         emitted: the names of the classes in stored events.
     """
 
     def __init__(
         self,
         table: MethodTable,
-        former: MachineDescription,
+        previous: MachineDescription,
         present: MachineDescription,
         emitted: Collection[str],
     ) -> None:
         self._table = table
-        self._former = former
+        self._previous = previous
         self._present = present
         self._emitted = {*emitted, *whole_code_of(table).emitted}
         self._kinds = table.codec.classes.by_name()
-        self._dropped = [*former.get("dropped", ()), *present.get("dropped", ())]
-        self._former_calls = _calls_in(former, table.machine)
+        self._dropped = [*previous.get("dropped", ()), *present.get("dropped", ())]
+        self._previous_calls = _calls_in(previous, table.machine)
 
     def __iter__(self) -> Iterator[Change]:
         for text, need in (*self._in_calls(), *self._in_arguments()):
@@ -57,7 +57,7 @@ class ClientChanges:
     def _in_calls(self) -> Iterator[tuple[str, str]]:
         """Yield each change, with what the clients need. So do the following methods."""
         calls = _calls_in(self._present, self._table.machine)
-        for name, before in self._former_calls.items():
+        for name, before in self._previous_calls.items():
             method = f"{self._table.machine.__name__}.{name}"
             if name not in calls:
                 yield f"{method} is gone", "does not call it"
@@ -66,9 +66,12 @@ class ClientChanges:
                 yield text, "makes only calls that both programs accept"
 
     def _in_arguments(self) -> Iterator[tuple[str, str]]:
-        names = {*self._former.get("argument_classes", ()), *self._former.get("query_classes", ())}
-        for name in sorted(names & self._former["classes"].keys()):
-            before, after = self._former["classes"][name], self._present["classes"].get(name)
+        names = {
+            *self._previous.get("argument_classes", ()),
+            *self._previous.get("query_classes", ()),
+        }
+        for name in sorted(names & self._previous["classes"].keys()):
+            before, after = self._previous["classes"][name], self._present["classes"].get(name)
             if "alias_of" in before:  # no client writes this name
                 continue
             if after is None:
@@ -86,7 +89,7 @@ class ClientChanges:
 
     def _in_results(self) -> Iterator[tuple[str, str]]:
         for name in sorted(self._result_classes()):
-            before, after = self._former["classes"].get(name), self._present["classes"][name]
+            before, after = self._previous["classes"].get(name), self._present["classes"][name]
             if "alias_of" in after:  # no member writes this name
                 continue
             if before is None and (former_name := self._former_name(self._kinds[name])):
@@ -103,12 +106,12 @@ class ClientChanges:
                     yield f"{name}.{field} is gone", "has a default for that field"
 
     def _former_name(self, kind: type) -> str:
-        """Return a name by which the former program knows a class, or ""."""
+        """Return a name by which the old program knows a class, or ""."""
         names = (name for name, each in self._kinds.items() if each is kind)
-        return next((name for name in names if name in self._former["classes"]), "")
+        return next((name for name in names if name in self._previous["classes"]), "")
 
     def _result_classes(self) -> set[str]:
-        """Return the classes in the events, and in the results of the former methods."""
+        """Return the classes in the events, and in the results of the old methods."""
         # A class also stands for its subclasses and fields. Every SQL machine inherits classes that
         # lead to ``Exception``, so each new exception of the program would count as a result.
         known = {
@@ -120,9 +123,9 @@ class ClientChanges:
         for method in self._table:
             if method.name.startswith(PREFIX):
                 continue
-            if not self._former_calls.keys().isdisjoint([method.name, *method.mark.former_names]):
+            if not self._previous_calls.keys().isdisjoint([method.name, *method.mark.former_names]):
                 kinds |= _returned_classes(method, known)
-            elif method.mark.kind == "query" and "queries" not in self._former:  # it may be new
+            elif method.mark.kind == "query" and "queries" not in self._previous:  # it may be new
                 kinds |= _returned_classes(method, known) & known
         return self._table.codec.classes.in_values_of(kinds)
 

@@ -169,7 +169,7 @@ class CompatibilityCheck:
 
     @property
     def changes_label(self) -> bool:
-        """Whether the program needs a switch, so that it never runs beside the former program."""
+        """Whether the program needs a switch, so that it never runs beside the old program."""
         if self._label == self._next_label and not any(map(_is_migrate, self._stored.entries)):
             return True  # even for a member that has kept this label while the group had another
         last_label = self._stored.last_label
@@ -196,8 +196,8 @@ class CompatibilityCheck:
     def _may_be_rollback(self) -> bool:
         # After a migration, or with a further default, a rollback equals no earlier program.
         for name, adapter in self._adapters.items():
-            former = self.snapshot_writer(name)
-            if former and former.get("version", 1) < adapter.versions.declared:
+            previous = self.snapshot_writer(name)
+            if previous and previous.get("version", 1) < adapter.versions.declared:
                 return True
         present = digests_of(self._program, None)  # a rollback can have a new label
         earlier = self._stored.all_programs
@@ -265,25 +265,25 @@ class CompatibilityCheck:
         if self.changes_label:
             return
         for name, adapter in self._adapters.items():
-            former = self.running(name)
-            if former and adapter.takes_only_calls:
+            previous = self.running(name)
+            if previous and adapter.takes_only_calls:
                 inspectors = [values for machine, values in self._inspectors if machine == name]
                 stored = {kind for values in inspectors for kind in values.changed_classes}
-                for change in Obstacles(adapter.table, former, self._program[name], stored):
+                for change in Obstacles(adapter.table, previous, self._program[name], stored):
                     self.findings.add(change, kind=FindingKind.CHANGED_CODE)
 
     def check_types(self) -> None:
-        """Note whether a state keeps values of a former type for good. Call it after ``run``."""
+        """Note whether a state keeps values of an old type for good. Call it after ``run``."""
         changes: list[Change] = []
         for name, adapter in self._adapters.items():
-            former = self.snapshot_writer(name)
-            if former is None or adapter.own.load_state:  # that method can convert the values
+            previous = self.snapshot_writer(name)
+            if previous is None or adapter.own.load_state:  # that method can convert the values
                 continue
-            version, migrations = former.get("version", 1), migrations_of(type(adapter.machine))
+            version, migrations = previous.get("version", 1), migrations_of(type(adapter.machine))
             if pending := [f"@migration({each})" for each in sorted(migrations) if each > version]:
                 self.findings.leave_to_migration(f"the state of {name}", " or ".join(pending))
             elif version >= adapter.versions.declared:
-                for change in _retyped_attributes(name, former, self._program[name]):
+                for change in _retyped_attributes(name, previous, self._program[name]):
                     self.findings.add(change, "")
                     changes.append(change)
                 changes += self.findings.changes_in(f"the state of {name}")
@@ -294,11 +294,11 @@ class CompatibilityCheck:
     def check_clients(self) -> None:
         """Warn of changes that need an earlier release of the clients. Call it after ``run``."""
         for name, adapter in self._adapters.items():
-            former = self.running(name)
-            if former and adapter.takes_only_calls:
+            previous = self.running(name)
+            if previous and adapter.takes_only_calls:
                 events = self._events.read(name, 0, UNCONSUMED_MAX)
                 emitted = {each for _, text in events for each in class_names_in(text)}
-                for change in ClientChanges(adapter.table, former, self._program[name], emitted):
+                for change in ClientChanges(adapter.table, previous, self._program[name], emitted):
                     self.findings.add(change, kind=FindingKind.BROKEN_CLIENTS)
 
     def _by_current_names(self, program: Program) -> Program:
@@ -322,10 +322,12 @@ class CompatibilityCheck:
     def _inspector(
         self, name: str, place: str, if_undecodable: Impact, *, in_log: bool = False
     ) -> _Place:
-        former = (self._last.get(name) if in_log else None) or self.snapshot_writer(name)
-        is_described = bool(former and "release" in former) if in_log else name in self._described
+        previous = (self._last.get(name) if in_log else None) or self.snapshot_writer(name)
+        is_described = (
+            bool(previous and "release" in previous) if in_log else name in self._described
+        )
         add = partial(self._add, place, is_described)
-        checked = _Place(self._adapters[name], former, self._program[name], add, if_undecodable)
+        checked = _Place(self._adapters[name], previous, self._program[name], add, if_undecodable)
         self._inspectors.append((name, checked.values))
         return checked
 
@@ -367,13 +369,13 @@ class CompatibilityCheck:
 
     def _check_state(self, name: str, chunks: Iterable[bytes]) -> None:
         adapter = self._adapters[name]
-        former, present = self.snapshot_writer(name), self._program[name]
+        previous, present = self.snapshot_writer(name), self._program[name]
         # A stored value of a widened class can be an obstacle to a rolling restart.
         seeks_obstacles = self._preview is not None and not self.changes_label
         described = self._described.get(name)
         classes = classes_to_decode(described, present, widened=seeks_obstacles)
-        has_same_attributes = former is not None and all(
-            former.get(key) == present.get(key) for key in ("attributes", "item_types")
+        has_same_attributes = previous is not None and all(
+            previous.get(key) == present.get(key) for key in ("attributes", "item_types")
         )
         is_unchanged = classes == set() and has_same_attributes and not adapter.own.load_state
         known = self._known_rows(adapter, described)
@@ -396,12 +398,12 @@ class CompatibilityCheck:
         progress.seconds[LOADING] += sample.omitted_s
         place.values.changed_classes |= added.found_classes
         self.findings.states[adapter] = state
-        if former and not (adapter.own.dump_state or adapter.own.load_state):
-            self._check_attributes(name, former, state, place)
+        if previous and not (adapter.own.dump_state or adapter.own.load_state):
+            self._check_attributes(name, previous, state, place)
             if isinstance(state, dict) and not self.findings.errors():
                 kind = type(adapter.machine)
                 for change in changed_items(
-                    name, kind, state, former, present, adapter.table.codec
+                    name, kind, state, previous, present, adapter.table.codec
                 ):
                     place.add(change, Impact.WARNING)
 
@@ -416,25 +418,25 @@ class CompatibilityCheck:
         return known
 
     def _check_attributes(
-        self, name: str, former: MachineDescription, state: Any, place: _Place
+        self, name: str, previous: MachineDescription, state: Any, place: _Place
     ) -> None:
         adapter = self._adapters[name]
         present = self._program[name]
-        before = former.get("attributes") or list(former.get("initial", ()))
+        before = previous.get("attributes") or list(previous.get("initial", ()))
         kind, unused = type(adapter.machine), renamed_attributes(adapter.machine, state)[0]
         # A declared rename may lead to a name that the class has given up since.
         stored_names = stored_names_of(kind)
         unused = [stored_names.get(each, each) for each in unused if each not in present["dropped"]]
         removed = [each for each in unused if each in before and each not in present["dropped"]]
-        known = {*before, *former.get("dropped", ()), *(state or ())}
+        known = {*before, *previous.get("dropped", ()), *(state or ())}
         added = [each for each in present["attributes"] if each not in known]
         for attribute in present["attributes"]:
-            was_dropped = attribute in former.get("dropped", ()) and attribute not in before
+            was_dropped = attribute in previous.get("dropped", ()) and attribute not in before
             if was_dropped and attribute in (state or ()):
                 place.add(reused_name(f"{kind.__name__}.{attribute}"), Impact.UNLESS_ROLLBACK)
         if removed and added:
             # A new version may delete the attributes that an earlier migration has converted.
-            is_same_version = former.get("version") == present["version"]
+            is_same_version = previous.get("version") == present["version"]
             change = replacement(kind.__name__, removed, added, kind, is_machine=True)
             place.add(change, Impact.HARMFUL if is_same_version else Impact.WARNING)
 
@@ -472,11 +474,11 @@ class CompatibilityCheck:
         If the members differ already, both the upgrade and its rollback must be able to finish.
         """
         peers = [self._by_current_names(each) for each in self._stored.peer_programs]
-        former = self._last if peers else self._described
-        if not (peers or self._stored.has_peers) or "release" not in former.get(name, ()):
+        previous = self._last if peers else self._described
+        if not (peers or self._stored.has_peers) or "release" not in previous.get(name, ()):
             return
         present = {name: self._program[name]}
-        changes = dict(changed_classes(former, present))
+        changes = dict(changed_classes(previous, present))
         misread = set(changes)
         for program in peers:
             misread &= {changed for changed, _ in changed_classes(program, present)}
@@ -491,7 +493,7 @@ class CompatibilityCheck:
                 self._add("", True, Change(f"{text} ({reason})", remedy))
 
     def _check_timers(self, name: str) -> None:
-        former, present = self.snapshot_writer(name), self._program[name]
+        previous, present = self.snapshot_writer(name), self._program[name]
         impact = Impact.WARNING if self._stored.is_paused else Impact.HARMFUL
         place = self._inspector(name, PENDING_TIMERS, impact)
         timers = (
@@ -512,8 +514,8 @@ class CompatibilityCheck:
         periodic = {decode_call(call.encode()).method for call in periodic_calls.values()}
         for method in sorted(periodic.intersection(present.get("dropped", ()))):
             self.findings.note(f"a periodic timer of {method} never ends. {END_THE_TIMER}")
-        if former:
-            keys = ChangedKeys(former["classes"], present["classes"], present["dropped"])
+        if previous:
+            keys = ChangedKeys(previous["classes"], present["classes"], present["dropped"])
             if keys:
                 for timer in timers:
                     for change in keys.changes_of(timer):
@@ -537,7 +539,9 @@ class CompatibilityCheck:
             if not classes or text.startswith("!"):
                 continue
             for name in places:
-                if (former := self.snapshot_writer(name)) and classes <= former["classes"].keys():
+                if (previous := self.snapshot_writer(name)) and classes <= previous[
+                    "classes"
+                ].keys():
                     places[name].values.loads(text)
                     break
 
@@ -548,10 +552,10 @@ def _is_migrate(entry: Entry) -> bool:
 
 
 def _retyped_attributes(
-    machine: str, former: MachineDescription, present: MachineDescription
+    machine: str, previous: MachineDescription, present: MachineDescription
 ) -> Iterator[Change]:
     """Yield a change for each attribute to which ``__init__`` gives another type."""
-    before = former.get("initial", {})
+    before = previous.get("initial", {})
     after = present.get("initial", {})
     for name in sorted(before.keys() & after.keys()):
         old = before[name].split()[0]
@@ -581,17 +585,17 @@ class _Place:
     def __init__(
         self,
         adapter: MethodAdapter,
-        former: MachineDescription | None,
+        previous: MachineDescription | None,
         present: MachineDescription,
         add: Callable[[Change, Impact], None],
         if_unusable: Impact,
     ) -> None:
         self._adapter = adapter
-        self._former_commands = (former and former["commands"]) or {}
+        self._previous_commands = (previous and previous["commands"]) or {}
         self._commands = present["commands"] or {}
         self._add = add
         self._if_unusable = if_unusable
-        self.values = Inspector(adapter.table.codec.classes, former, present, self.add)
+        self.values = Inspector(adapter.table.codec.classes, previous, present, self.add)
 
     def add(self, change: Change, impact: Impact) -> None:
         self._add(change, self._if_unusable if impact is Impact.FATAL else impact)
@@ -618,9 +622,9 @@ class _Place:
             return
         if change:
             self.add(change, Impact.FATAL)
-        elif former := self._former_commands.get(call.method):
+        elif previous := self._previous_commands.get(call.method):
             before, after = (
-                former.get("annotations", {}),
+                previous.get("annotations", {}),
                 self._commands[call.method]["annotations"],
             )
             if before != after:

@@ -38,60 +38,63 @@ class Obstacles:
 
     Args:
         table: the methods of the present program.
-        former, present: the descriptions.
+        previous, present: the descriptions.
         stored_classes: the changed classes of which values were found.
     """
 
     def __init__(
         self,
         table: MethodTable,
-        former: MachineDescription,
+        previous: MachineDescription,
         present: MachineDescription,
         stored_classes: Collection[str],
     ) -> None:
         self._table = table
         self._machine = table.machine.__name__
         self._code = whole_code_of(table)
-        self._former = former
+        self._previous = previous
         self._present = present
-        self._former_commands = former["commands"] or {}
+        self._previous_commands = previous["commands"] or {}
         self._commands = present["commands"] or {}
-        self._used = {*self._code.classes, *self._former_argument_classes(), *stored_classes}
+        self._used = {*self._code.classes, *self._previous_argument_classes(), *stored_classes}
 
-    def _former_argument_classes(self) -> set[str]:
-        if "argument_classes" in self._former:
-            return set(self._former["argument_classes"])
+    def _previous_argument_classes(self) -> set[str]:
+        if "argument_classes" in self._previous:
+            return set(self._previous["argument_classes"])
         # A description of release 0.4 has only the outermost class of each annotation.
         names = set(self._present.get("argument_classes", ()))
-        for command in self._former_commands.values():
+        for command in self._previous_commands.values():
             names = names.union(*command.get("annotations", {}).values())
         return names
 
     def __iter__(self) -> Iterator[Change]:
         # A new version promises the former effects until its activation.
-        if self._present.get("version", 1) <= self._former.get("version", 1):
+        if self._present.get("version", 1) <= self._previous.get("version", 1):
             yield from (Change(text, _SWITCH_OR_VERSION) for text in self._changed_code())
-        for name, command in self._former_commands.items():
+        for name, command in self._previous_commands.items():
             if not name.startswith(PREFIX):
                 for text in self._lost_calls(name, command):
                     yield Change(f"{text}, but other members can still log such calls", _SWITCH)
-        for name in sorted(self._used & self._former["classes"].keys()):
+        for name in sorted(self._used & self._previous["classes"].keys()):
             yield from (Change(text, _SWITCH) for text in self._changed_class(name))
 
     def _changed_code(self) -> Iterator[str]:
-        before = self._former.get("parts", {})
+        before = self._previous.get("parts", {})
         after = self._present.get("parts", {})
-        if "further_parts" in self._former:
-            before = before | self._former["further_parts"]
+        if "further_parts" in self._previous:
+            before = before | self._previous["further_parts"]
             after = after | self._present.get("further_parts", {})
         common = before.keys() & after.keys()
         changed = {part for part in common if not is_same_part(before[part], after[part])}
         for method in self._table:
             name = method.oldest_names({}).method
-            if name.startswith(PREFIX) or name not in self._commands.keys() & self._former_commands:
+            if (
+                name.startswith(PREFIX)
+                or name not in self._commands.keys() & self._previous_commands
+            ):
                 continue
             part = f"{MACHINE}.{name}"
-            codes = self._former_commands[name]["code"], self._commands[name]["code"]
+            codes = self._previous_commands[name]["code"], self._commands[name]["code"]
             # Programs without source, and descriptions of release 0.4, have only fingerprints.
             if part in changed if part in common else has_changed(*codes):
                 yield f"the code of the command {self._machine}.{method.name} has changed"
@@ -101,7 +104,7 @@ class Obstacles:
             yield f"commands of {self._machine} may depend on a change in {name}"
 
     def _lost_calls(self, name: str, before: CommandDescription) -> Iterator[str]:
-        """Yield why a call of the former program would fail, or lose an argument."""
+        """Yield why a call of the old program would fail, or lose an argument."""
         command = f"{self._machine}.{name}"
         if (after := self._commands.get(name)) is None:
             yield f"the command {command} is gone"
@@ -109,14 +112,14 @@ class Obstacles:
             yield from lost_calls(command, before, after)
 
     def _changed_class(self, name: str) -> Iterator[str]:
-        before = self._former["classes"][name]
+        before = self._previous["classes"][name]
         after = self._present["classes"].get(name)
         if after is None:
             if "alias_of" not in before:
                 yield f"the class {name} is gone, but other members can still log or store it"
             return
         present_name = after.get("alias_of", name)
-        if present_name not in (before.get("alias_of"), *self._former["classes"]):
+        if present_name not in (before.get("alias_of"), *self._previous["classes"]):
             yield f"the previous program does not know {name} by its new name {present_name}"
         if change := changed_meaning(name, before, after, ()):
             yield change.text

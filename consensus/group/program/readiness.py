@@ -80,7 +80,7 @@ class DeploymentReadiness:
 
         Raises:
             ReadFailed: the preparation has failed, or has not ended in time, or the group needs
-                its former program.
+                its old program.
         """
         rollout = self._rollout
         gate = self._gate

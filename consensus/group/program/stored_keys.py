@@ -23,12 +23,12 @@ class ChangedKeys:
     """The changes between two programs' classes that concern keys."""
 
     def __init__(
-        self, former: Mapping[str, Shape], present: Mapping[str, Shape], dropped: Collection[str]
+        self, previous: Mapping[str, Shape], present: Mapping[str, Shape], dropped: Collection[str]
     ) -> None:
         self._values: defaultdict[str, list[tuple[bool, Change]]] = defaultdict(list)
         self._tuples: list[tuple[list[list[str]], Change]] = []
-        for name in sorted(former.keys() & present.keys()):
-            before, after = former[name], present[name]
+        for name in sorted(previous.keys() & present.keys()):
+            before, after = previous[name], present[name]
             if name in dropped:
                 continue
             for member, value in before.get("members", {}).items():

@@ -49,10 +49,10 @@ class _Layout(NamedTuple):
 
 
 def changed_type(
-    subject: str, value: Any, former: list[str] | None, present: list[str] | None
+    subject: str, value: Any, previous: list[str] | None, present: list[str] | None
 ) -> Change | None:
     """Return the change of an annotation that a stored value no longer matches."""
-    if not former or not present or former == present or is_one_of(value, present):
+    if not previous or not present or previous == present or is_one_of(value, present):
         return None
     return _retyped(subject, value, present)
 
@@ -70,14 +70,14 @@ def changed_items(
     machine: str,
     kind: type,
     state: Mapping[str, Any],
-    former: MachineDescription,
+    previous: MachineDescription,
     present: MachineDescription,
     codec: ValueCodec,
 ) -> Iterator[Change]:
     """Yield a change for each key or item of an attribute that has lost its declared type."""
     for attribute, roles in present.get("item_types", {}).items():
-        former_types = former.get("item_types", {}).get(attribute, {}).values()
-        for before, (role, after) in zip(former_types, roles.items(), strict=False):
+        previous_types = previous.get("item_types", {}).get(attribute, {}).values()
+        for before, (role, after) in zip(previous_types, roles.items(), strict=False):
             if before and after and not set(before) <= set(after):
                 subject = f"{role} of {machine}.{attribute}"
                 hint = item_hints_of(kind)[attribute][role]
@@ -102,23 +102,23 @@ class Inspector(ValueCodec):
 
     Args:
         classes: the classes of the machine.
-        former, present: the descriptions of the program that wrote the values, and of this one.
+        previous, present: the descriptions of the program that wrote the values, and of this one.
         found: receives each change. A value that cannot be decoded is ``Impact.FATAL``.
     """
 
     def __init__(
         self,
         classes: ClassTable,
-        former: MachineDescription | None,
+        previous: MachineDescription | None,
         present: MachineDescription,
         found: Callable[[Change, Impact], None],
     ) -> None:
         super().__init__(classes)
-        self._former: Mapping[str, Shape] = former["classes"] if former else {}
-        self._formerly_dropped = former.get("dropped", []) if former else []
+        self._previous: Mapping[str, Shape] = previous["classes"] if previous else {}
+        self._previously_dropped = previous.get("dropped", []) if previous else []
         self._present = present["classes"]
         self._dropped = present.get("dropped", [])
-        self._changed = {k for k, shape in self._former.items() if shape != self._present.get(k)}
+        self._changed = {k for k, shape in self._previous.items() if shape != self._present.get(k)}
         self._found = found
         self._removed_field = ""
         """The last field that a value had and its class has lost. It may have told keys apart."""
@@ -190,7 +190,7 @@ class Inspector(ValueCodec):
     def _split(self, tag: str) -> tuple[str, str]:
         """Return the family of a tag, and the name under which its class is described."""
         family, _, name = tag.partition(" ")
-        return family, name if name in self._former else name.partition("[")[0]
+        return family, name if name in self._previous else name.partition("[")[0]
 
     def _fail(self, tag: str, content: Any, error: InvalidValue) -> None:
         self.failures += 1
@@ -222,8 +222,8 @@ class Inspector(ValueCodec):
         if "members" not in present:
             return None
         value = member_value(content, self)
-        former = self._former.get(name, _NO_SHAPE).get("members", {})
-        members = [member for member, each in former.items() if each == value]
+        previous = self._previous.get(name, _NO_SHAPE).get("members", {})
+        members = [member for member, each in previous.items() if each == value]
         owners = name, present.get("alias_of", name)
         if not members or any(f"{k}.{each}" in self._dropped for k in owners for each in members):
             return None
@@ -234,9 +234,9 @@ class Inspector(ValueCodec):
 
     def _replacement(self, name: str, content: dict[str, Any]) -> Change | None:
         """Return the change if a record has a field that is gone, and lacks a new one."""
-        former, stored = self._former.get(name, _NO_SHAPE), {*content, *content.get(UNSET, ())}
-        dropped = [*self._dropped, *self._formerly_dropped]
-        removed, added = replaced_fields(name, former, self._present[name], dropped)
+        previous, stored = self._previous.get(name, _NO_SHAPE), {*content, *content.get(UNSET, ())}
+        dropped = [*self._dropped, *self._previously_dropped]
+        removed, added = replaced_fields(name, previous, self._present[name], dropped)
         # A value that was stored before the declaration of a rename has a later name of its field.
         kind = self._kinds.get(name)
         oldest = {field: oldest_name(kind, field) for field in stored}
@@ -248,31 +248,31 @@ class Inspector(ValueCodec):
 
     def _check_record(self, name: str, content: dict[str, Any]) -> bool:
         """Report the changes of a record; return whether they follow from its ``_Layout``."""
-        former = self._former[name]
+        previous = self._previous[name]
         present = self._present[name]
         if replaced := self._replacement(name, content):
             self._found(replaced, Impact.HARMFUL)
         self._removed_field = self._lost_field(name, content) or self._removed_field
-        for field in {*fields_in(former)}.intersection(content):
+        for field in {*fields_in(previous)}.intersection(content):
             if oldest_name(self._kinds.get(name), field) not in fields_in(present):
-                self.lost_fields[f"{name}.{field}"] = field in former["required"]
+                self.lost_fields[f"{name}.{field}"] = field in previous["required"]
         self._check_types(name, content, self._retyped_fields(name))
         computed = [field for field, default in present.get("private", {}).items() if not default]
         for field in computed:
-            if field not in content.get(PRIVATE, ()) and field not in former.get("private", ()):
+            if field not in content.get(PRIVATE, ()) and field not in previous.get("private", ()):
                 change = Change(
                     f"a stored {name} lacks the new private attribute {field}",
                     "Give it a constant default, or assign it in a @migration",
                 )
                 self._found(change, Impact.WARNING)
-        added = {*fields_in(present)}.intersection(content).difference(fields_in(former))
-        reused = {f"{name}.{field}" for field in added}.intersection(self._formerly_dropped)
+        added = {*fields_in(present)}.intersection(content).difference(fields_in(previous))
+        reused = {f"{name}.{field}" for field in added}.intersection(self._previously_dropped)
         for field in sorted(reused):
             self._found(reused_name(field), Impact.UNLESS_ROLLBACK)
         return not (replaced or reused or computed or UNSET in content)
 
     def _retyped_fields(self, name: str) -> _Retyped:
-        before, after = self._former[name].get("types", {}), self._present[name].get("types", {})
+        before, after = self._previous[name].get("types", {}), self._present[name].get("types", {})
         return [(k, before[k], after[k]) for k in after if before.get(k, after[k]) != after[k]]
 
     def _check_types(self, name: str, content: dict[str, Any], retyped: _Retyped) -> None:
@@ -287,12 +287,12 @@ class Inspector(ValueCodec):
     def _lost_field(self, name: str, content: dict[str, Any]) -> str:
         """Return the last field that a record has and its class has lost, or ""."""
         present = fields_in(self._present[name])
-        stored = (field for field in reversed(fields_in(self._former[name])) if field in content)
+        stored = (field for field in reversed(fields_in(self._previous[name])) if field in content)
         return next((f"{name}.{field}" for field in stored if field not in present), "")
 
     def _check_member(self, name: str, member: enum.Enum, content: Any) -> None:
         stored = member_value(content, self)
-        moved = moved_members(name, self._former[name], self._present[name], self._dropped)
+        moved = moved_members(name, self._previous[name], self._present[name], self._dropped)
         for value, change in moved.items():
             is_part = isinstance(member, enum.Flag) and type(value) is int and content & value
             if value == stored or is_part:

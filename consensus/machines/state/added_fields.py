@@ -18,7 +18,7 @@ from typing import Any, Final, NamedTuple
 from consensus.codec import ValueCodec
 from consensus.codec.kinds import records
 from consensus.codec.writing.walk import quote
-from consensus.machines.state.stored_rows import accepts_former_types
+from consensus.machines.state.stored_rows import accepts_old_types
 
 _ABOUT_FIELDS: Final = dict.fromkeys(["fields", "required", "allowed", "defaults", "types"])
 """The keys of a shape that change with its fields."""
@@ -134,7 +134,7 @@ def _added_names(old: Mapping[str, Any], new: Mapping[str, Any]) -> set[str] | N
     if "fields" not in old or "fields" not in new or new["runs_own_code"] or "alias_of" in new:
         return None
     added = {*new["fields"]} - {*old["fields"]}
-    keeps_fields = {*old["fields"]} <= {*new["fields"]} and accepts_former_types(new, old)
+    keeps_fields = {*old["fields"]} <= {*new["fields"]} and accepts_old_types(new, old)
     is_same_otherwise = _other_details(old, added) == _other_details(new, added)
     return added if keeps_fields and is_same_otherwise else None
 

@@ -89,7 +89,7 @@ def _has_own_format(stored: str | None, own: str | None) -> bool:
 
 
 def _includes(new: Mapping[str, Any] | None, old: Mapping[str, Any]) -> bool:
-    """Return whether a class accepts all values of its former shape, and gives them equal texts.
+    """Return whether a class accepts all values of its old shape, and gives them equal texts.
 
     No text depends on an annotation, or on the other members of an enumeration.
     """
@@ -100,11 +100,11 @@ def _includes(new: Mapping[str, Any] | None, old: Mapping[str, Any]) -> bool:
         is_wider = old["members"].items() <= new.get("members", {}).items()
     else:
         ignored = {"types": None}
-        is_wider = accepts_former_types(new, old)
+        is_wider = accepts_old_types(new, old)
     return is_wider and {**old, **ignored} == {**new, **ignored}
 
 
-def accepts_former_types(new: Mapping[str, Any], old: Mapping[str, Any]) -> bool:
+def accepts_old_types(new: Mapping[str, Any], old: Mapping[str, Any]) -> bool:
     """Return whether no field of a record class has lost a type, between two of its shapes."""
     before, after = old.get("types", {}), new.get("types", {})
     return all({*before[name]} <= {*after[name]} for name in before.keys() & after.keys())

@@ -225,7 +225,7 @@ def upgrade_group(run: Run) -> None:
     if needs_switch:
         run.until(4, "switch does not begin", partial(_begin_switch, run, label))
     _change_release(run, list(run.members.values()), earlier=False)
-    if needs_switch:  # after some faults during a switch, an operator must start the former program
+    if needs_switch:  # after some faults during a switch, an operator must start the old program
         run.until(4, "switch does not end", partial(_open_switch, run))
         run.settle()
 

@@ -68,8 +68,8 @@ class Subject:
         self.machine = kind = class_of(machine)
         self.name: str = next(iter(kind._raftyard_options.former_names), kind.__name__)
         self.is_plain = not issubclass(kind, MethodMachine)
-        former = class_of(earlier or machine)._raftyard_options.version
-        self.has_new_version = kind._raftyard_options.version > former
+        previous = class_of(earlier or machine)._raftyard_options.version
+        self.has_new_version = kind._raftyard_options.version > previous
         """Whether the latest release activates a new schema version.
 
         After that, the earlier release can no longer run.

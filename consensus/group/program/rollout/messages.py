@@ -33,7 +33,7 @@ def problem(name: str, group: Group, wait: Wait | None, cause: str) -> Problem |
         return handover(name, group)
     if wait is Wait.NO_SOURCE and (holders := group.holders(label)):
         text = f"commands wait, because {holders[0]} has the latest commands, but is not prepared"
-        remedy = f"Start {holders[0]} with {_former(group)}, and follow its status"
+        remedy = f"Start {holders[0]} with {_old_program(group)}, and follow its status"
         return outage(text, holders[:1], remedy=remedy)
     if wait is Wait.NO_SOURCE or (wait is Wait.SILENT_VOTERS and not group.has_state):
         return _no_source(group)
@@ -44,7 +44,7 @@ def problem(name: str, group: Group, wait: Wait | None, cause: str) -> Problem |
         text = f"this member is new, and no voter has checked {program(label)} with its data"
         if label in group.earlier_labels:
             text = f"this member is new, and has {outdated(label)}"
-        remedy = f"Start this member with {_former(group)}, which the group runs"
+        remedy = f"Start this member with {_old_program(group)}, which the group runs"
         return advised(Code.ROLLOUT_OPEN, text, remedy=remedy)
     if wait is Wait.UPGRADES:
         text = "commands wait until all members have connected with the new version of Raftyard"
@@ -71,7 +71,7 @@ def without_part(name: str, group: Group) -> Problem | None:
     )
 
 
-def _former(group: Group) -> str:
+def _old_program(group: Group) -> str:
     return program(group.state.label)
 
 
@@ -99,7 +99,9 @@ def _prepared(label: str, group: Group, wait: Wait | None) -> Problem:
         text += ", which the group switches to when a majority is prepared"
         if label in group.earlier_labels:
             text += ". That is a rollback"
-        remedy = f"Restart {members[0]} with that program, or this member with {_former(group)}"
+        remedy = (
+            f"Restart {members[0]} with that program, or this member with {_old_program(group)}"
+        )
     return advised(Code.ROLLOUT_OPEN, text, members, remedy=remedy)
 
 
@@ -109,15 +111,15 @@ def _restart_first(name: str, label: str, group: Group) -> str:
     if group.switches[name].label == group.state.label:
         return f"Wait until {name} has caught up"
     if group.switches[name].label == label:  # a further restart would not prepare it
-        return f"Restart {name} next, with {_former(group)}"
+        return f"Restart {name} next, with {_old_program(group)}"
     return f"Restart {name} next, with {program(label)}"
 
 
 def _failure(name: str, group: Group, wait: Wait, cause: str) -> Problem:
-    go_back = f"start this member with {_former(group)}"
+    go_back = f"start this member with {_old_program(group)}"
     members: list[str] = []
     if wait is Wait.FAILED:
-        remedy = f"Start this member with a corrected program, or with {_former(group)}"
+        remedy = f"Start this member with a corrected program, or with {_old_program(group)}"
     elif wait is Wait.NO_RELEASE:
         cause = "a rollout needs a group that has activated Raftyard 0.8"
         remedy = f"Stop all members, and then start them together with that program. Or {go_back}"

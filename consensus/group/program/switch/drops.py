@@ -1,6 +1,6 @@
 """Lets a Begin drop the commands that no member has applied (invariant 8).
 
-Clean stops can leave such commands after every saved state. Only the former program could run them.
+Clean stops can leave such commands after every saved state. Only the old program could run them.
 ``docs/project/DEPLOYMENT_PROTOCOL.md`` explains the exchange of promises.
 """
 

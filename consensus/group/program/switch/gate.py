@@ -63,7 +63,7 @@ class ProgramGate(Service):
     | the member | ``is_current`` | ``is_settled`` | ``can_read`` | ``is_blocked`` |
     |---|---|---|---|---|
     | has the group's label, and no switch is open | yes | yes | yes | no |
-    | has the former label after Begin | yes | no | yes | no |
+    | has the old label after Begin | yes | no | yes | no |
     | has the next label after Begin | no | no | without migrations | no |
     | has passed Migrate | yes | no | after the migrations | no |
     | has a label that the group does not name | no | no | no | no |

@@ -7,7 +7,7 @@
 | is blocked, and has another label and a long log | stores it unopened, and compacts the log |
 
 The engine stores each snapshot before the member reads it. A member with another label writes no
-state itself, so the former program finds the leader's bytes after an Abort (invariant 3).
+state itself, so the old program finds the leader's bytes after an Abort (invariant 3).
 """
 
 from __future__ import annotations

@@ -166,7 +166,7 @@ def _no_state(name: str, members: Members, view: Standpoint, down: str | None) -
 
 
 def without_program(blocked: SwitchProgress) -> str:
-    """Return a further sentence for a blocked member whose former program may be unavailable."""
+    """Return a further sentence for a blocked member whose old program may be unavailable."""
     if blocked.needed_label == blocked.state.next_label:  # only that program has the migrations
         return ""
     is_known = blocked.state_index or not blocked.state.step_index
@@ -305,7 +305,7 @@ def migration_ends_members(label: str, path: str) -> str:
 
 
 def has_migrated(members: Members, answering: Collection[str]) -> Problem:
-    """Return why the group cannot simply return to its former program."""
+    """Return why the group cannot simply return to its old program."""
     label = latest_state(members).label
     cause = f"the group has switched to {program(label)}, which may have changed stored values"
     return advised(Code.MIGRATION_FAILED, cause, remedy=after_migrate(members, answering))

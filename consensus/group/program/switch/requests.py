@@ -171,7 +171,7 @@ class SwitchRequests(Service):
         return self._gate.state.value.step_index
 
     def _is_rollback(self, label: str) -> bool:
-        """Before Migrate, a switch to the former label is an Abort."""
+        """Before Migrate, a switch to the old label is an Abort."""
         state = self._gate.state.value
         return label == state.label and state.is_open and not state.is_migrating
 

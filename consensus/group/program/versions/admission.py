@@ -272,7 +272,7 @@ class Admission:
                 continue
             if command := self._next_setup_command():
                 with contextlib.suppress(ReadFailed):
-                    if is_activation(command):  # a former release could not replay a needless one
+                    if is_activation(command):  # an old release could not replay a needless one
                         await catch_up()
                     if command == self._next_setup_command():
                         await propose(command)
