@@ -173,16 +173,19 @@ class WideSearch:
         self._variables: dict[tuple[str, int], Variable] = {}
         self.has_imports = False
         """Whether a command imports modules, so that a later search may find more."""
-        self._pending: list[Any] = [*kind._raftyard_methods.codec.classes.by_name().values()]
-        self._pending += own_functions(kind, commands) if commands else []
+        self._pending: list[Any] = []
+        bases = [base for base in own_bases(kind) if not has_stable_commands(base.__module__)]
+        if not (bases and commands):
+            return
+        self._pending += kind._raftyard_methods.codec.classes.by_name().values()
+        self._pending += own_functions(kind, commands)
         self._pending += map(type, sample(dict(vars(machine))))
         for function in own_functions(kind, ["__init__"]):
             self._pending += [
                 it for it in referenced_values(function) if issubclass(type(it), type)
             ]
-        for base in own_bases(kind):
-            if not has_stable_commands(base.__module__):
-                self._add_owner(base, _globals_of(base))
+        for base in bases:
+            self._add_owner(base, _globals_of(base))
         self._run()
 
     def variables(self) -> list[Variable]:
