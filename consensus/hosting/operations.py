@@ -88,7 +88,7 @@ class LocalOperations(MemberOperations):
         if warnings := [*runner.reporter.report().group_warnings()]:  # they may have just ended
             report = await self.report(max(CONFIRM_S, ends_s - time.monotonic()))
             warnings = [*report.group_warnings()]
-        return Health(True, True, (*runner.status().problems, *warnings), runner.is_serving)
+        return Health(True, True, (*runner.own_status().problems, *warnings), runner.is_serving)
 
     def _why_not_ready(self, error: ConsensusError, status: NodeStatus) -> list[Problem]:
         """Return what the problems of ``status`` do not say about a failed check."""

@@ -304,7 +304,7 @@ class Runner:
     def status(self) -> NodeStatus:
         """Return ``own_status``, with the reason for which the leader finds this member behind."""
         status, seen = self.own_status(), self.reporter.seen_by_leader()
-        if seen is None or seen.problem is None:
+        if seen is None or seen.problem is None or seen.problem.code is not Code.MEMBER_SLOW:
             return status
         return attrs.evolve(status, problems=(*status.problems, seen.problem))
 

@@ -240,6 +240,14 @@ class Reporter:
             return None
         return next((member for member in members if member.name == engine.node_id), None)
 
+    def is_behind_leader(self) -> bool:
+        """Return whether the leader finds this member unavailable only because of its log."""
+        seen = self.seen_by_leader()
+        if seen is None or seen.details is None or seen.available or not seen.reachable:
+            return False
+        silence_s = self._runner.node.engine.scaled_timeout_s(SILENCE_S)
+        return seen.details.has_state and not _has_stopped(seen.details, silence_s)
+
     def has_told_state(self, name: NodeId) -> bool:
         """Return whether another member has said in its last details that it has its state."""
         if name not in self._heard:

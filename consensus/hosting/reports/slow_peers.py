@@ -61,7 +61,7 @@ class SlowPeers:
             return None
         # A member without a state is expected to be behind, but a paused leader never sends one.
         is_joining = details and not details.has_state and not leader.status().paused_index
-        if is_slow(details) or is_joining:
+        if is_slow(details) or is_joining or (details and details.running_query):
             return None
         core = running.driver.core
         progress = core.progress.get(name)

@@ -4,6 +4,8 @@ Each cause has two tests. One needs no other member: a single write or command h
 ``SLOW_S``. The other covers a member that finishes each of them in time, but takes too few entries:
 the leader finds it behind while its disk or its machine is almost never idle. Without that test,
 the leader would blame the network (see ``slow_peers``).
+
+A healthy member is also late after a restart or a pause, but its backlog shrinks.
 """
 
 from __future__ import annotations
@@ -18,6 +20,7 @@ from typing import Final, NamedTuple
 from consensus.group.node import Node
 from consensus.hosting.reports.membership import running_member
 from consensus.hosting.reports.reporter import Reporter
+from consensus.node.scheduler import MERGED_COMMANDS_MAX
 from consensus.problems import Code, Problem, advised
 from consensus.runtime.logs import get_logger
 from consensus.runtime.system.shortage import lacks_descriptors
@@ -48,6 +51,9 @@ class _Sample(NamedTuple):
     time_s: float
     due_index: int
     """The last delivered command; 0 if the machine is not expected to apply commands now."""
+    applied_index: int
+    running_commands: int
+    """The size of the running batch."""
     is_applying: bool
     unsynced_s: float | None
     """The age of the oldest write to the log; None if there is none."""
@@ -90,7 +96,8 @@ class Slowness:
         while len(samples) > 1 and samples[1].time_s < samples[-1].time_s - 2 * slow_s:
             samples.popleft()
         problems = []
-        if found := self._cause(node, slow_s):
+        blocked_s = max(BLOCKED_S, node.engine.election_timeout_s)
+        if found := self._cause(slow_s, blocked_s):
             name, (cause, remedy) = node.engine.node_id, found
             problems = [
                 advised(Code.MEMBER_SLOW, f"{name} is slow: {cause}", [name], remedy=remedy)
@@ -100,7 +107,7 @@ class Slowness:
                 self._changed.set()
         self.problems = problems
 
-    def _cause(self, node: Node, slow_s: float) -> tuple[str, str] | None:
+    def _cause(self, slow_s: float, blocked_s: float) -> tuple[str, str] | None:
         since_s = self._samples[-1].time_s - slow_s
         earlier = [each for each in self._samples if each.time_s <= since_s]
         recent = [*self._samples][len(earlier) :]
@@ -110,17 +117,27 @@ class Slowness:
             return _DISK
         if not earlier:
             return None
-        applied_index = node.group.parts.applier.applied.index
-        is_late = earlier[-1].due_index > applied_index and all(it.due_index for it in recent)
-        if is_late or self._is_blocked(max(BLOCKED_S, node.engine.election_timeout_s), slow_s):
+        if self._is_late([earlier[-1], *recent]) or self._is_blocked(blocked_s, slow_s):
             return _COMMANDS
-        seen = self._reporter.seen_by_leader()
-        if seen and seen.reachable and not seen.available:
+        if self._reporter.is_behind_leader():
             if sum(each.is_applying for each in recent) >= BUSY_SHARE * len(recent):
                 return _COMMANDS
             if sum(each.unsynced_s is not None for each in recent) >= BUSY_SHARE * len(recent):
                 return _DISK
         return None
+
+    def _is_late(self, samples: Sequence[_Sample]) -> bool:
+        """Return whether a command of the first sample still waits, unless the member catches up.
+
+        A batch above the scheduler's limit has arrived in one piece, and shows no progress until
+        its end. A growing backlog also shrinks for moments, so neither case ends a problem.
+        """
+        if samples[0].due_index <= samples[-1].applied_index:
+            return False
+        backlogs = [each.due_index - each.applied_index for each in samples]
+        is_long = samples[-1].running_commands > MERGED_COMMANDS_MAX
+        catches_up = (is_long or backlogs[-1] < max(backlogs)) and not self.problems
+        return all(each.due_index for each in samples) and not catches_up
 
     def _is_blocked(self, blocked_s: float, slow_s: float) -> bool:
         """Return whether the event loop was blocked repeatedly, and for half of the time."""
@@ -140,6 +157,8 @@ def _sample_of(node: Node) -> _Sample:
     return _Sample(
         monotonic(),
         applier.delivered_index if applies else 0,
+        applier.applied.index,
+        sum(len(run.commands) for run in applier.scheduler.applying),
         applies and applier.scheduler.has_batches,
         unsynced_s,
         lacks_descriptors(),

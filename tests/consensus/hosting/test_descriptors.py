@@ -38,6 +38,12 @@ def test_a_group_survives_a_shortage_at_each_place(tmp_path, kind):
     assert not json.loads(ended.stdout)["errors"]
 
 
+@pytest.fixture(autouse=True)
+def _forget_the_shortage(monkeypatch):
+    """Otherwise a member of the next test in this process would report it."""
+    monkeypatch.setattr(shortage, "_seen_s", shortage._seen_s)
+
+
 @contextlib.contextmanager
 def no_descriptors():
     leave_free(0)
