@@ -1,16 +1,21 @@
-"""Refuses a lookup that would match nothing, or sort nothing, by mistake.
+"""Rejects lookups that are probably mistakes, such as a misspelled field or a wrong value type.
 
-A verdict is a function of the program and of the rows, and so is equal on all members:
+Such a lookup would silently match nothing, or sort nothing. The *kind* of a value is the group of
+types that it can be compared with, such as numbers, strings or the members of one enum.
 
-- A name is accepted if a class at its place has it. The classes of the rows are those of the
-  table's annotation. Without one, they are those of the present rows and their relatives;
-  a name of another class that may become a row only causes a warning.
-- A value is accepted if the field's annotation names its kind. Otherwise the rows decide: some
-  row has that kind, or all have None.
-- Programs store what their annotations do not mention, so the first rows can justify a lookup too.
+A rejection fails the command, so it must be the same on all members. It therefore depends only on
+the program and the rows:
 
-Each rule accepts if any of its sources does. So the cheap sources are asked first, and an index
-serves only as a faster way to learn the kinds of all rows.
+- A field name is accepted if a class at that step of the path has it. The row classes come from the
+  table's annotation. Without one, they are the classes of the current rows and their relatives; a
+  field of another class that may become a row only causes a warning.
+- A value is accepted if the field's annotation names its kind. Otherwise the rows decide: some row
+  has that kind, or all have None.
+- Programs store things that their annotations do not mention, so a *sample* of the first rows can
+  justify a lookup too.
+
+Each rule accepts a lookup if any of its sources does. So the cheap sources are asked first, and an
+index is only a faster way to learn the kinds in all rows.
 """
 
 from __future__ import annotations
@@ -46,7 +51,10 @@ Kinds = Set[Kind]
 
 
 def begin(table: Source, selection: Selection, is_grouped: bool) -> LookupCheck | None:
-    """Check the names of a lookup. Return its further checks; None if the annotations accept it."""
+    """Check the field names of a lookup, and return the checks that need an index.
+
+    The result is None if the annotations already show that the whole lookup is valid.
+    """
     running = CURRENT.get()
     declared = running and running.row_type_of(table)
     likely = declared or _type_of_first_row(table)
@@ -61,12 +69,13 @@ def begin(table: Source, selection: Selection, is_grouped: bool) -> LookupCheck 
 
 
 class LookupCheck:
-    """The checks of one lookup.
+    """The checks of one lookup: ``check_names`` before an index is chosen, ``check_kinds`` after.
 
     Args:
-        declared: the annotation of the rows.
-        is_grouped: the ordered field is that of ``count_by``, so it can have lists.
-        on_doubt: receives a field that no present row has, and the error that is not raised.
+        declared: the row type from the table's annotation, if it has one.
+        is_grouped: the lookup is a ``count_by``, whose field may hold lists, unlike a sort field.
+        on_doubt: called with a field and an error message, instead of raising that error, if no
+            current row has the field but a future row might.
     """
 
     def __init__(
@@ -84,10 +93,11 @@ class LookupCheck:
         self._sorted = () if is_grouped else selection.ordered
         self._declared = declared
         self._likely = declared or _type_of_first_row(table)
-        """One of the types that the rows can have. It decides nearly all correct lookups."""
+        """The declared row type, or else that of the first row. It is cheap to get, and is enough
+        to accept nearly all correct lookups."""
 
     def check_names(self) -> None:
-        """Raise ``TypeError`` for each mistake that shows without an index."""
+        """Raise ``TypeError`` for an unknown field, or a sort field that is declared unsortable."""
         for path in self._selection.fields:
             if not self._likely.field(path).exists:
                 self._check_name(path)
@@ -97,7 +107,10 @@ class LookupCheck:
                 self._check_declared_order(path)
 
     def check_kinds(self, fields: Fields, index: Index) -> None:
-        """Raise ``TypeError`` for the other mistakes. ``index`` is the one that the lookup uses."""
+        """Raise ``TypeError`` if a value does not fit its field, or a sort field is not sortable.
+
+        ``index``, on ``fields``, is the one that the lookup uses. It knows the kinds in all rows.
+        """
         for path, part in self._selection.equal.items():
             in_tuples = parts.looks_into_tuples(path, part)
             self._check_kind(path, parts.kind_of(part), fields, index, in_tuples)
@@ -108,6 +121,7 @@ class LookupCheck:
             self._check_kind(self._sorted[0], parts.kind_of(self._selection.limit), fields, index)
 
     def _check_name(self, path: FieldPath) -> None:
+        """Raise or warn if no possible row class and no sampled row has the field ``path``."""
         doubtful = usage_of(self._table).doubtful
         if path in doubtful and not self._declared:  # an import need not examine its rows again
             return
@@ -127,12 +141,17 @@ class LookupCheck:
             doubtful.add(path)
 
     def _check_declared_order(self, path: FieldPath) -> None:
+        """Raise ``TypeError`` if a sort field is annotated as unsortable, for example as a list.
+
+        A sortable value in one of the sampled rows overrides the annotation.
+        """
         fields = [each for each in self._field_types(path) if each.exists]
         is_refuted = fields and not any(each.has_order or each.is_open for each in fields)
         if is_refuted and not _is_in_sample(self._table, path, _has_order):
             raise _without_order(path)
 
     def _check_order(self, path: FieldPath, fields: Fields, index: Index) -> None:
+        """Raise ``TypeError`` if a sort field is unsortable both in the rows and by annotation."""
         present = _kinds_until(self._table, path, _has_order, fields, index)
         if _has_order(present) or present <= {Rank.NONE}:
             return
@@ -142,6 +161,12 @@ class LookupCheck:
     def _check_kind(
         self, path: FieldPath, wanted: Kind, fields: Fields, index: Index, in_tuples: bool = False
     ) -> None:
+        """Raise ``TypeError`` if the field ``path`` is searched for a value of the wrong kind.
+
+        The kind ``wanted`` is accepted if any row or annotation has it, or the field is None in all
+        rows. For example, ``where(paid="yes")`` is rejected if all rows have booleans. With
+        ``in_tuples``, the items of tuples count too.
+        """
         if wanted == Rank.NONE or wanted in self._likely.field(path).compared_kinds(in_tuples):
             return
         found = _kinds_until(
@@ -161,7 +186,7 @@ class LookupCheck:
             raise wrong_kind(path, wanted, present)
 
     def _field_types(self, path: FieldPath) -> Iterator[FieldType]:
-        """Yield the field for each type that the rows can have."""
+        """Yield what each possible row type says about the field ``path``, the cheapest first."""
         table, reader = self._table, reader_of(self._table)
         if self._declared:
             widened = reader.machine_classes.with_subclasses(self._declared) if reader else None
@@ -177,7 +202,11 @@ class LookupCheck:
 
 
 def _check_operator(table: Source, path: FieldPath) -> None:
-    """Reject ``price__gt`` if no row has that field, and the first rows have plain prices."""
+    """Reject an ORM-style operator, as in ``where(price__gt=5)``, which would match nothing.
+
+    The caller has found no row with a value at ``path``. Its last name counts as an operator only
+    if the sampled rows have plain values at ``price``, which cannot have a field ``gt``.
+    """
     outer, name = path[:-1], path[-1]
     if not outer or name not in _OPERATORS:
         return
@@ -203,7 +232,7 @@ def _type_of_first_row(table: Source) -> RowType:
 
 
 def wrong_name(table: Source, fields: Fields, declared: RowType | None) -> str:
-    """Return the error or warning that each lookup with an index would get for a name, or ""."""
+    """Return why an index names a field that the rows do not have, or "" if all names are valid."""
     doubts: dict[FieldPath, str] = {}
     try:
         selection = Selection(dict.fromkeys(fields, NONE))
@@ -214,7 +243,7 @@ def wrong_name(table: Source, fields: Fields, declared: RowType | None) -> str:
 
 
 def wrong_kind(path: FieldPath, wanted: Kind, present: Kinds) -> TypeError:
-    """Return the error for a value of another kind than those of a field."""
+    """Return the error for searching a field for a kind of value that no row has there."""
     return TypeError(
         f"the lookup has {describe_kind(wanted)} for {'.'.join(path)}, but no row of the Table "
         f"has one there; some have {min(map(describe_kind, present))}. Convert the value to "
@@ -240,12 +269,14 @@ def _has_kind(wanted: Kind, kinds: Kinds) -> bool:
 
 
 def _has_order(kinds: Kinds) -> bool:
+    """Return whether any of these kinds is sortable, as opposed to None, a list or a record."""
     return any(type(kind) is not frozenset for kind in kinds - _WITHOUT_ORDER)
 
 
 def _kind_in_row(
     table: Source, order: rowtree.Order, path: FieldPath, in_tuples: bool = False
 ) -> Kinds:
+    """Return the kind of the field ``path`` in the row with the key ``order``, as a set of one."""
     part = parts.field_part(value_of(table, order, path), path)
     return {parts.compared_kind(parts.kind_of(part), in_tuples)}
 
@@ -255,7 +286,7 @@ def _is_in_sample(table: Source, path: FieldPath, suffices: Callable[[Kinds], bo
 
 
 def _has_stored_value(table: Source, path: FieldPath) -> bool:
-    """Return whether one of the first rows has an attribute that its class does not declare."""
+    """Return whether a sampled row has a value other than None in a field, declared or not."""
     name = path[0] if len(path) == 1 and path[0].isidentifier() and path[0].isascii() else ""
     for order, text in sample(table):
         may_have_name = name in text or order in table._open
@@ -272,7 +303,12 @@ def _kinds_until(
     index: Index,
     in_tuples: bool = False,
 ) -> Kinds:
-    """Return the kinds of a field in all rows, or only some kinds if these suffice."""
+    """Return the kinds of value in the field ``path``, stopping early once ``suffices`` is true.
+
+    The kinds come from the lookup's ``index``, on ``fields``, if it includes the field, or else
+    from another index that does. Without one, the sampled rows are tried first, because the kinds
+    in all rows are known only after building an index.
+    """
     if path not in fields:
         fields = next((each for each in indexed_fields(table, path) if path in each), ())
         if not fields:

@@ -1,8 +1,15 @@
-"""Issues the cursor of a row, and decides where a cursor continues.
+"""Creates pagination cursors, and decides where the next page begins when one comes back.
 
-A cursor whose row is still at its position continues there. Otherwise the row was changed or
-removed, or a release has changed what the values mean. The cursor then continues only if no
-migration has run since, and if its values are of the kinds that the rows have.
+A cursor encodes a *position*: the values by which a view sorts a row, which are its ``order_by``
+fields and then its key. Each value is stored as a *part*, a pair of the *rank* of its type and the
+value, so that different types can be compared. An *order* is the same for a key on its own. A
+cursor also names its *issuer*: the table and the state machine version that created it.
+
+If the cursor's row is still at its position, the next page begins after it. Otherwise the row was
+changed or deleted, or a release has changed what the values mean, for example from seconds to
+dates. In the last case, continuing would silently skip or repeat rows. So the cursor is then
+accepted only if no migration has run since, and its values are of the same *kinds* (numbers,
+strings, one enum, and so on) as those in the rows.
 """
 
 from __future__ import annotations
@@ -28,7 +35,7 @@ OUTDATED: Final = (
 
 
 def cursor_of(table: Source, position: Entry, ordered: Fields) -> str:
-    """Return the cursor of a position, in a form that all members read."""
+    """Return the cursor for a position, in a format that every member of the group can read."""
     issuer = _issuer_of(table) if ISSUED_CURSORS.applies_in(active_release()) else None
     return cursors.issue(position, ordered, issuer)
 
@@ -47,23 +54,34 @@ def position_for(table: Source, found: Found, cursor: Cursor) -> Entry:
     has_migrated = issued.version and present.version and issued.version != present.version
     if has_migrated or not _fits_rows(table, ordered, position):
         raise ValueError(OUTDATED)
+    # Pad a shortened cursor to a full position. No row begins like it, so any value will do.
     missing = len(ordered) + 1 - len(position) // PART_SIZE
     return position + NONE * missing
 
 
 def _issuer_of(table: Source) -> Issuer:
+    """Return the table and version to record in a cursor; zeros outside commands and queries."""
     if (running := CURRENT.get()) is None:
         return Issuer(0, 0)
     return Issuer(zlib.crc32(running.name_of(table).encode()), running.version())
 
 
 def _is_at(table: Source, order: Order, ordered: Fields, position: Entry) -> bool:
+    """Return whether the row with the key ``order`` exists, and still sorts at ``position``."""
     exists = rowtree.find(table._rows.tree, order) is not None
     return exists and position_of(table, order, ordered) == position
 
 
 def _whole_position(table: Source, found: Found, cursor: Cursor) -> Entry | None:
-    """Return the position of a shortened cursor; None if no row begins like it."""
+    """Find the row of a cursor that was shortened to fit into a URL, and return its full position.
+
+    Such a cursor has only the beginning of the position, and a hash of all of it. The result is
+    None if no row begins that way.
+
+    Raises:
+        ValueError: some rows begin that way, but none has the hash. It is then unknown which of
+            them the caller has already seen.
+    """
     selection = found.selection
     ascending = (False,) * len(selection.descending)
     selection = selection._replace(descending=ascending, first=cursor.position, end=keys.HIGHEST)
@@ -81,7 +99,11 @@ def _whole_position(table: Source, found: Found, cursor: Cursor) -> Entry | None
 
 
 def _fits_rows(table: Source, ordered: Fields, position: Entry) -> bool:
-    """Return whether the rows have the kinds and the enumerations of a position."""
+    """Return whether the values in a cursor's position can still be compared with the rows.
+
+    Each enum that it names must exist, and each value must be of a kind that its field or the keys
+    have.
+    """
     found, reader = parts.split(position), reader_of(table)
     with contextlib.suppress(TypeError, ValueError, LookupError, RuntimeError):  # a forged order
         for part in found:

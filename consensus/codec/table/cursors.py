@@ -1,11 +1,16 @@
-"""A cursor: the position of a row, as text that fits into a URL.
+"""The format of pagination cursors, which encode a row's position as a URL-safe string.
 
-A cursor comes from outside. Reading one creates only the values that orders consist of, and each
-rank gets its own type, so that the result can be compared with any entry. There are two forms:
+A *position* has the values by which a view sorts a row: its ``order_by`` fields, and then its key.
+Each value is in the form of an *order*, a tuple of its type's *rank* and the value itself.
 
-1. A checksum of the names of the fields in four hexadecimal digits, and then the position.
-2. From release 0.8 on, "v" and then that checksum, an ``Issuer``, the position and a digest. The
-   digest is empty unless the position was too long, and ends with the beginning of a long value.
+A cursor is untrusted input. Parsing one creates only the plain values that orders consist of, and
+converts each to the type of its rank, so that comparing it with an index entry cannot raise. There
+are two formats:
+
+1. A checksum of the field names in four hexadecimal digits, and then the position.
+2. From release 0.8 on, "v" and then that checksum, an ``Issuer``, the position and a digest. If the
+   position is too long, it is cut off within its first long value, and the digest is the hash of
+   the whole position. Otherwise the digest is empty.
 
 A number is a decimal string. A ``Fraction`` is two hexadecimal numbers, as in "-1/a".
 """
@@ -54,7 +59,7 @@ _MICROSECOND: Final = timedelta(microseconds=1)
 
 
 class _Conversion(NamedTuple):
-    """Between the value in an order and a value of JSON."""
+    """How the values of one rank are written to a cursor's JSON, and read back from it."""
 
     write: Callable[[Any], Any]
     read: Callable[[Any], Any]
@@ -98,10 +103,10 @@ _BY_RANK: Final = {
 
 
 class Issuer(NamedTuple):
-    """The table and the version that have issued a cursor."""
+    """The table and the state machine version that created a cursor."""
 
     table: int
-    """The checksum of the attribute's name; 0 for a table that is no attribute of a machine."""
+    """The checksum of the name of the table's attribute; 0 if the table is not an attribute."""
     version: int
     """The active version of the machine; 0 outside its calls."""
 
@@ -117,7 +122,7 @@ class Cursor(NamedTuple):
 
 
 def text_of(cursor: Cursor, ordered: Fields) -> str:
-    """Return the text of a cursor for an order by some fields."""
+    """Encode a cursor for a view that is sorted by the fields ``ordered``."""
     checksum = _checksum_of(ordered)
     orders = _orders_of(cursor.position)
     if cursor.issuer is None:
@@ -126,7 +131,7 @@ def text_of(cursor: Cursor, ordered: Fields) -> str:
 
 
 def issue(position: Entry, ordered: Fields, issuer: Issuer | None) -> str:
-    """Return the cursor for a position."""
+    """Return the cursor for a position, shortened if it is too long and the format allows that."""
     text = text_of(Cursor(position, issuer), ordered)
     if issuer is None or len(text) <= CHARACTERS_MAX or (start := shortened(position)) is None:
         return text
@@ -134,7 +139,10 @@ def issue(position: Entry, ordered: Fields, issuer: Issuer | None) -> str:
 
 
 def parse(text: str, ordered: Fields, release: Release) -> Cursor:
-    """Return the content of a cursor for an order by some fields, or raise ``ValueError``."""
+    """Decode a cursor for a view that is sorted by ``ordered``, or raise ``ValueError``.
+
+    The result must encode to ``text`` again, which also verifies the checksum of the field names.
+    """
     with contextlib.suppress(ValueError, TypeError, ArithmeticError, LookupError, RecursionError):
         issuer, digest = None, ""
         if ISSUED_CURSORS.applies_in(release) and text[:1] == _SECOND_FORM:
@@ -162,9 +170,10 @@ def digest_of(position: Entry) -> str:
 
 
 def shortened(position: Entry) -> Entry | None:
-    """Return a position up to the beginning of its first long value; None if it has none.
+    """Cut off a position within its first long string or bytes value; None if it has none.
 
-    The positions with the same result are adjacent, and none of them is lower than the result.
+    All positions with the same result are adjacent, and none of them is lower than the result. So a
+    scan that starts at the result finds the original row.
     """
     for number, part in enumerate(split(position)):
         if start := _shortened_order(last_order(part)):
@@ -201,6 +210,7 @@ def _decoded(text: str) -> Any:
 
 
 def _converted(order: Any, *, reads: bool) -> Order:
+    """Convert the values in an order to JSON values, or with ``reads``, back from them."""
     rank, *rest = order
     rank = int(rank)
     if conversion := _BY_RANK.get(rank):

@@ -1,4 +1,8 @@
-"""What a view asks of its table. It follows the rules that applied when the view was created."""
+"""Evaluates a ``TableView``: finds its rows, tests whether it has a key, and cuts out pages.
+
+The ``release`` arguments give the Raftyard release whose rules apply. For a command, that is the
+release that was active when it created the view, so that every member and replay agrees.
+"""
 
 from __future__ import annotations
 
@@ -35,10 +39,10 @@ _NO_KEYS: Final = (LOWEST, LOWEST)
 
 
 class PageItems(NamedTuple):
-    """The rows of a page, and where it lies."""
+    """The rows of one page, and the positions in the view at which it begins and ends."""
 
     texts: dict[Order, str]
-    """In the order of the page. A text is "" if it was not at hand."""
+    """The serialized rows by key, in page order. A row that was found through an index has ""."""
     since: Entry
     """The position of the cursor that the page continues; empty for the first page."""
     last: Entry
@@ -46,7 +50,8 @@ class PageItems(NamedTuple):
 
 
 def find(table: Source, selection: Selection, purpose: str, release: Release) -> Found:
-    """Return the rows of a selection, or raise ``TypeError`` if it is a mistake."""
+    """Return the rows that match a view's arguments; raise ``TypeError`` if those are invalid."""
+    # An empty range: this registers the table with the running call, but reads no row.
     table._use(_NO_KEYS, is_range=True)
     try:
         if not selection.ordered:
@@ -106,16 +111,15 @@ def parse_cursor(text: Any, selection: Selection, release: Release) -> cursors.C
 
 
 def cursor_of(table: Source, selection: Selection, position: Entry) -> str:
-    """Return the cursor of a position."""
     return continuation.cursor_of(table, position, selection.ordered)
 
 
 def cursor_of_row(table: Source, selection: Selection, order: Order) -> str:
-    """Return the cursor of a row."""
     return cursor_of(table, selection, position_of(table, order, selection.ordered))
 
 
 def _check_key_limit(table: Source, limit: Entry) -> None:
+    """Raise ``TypeError`` unless a view's ``start`` or ``stop`` is comparable with the keys."""
     rank = parts.rank_of(limit)
     if rank > Rank.ENUM:
         raise TypeError(f"a key of a Table cannot be {parts.describe_kind(rank)}")

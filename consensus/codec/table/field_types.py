@@ -1,7 +1,11 @@
-"""What annotations say about the field at a path: whether it exists, and which kinds it can have.
+"""Works out from annotations whether rows have a field, and which kinds of value it can hold.
 
-Each step of a path is looked up in the classes that can be at that place. An annotation that names
-no class, such as ``Any``, makes the place *open*: it can have each name and each kind.
+``checks`` uses this to reject mistaken lookups. A *path* names a possibly nested field, such as
+``("owner", "team")``. A *kind* is a group of types that can be compared with each other, such as
+numbers, or the members of one enum.
+
+Each step of a path is looked up in all classes that the previous step can lead to. An annotation
+that names no class, such as ``Any``, makes a step *open*: every name and every kind is possible.
 """
 
 from __future__ import annotations
@@ -60,18 +64,22 @@ _KINDS: Final[dict[type, Kind]] = {
 
 
 class FieldType(NamedTuple):
-    """The field at one path. Without ``exists`` and ``error``, only None can be at its place."""
+    """What the annotations say about one field.
+
+    If neither ``exists`` nor ``error`` is set, an earlier step of the path is always None.
+    """
 
     exists: bool = False
     error: str = ""
-    """Names the step that no class has."""
+    """The message about the step of the path that no class has."""
     kinds: frozenset[Kind] = frozenset()
-    """Those that the annotations name for the values, or for their elements."""
+    """The sortable kinds that the annotations name for the value, or for its elements."""
     has_order: bool = False
-    """Whether the annotations name a value with an order that is not inside a list."""
+    """Whether the annotations name a sortable value that is not inside a list."""
     is_open: bool = False
+    """Whether the annotations leave the kind of the value unknown, as ``Any`` does."""
     item_kinds: frozenset[Kind] = frozenset()
-    """Those that the annotations name for the items of plain tuples."""
+    """The kinds that the annotations name for the items of plain tuples."""
     may_exist: bool = False
     """Whether a compiled constructor may assign the step that ``error`` names."""
 
@@ -81,19 +89,21 @@ class FieldType(NamedTuple):
 
 
 class _Member(NamedTuple):
-    """One class that can be at a place; ``object`` if the place is open."""
+    """One of the classes that an annotation allows; ``object`` if it allows anything."""
 
     kind: type
     is_element: bool
+    """Whether the path has passed through a list, set or tuple to reach this class."""
     items: frozenset[_Member] = frozenset()
     """For a plain tuple: the classes of its items, at any depth."""
 
 
 class RowType:
-    """The rows that some annotations or classes stand for.
+    """The type of a table's rows, as a union of annotations or classes.
 
     Args:
-        known: the classes among which subclasses are searched.
+        hints: the alternatives of the union.
+        known: the classes to search for subclasses, which are then allowed too.
     """
 
     def __init__(self, hints: Iterable[Any], known: Collection[type] = ()) -> None:
@@ -126,7 +136,14 @@ class RowType:
     def _accepts(
         self, equal: Fields, kinds: tuple[Kind, ...], ordered: Fields, limit: Kind | None
     ) -> bool:
-        """Return whether the annotations alone show that a lookup is no mistake."""
+        """Return whether the annotations alone prove a lookup valid, so that no row has to be read.
+
+        Args:
+            equal: the ``where`` fields.
+            kinds: the kind of the value that each of them is compared with.
+            ordered: the ``order_by`` fields.
+            limit: the kind of ``start`` or ``stop``, if either is given.
+        """
         for path, kind in zip(equal, kinds, strict=True):
             field = self.field(path)
             named = field.compared_kinds(in_tuples=kind != Rank.TUPLE)
@@ -162,7 +179,7 @@ class RowType:
         )
 
     def _members(self, hint: Any, is_element: bool, depth: int = 0) -> Iterator[_Member]:
-        """Yield the classes of an annotation besides None; for a list, those of its elements."""
+        """Yield the classes that an annotation allows, except None; for a list, its elements'."""
         hint = unaliased(hint)
         origin, arguments = typing.get_origin(hint) or hint, typing.get_args(hint)
         if depth > _NESTING_MAX:
@@ -199,7 +216,7 @@ def _allows(hint: Any, kind: type, depth: int = 0) -> bool:
 
 
 def _unpacked(members: Iterable[_Member]) -> set[_Member]:
-    """Replace each plain tuple by its items."""
+    """Replace each plain tuple among these classes with the classes of its items."""
     return {each for member in members for each in member.items or [member]}
 
 
@@ -210,18 +227,18 @@ def type_of_class(kind: type) -> RowType:
 
 
 def without_parameters(kind: type) -> type:
-    """Return ``Page`` for the model ``Page[int]``, as the text of a row does."""
+    """Return ``Page`` for the pydantic model ``Page[int]``, because rows are stored as ``Page``."""
     return getattr(kind, "__pydantic_generic_metadata__", {}).get("origin") or kind
 
 
 def excludes(kind: type, name: str) -> bool:
-    """Return whether a class has a name as a former name of a field, or as a property."""
+    """Return whether ``name`` cannot be a field of a class: it is a property, or was renamed."""
     is_property = isinstance(inspect.getattr_static(kind, name, None), _PROPERTIES)
     return is_property or name in getattr(kind, "__renamed_fields__", ())
 
 
 def _is_concrete(hint: Any) -> bool:
-    """Return whether an annotation is a class, and the values are its instances by inheritance."""
+    """Return whether an annotation is a real class, unlike ``Any``, a protocol or ``Sequence``."""
     if not isinstance(hint, type) or hint is Any or hint is object:
         return False
     is_structural = hint.__module__ in ("collections.abc", "numbers", "os")
@@ -258,7 +275,10 @@ def _assigned_names(kind: type) -> Iterator[str]:
 
 
 def _may_be_assigned(kind: type, name: str) -> bool:
-    """Return whether a constructor without bytecode may give an instance an undeclared field."""
+    """Return whether a class has a compiled constructor, which may set the attribute ``name``.
+
+    Compiled code, for example from Cython, has no bytecode in which to look for the assignment.
+    """
     if hasattr(kind, "model_construct") or excludes(kind, name):
         return False
     return any(
@@ -269,6 +289,7 @@ def _may_be_assigned(kind: type, name: str) -> bool:
 
 
 def _assigned_in(code: CodeType) -> Iterator[str]:
+    """Yield the attribute names that bytecode assigns; all its strings if it uses ``setattr``."""
     # Other names in the code would depend on whether this Python inlines comprehensions.
     instructions = dis.get_instructions(code)
     yield from (each.argval for each in instructions if each.opname == "STORE_ATTR")
@@ -277,7 +298,7 @@ def _assigned_in(code: CodeType) -> Iterator[str]:
 
 
 def _kind_of(kind: type, with_fractions: bool) -> Kind | None:
-    """Return the kind of the instances of a class; None if the class does not show it."""
+    """Return the kind of a class's instances; None if the class alone does not determine it."""
     if issubclass(kind, enum.Enum):
         if issubclass(kind, int | str):
             return Rank.TEXT if issubclass(kind, str) else Rank.NUMBER

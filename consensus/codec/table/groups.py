@@ -1,4 +1,8 @@
-"""Counts the rows for each value of a field, in time that grows with the number of values."""
+"""Implements ``count_by``.
+
+Rows with the same value are adjacent in an index. So each group is counted as a range of the tree,
+and only one of its rows is read, to get the value to return.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +18,7 @@ from consensus.codec.table.source import Source, value_of
 
 
 def count_groups(table: Source, found: Found, name: str) -> dict[Any, int]:
-    """Return the number of rows for each value of the ordered field, whose name is ``name``."""
+    """Return the number of rows for each value of the field ``name``, which sorts ``found``."""
     sizes: Counter[Entry] = Counter()
     first_rows: dict[Entry, Order] = {}
     for tree in found.tree, found.elements:
@@ -25,6 +29,7 @@ def count_groups(table: Source, found: Found, name: str) -> dict[Any, int]:
             part, order = parts.last_field(entry), parts.last_order(entry)
             sizes[part] += rowtree.count(tree, entry, first)
             first_rows[part] = min(order, first_rows.get(part, order))
+    # A row with a list counts under both markers, so any excess is an unsortable value.
     if sizes.pop(UNORDERED, 0) > sizes.pop(HAS_ELEMENTS, 0):
         raise TypeError(f"some values of {name} have no order, so they cannot be counted")
     (path,), (is_descending, _) = found.selection.ordered, found.selection.descending

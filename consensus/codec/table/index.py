@@ -1,7 +1,10 @@
-"""The indexes of a table. Each is a function of the rows' texts, and is never stored or hashed.
+"""The indexes of a table. They are derived from the serialized rows, and never stored or hashed.
 
-An index is a ``rowtree`` whose keys are the entries of the rows; see ``parts``. No result and no
-error may depend on which indexes exist, because that differs between members.
+An index is a ``rowtree`` whose keys are *entries*. A row's entry is a flat tuple with the sort keys
+of the indexed fields and then of the row's key; see ``parts``. Indexes are immutable, so undoing a
+command only has to restore a reference.
+
+No result and no error may depend on which indexes exist, because that differs between members.
 """
 
 from __future__ import annotations
@@ -37,7 +40,7 @@ _NO_ENTRIES: Final[Iterable[Entry | None]] = repeat(None)
 
 
 class TextReader(Protocol):
-    """The part of ``FieldReader`` that tables use."""
+    """Reads fields from serialized rows, usually without decoding them; see ``FieldReader``."""
 
     @property
     def machine_classes(self) -> Any: ...
@@ -58,20 +61,21 @@ class TextReader(Protocol):
 
 
 class Index(NamedTuple):
-    """One index at one time."""
+    """An immutable index. Changing a row produces a new one, which shares most of the tree."""
 
     tree: Tree = rowtree.EMPTY
-    """It has one entry for each row, in which each list or set is a value without an order."""
+    """One entry for each row. Here, a list or set counts as a single unsortable value."""
     kinds: Mapping[tuple[Kind, ...], int] = {}
     """The number of rows for each combination of kinds that their fields have."""
     is_declared: bool = False
     elements: Mapping[int, Tree] = {}
-    """By the number of each field that has lists or sets: the entries for their elements. A tree
-    for each field avoids an entry for each combination of elements. The items of tuples have their
+    """For each field that holds lists or sets, by its number: a tree with one entry per element.
+    Separate trees avoid an entry for each combination of elements. The items of tuples have their
     own trees under ``items_key``, because ``count_by`` must not count them."""
     record_start: str | None = None
-    """A text that each row contains, and that names their one class. It is "" once the rows have
-    differed, and None before the first row. It saves ``all_classes`` a pass over the rows."""
+    """If all rows are records of one class, the substring that names that class in each serialized
+    row. It is "" once the classes have differed, and None before the first row. It saves
+    ``all_classes`` a pass over the rows."""
 
     @classmethod
     def of_entries(cls, entries: Sequence[Entry]) -> Index:
@@ -93,7 +97,7 @@ class Index(NamedTuple):
         return self._replace(record_start=start if self.record_start in (None, start) else "")
 
     def moved(self, old: Entry | None, new: Entry | None) -> Index:
-        """Return the index in which a row has another entry. None stands for no row."""
+        """Return the index with a row's entry replaced. None means that the row does not exist."""
         if old == new:
             return self
         tree, kinds = self.tree, self.kinds
@@ -127,7 +131,7 @@ Indexes = dict[Fields, Index]
 
 
 def declared(indexes: Any) -> Indexes:
-    """Return empty indexes for the argument of a ``Table``."""
+    """Validate the ``indexes`` argument of ``Table``, and return an empty index for each item."""
     # In a tuple, ("status", "due") could mean one index or two.
     if not isinstance(indexes, list) or not all(
         each and isinstance(each, str | tuple | list) for each in indexes
@@ -145,7 +149,10 @@ def changed(
     new: str | None,
     row: Any = None,
 ) -> Indexes:
-    """Return the indexes after the change of one text. ``row`` is the object of the new text."""
+    """Return the indexes after the serialized row with the key ``order`` has changed.
+
+    Pass the object for ``new`` as ``row`` if it is available, which saves parsing the string.
+    """
     before = after = _NO_ENTRIES
     if old:
         before = reader.entries(indexes, order, old)
@@ -160,7 +167,11 @@ def changed(
 
 
 def build_steps(rows: Tree, empty: Indexes, reader: TextReader) -> Steps[Indexes]:
-    """Return some indexes for the rows. No step sorts much, as that keeps the interpreter lock."""
+    """Build each of the ``empty`` indexes for ``rows``, in short steps.
+
+    No step sorts many entries, because a sort holds the interpreter lock and would delay
+    heartbeats.
+    """
     runs: dict[Fields, list[Run]] = {fields: [] for fields in empty}
     element_runs: dict[Fields, dict[int, list[Run]]] = {fields: {} for fields in empty}
     kinds: dict[Fields, Counter[tuple[Kind, ...]]] = {fields: Counter() for fields in empty}
@@ -190,7 +201,7 @@ def build_steps(rows: Tree, empty: Indexes, reader: TextReader) -> Steps[Indexes
 
 
 def _runs_of(entries: Sequence[Entry], has_lists: bool) -> tuple[Run, dict[int, Run]]:
-    """Return the sorted entries for ``Index.tree``, and those for ``Index.elements``."""
+    """Sort a batch of entries for ``Index.tree``, and their elements' for ``Index.elements``."""
     if not has_lists:
         return tuple(sorted(entries)), {}
     by_field: dict[int, list[Entry]] = {}

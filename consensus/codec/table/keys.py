@@ -1,8 +1,12 @@
-"""The order of the keys of a ``Table``.
+"""Defines how the keys of a ``Table`` are sorted, and checks the bounds of key ranges.
 
-Members of enumerations are ordered by their values. The order of a key with such members has one
-further item, the names of their classes. It only breaks ties, so keys have the same sequence with
-and without it. Until a group has activated release 0.4, keys that differ only in it are one key.
+A key is sorted by its *order*: a tuple of the ``Rank`` of its type and then its value, so that keys
+of different types can be compared. A *limit* is a bound of ``range`` or a ``prefix``. It must be of
+the same *kind* as some key: both numbers, both dates, members of one enum, and so on.
+
+Enum members are sorted by their values. The order of a key that contains any has one more item, the
+names of their classes. That item only breaks ties, so it does not affect the sequence of other
+keys. Until a group has activated release 0.4, keys that differ only in it are the same key.
 """
 
 from __future__ import annotations
@@ -39,7 +43,7 @@ _FIRST_TIME: Final = datetime.min.replace(tzinfo=UTC)
 
 
 def order_of(key: Any, with_fractions: bool = False) -> Order:
-    """Return a value by which keys of all types are compared. Equal keys have equal values.
+    """Return the tuple by which a key is sorted. Equal keys, such as 1 and 1.0, get equal tuples.
 
     A ``Fraction`` has an order as the value of a field, but cannot be a key.
     """
@@ -51,7 +55,7 @@ def order_of(key: Any, with_fractions: bool = False) -> Order:
 
 
 def _value_order(key: Any, classes: list[str], with_fractions: bool = False) -> Order:
-    """Return the order of a key without its enumerations, and append their names to ``classes``."""
+    """Return a key's order without the enum class names, and append those to ``classes``."""
     kind = type(key)
     if kind in _RANKS:
         return _RANKS[kind], key
@@ -92,12 +96,16 @@ def classes_in(order: Order) -> tuple[str, ...]:
 
 
 def without_classes(order: Order) -> Order:
-    """Return the order that comes directly before all keys with the same values as this key."""
+    """Remove the enum class names. The result sorts just before all keys with the same values."""
     return order[:-1] if classes_in(order) else order
 
 
 def order_in(tree: Tree, key: Any) -> Order:
-    """Return the order under which the running call finds or adds a key."""
+    """Return the order under which the running call finds or adds a key.
+
+    That is ``order_of(key)``, except before release 0.4, when a stored key with the same values but
+    other enum classes counts as the same key.
+    """
     order = order_of(key)
     if (
         len(order) > 2
@@ -110,7 +118,7 @@ def order_in(tree: Tree, key: Any) -> Order:
 
 
 def common_classes(first: Any, second: Any) -> tuple[str, ...]:
-    """Return the names of the enumerations in the parts with which two tuples both begin."""
+    """Return the names of the enums in the common prefix of two tuple keys."""
     common = []
     if isinstance(first, tuple) and isinstance(second, tuple):
         for one, other in zip(first, second, strict=False):
@@ -135,11 +143,14 @@ def check_limit(tree: Tree, limit: Order) -> None:
 
 
 def _mismatch(tree: Tree, limit: Order, *, none_fits: bool) -> str:
-    """Return why no key is of the kind of a limit, or ""."""
+    """Return the error message if no key is of the same kind as a limit, and otherwise "".
+
+    With ``none_fits``, a None on either side matches every kind.
+    """
     wanted = _kinds(limit)
 
     def agreement(item: tuple[Order, str]) -> tuple[int, str]:
-        """Return how many kinds of a key are as wanted, and the kind that follows instead."""
+        """Return how many leading kinds of a key match the limit, and the first that does not."""
         pairs = list(zip(wanted, _kinds(item[0]), strict=False))
         for count, (kind, found) in enumerate(pairs):
             if kind == found:
@@ -175,7 +186,11 @@ def _mismatch(tree: Tree, limit: Order, *, none_fits: bool) -> str:
 
 
 def _items_that_none_may_fit(tree: Tree, limit: Order) -> Iterator[tuple[Order, str]]:
-    """Yield the items whose keys begin with another kind than a limit, where one has None."""
+    """Yield the rows whose keys may match the kind of a limit only because None matches any kind.
+
+    These are the key None and, for a tuple limit, the tuples that begin with None. If the limit
+    itself begins with None, they are all tuples.
+    """
     yield from rowtree.items(tree, (Rank.NONE,), _after((Rank.NONE,)))
     if limit[0] == Rank.TUPLE:
         first = (Rank.TUPLE,) if limit[1:2] == ((Rank.NONE,),) else (Rank.TUPLE, (Rank.NONE,))
@@ -183,12 +198,19 @@ def _items_that_none_may_fit(tree: Tree, limit: Order) -> Iterator[tuple[Order, 
 
 
 def _after(start: Order) -> Order:
-    """Return the end of the keys that have the rank of ``start``, or of its only part."""
+    """Return an exclusive upper bound for all keys with the same rank as ``start``.
+
+    If ``start`` is a tuple with one item, the bound is for tuples whose first item has that rank.
+    """
     return (start[0] + 1,) if len(start) == 1 else (Rank.TUPLE, _after(start[1]))
 
 
 def _kinds(order: Order) -> list[str]:
-    """Return the kind of a key, and of a tuple's parts up to the end of its first inner tuple."""
+    """Describe the type of a key, as in ``["a tuple", "text", "a number"]`` for ``("ann", 3)``.
+
+    The list ends after the first nested tuple, because nested tuples can differ in length, so that
+    later items would not line up between keys.
+    """
     classes = iter(classes_in(order))
 
     def walk(order: Order) -> Iterator[str]:

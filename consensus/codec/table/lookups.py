@@ -1,7 +1,11 @@
-"""Finds the rows of a selection: in its exact index, or among the rows that another index yields.
+"""Chooses the index for a lookup (``where``, ``order_by`` or ``count_by``), and finds its rows.
 
-An index *narrows* a lookup if it begins with some of the lookup's fields. The rows that it yields
-are filtered and sorted in a temporary index. Each way gives the same rows and the same errors.
+The *exact index* of a lookup, which the manual calls ideal, has the ``where`` fields and then the
+``order_by`` fields. The result is then one range of that index.
+
+Another index *narrows* the lookup if it begins with some of the lookup's fields. The rows in its
+range are then filtered, and sorted in a temporary index. If no index narrows the lookup enough, the
+exact index is built. Every method gives the same rows and the same errors.
 """
 
 from __future__ import annotations
@@ -26,12 +30,12 @@ from consensus.statemachine import Steps
 log = get_logger("consensus.methods")
 
 FEW_ROWS: Final = fast_paths.limit(100, large=1)
-"""A lookup that filters no more rows never causes the build of its exact index."""
+"""A lookup that has to filter at most this many rows never builds its exact index."""
 _MISSED_INDEXES_MAX: Final = 256
 
 
 class _Range(NamedTuple):
-    """The entries of an index among which the rows of a lookup are."""
+    """A range of index entries that includes all rows of a lookup, and possibly others."""
 
     fields: Fields
     source: Index
@@ -48,7 +52,7 @@ class _Range(NamedTuple):
 
 
 def find(table: Source, selection: Selection, purpose: str) -> Found:
-    """Return the rows of a selection with fields, or raise ``TypeError`` if it is a mistake."""
+    """Return the rows of a lookup by fields, or raise ``TypeError`` if the lookup is invalid."""
     check = checks.begin(table, selection, purpose == LookupPurpose.GROUPS)
     equal, ordered = selection.equal, selection.ordered
     only_counts = purpose == LookupPurpose.NUMBER
@@ -77,7 +81,7 @@ def find(table: Source, selection: Selection, purpose: str) -> Found:
 
 
 def find_among(table: Source, selection: Selection, orders: Iterable[Order]) -> Found:
-    """Return those of some rows that match a selection. It checks nothing."""
+    """Filter and sort the rows with the keys ``orders``, without validating the lookup."""
     fields, wanted = selection.fields, selection.equal.values()
     positions = []
     for order in orders:
@@ -98,7 +102,7 @@ def _filtered(
 
 
 def _narrowest(table: Source, selection: Selection, indexed: Iterable[Fields]) -> _Range | None:
-    """Return the smallest range that one of the table's indexes has for a selection."""
+    """Return the smallest range to which an existing index narrows a lookup; None if none does."""
     limited = selection.ordered[:1] if selection.limit is not NONE else ()
     ranges = [
         _range_in(fields, present_index(table, fields), selection)
@@ -109,7 +113,11 @@ def _narrowest(table: Source, selection: Selection, indexed: Iterable[Fields]) -
 
 
 def _range_in(fields: Fields, found: Index, selection: Selection) -> _Range:
-    """Return the range for the first fields of an index. Only one of these can have lists."""
+    """Return the range of an index in which its leading fields have the values of the lookup.
+
+    The range uses at most one field that holds lists, because the index has no entries for
+    combinations of elements.
+    """
     trees, count = [found.tree], 0
     while count < len(fields) and fields[count] in selection.equal:
         if further := _element_trees(fields, found, selection, count):
@@ -124,7 +132,11 @@ def _range_in(fields: Fields, found: Index, selection: Selection) -> _Range:
 
 
 def _element_trees(fields: Fields, found: Index, selection: Selection, number: int) -> list[Tree]:
-    """Return the trees of the elements that the value for one field can match."""
+    """Return the index's trees of list elements and tuple items to search for field ``number``.
+
+    ``where(tags="red")`` also matches rows whose ``tags`` contain "red". An index keeps the entries
+    for such elements in separate trees.
+    """
     keys, path = [number], fields[number]
     if found.elements and parts.looks_into_tuples(path, selection.equal[path]):
         keys.append(parts.items_key(number))
@@ -132,13 +144,17 @@ def _element_trees(fields: Fields, found: Index, selection: Selection, number: i
 
 
 def _joined(exact: _Range) -> Tree:
-    """Return one tree for the rows that have a value, and those that have it as an element."""
+    """Return one tree with both the rows whose field equals a value and those that contain it."""
     trees = [tree for tree in exact.trees if any(rowtree.items(tree, exact.first, exact.end))]
     return trees[0] if len(trees) == 1 else Index.of_entries(exact.entries()).tree
 
 
 def _deserves_index(table: Source, fields: Fields, count: int) -> bool:
-    """Return whether the lookups that lack an index have cost about as much as its build."""
+    """Record that a lookup has to filter ``count`` rows, and return whether to build its index.
+
+    The index on ``fields`` is built once such lookups have filtered half as many rows as the table
+    has, which costs about as much as the build.
+    """
     if count <= FEW_ROWS:
         return False
     filtered = usage_of(table).filtered
@@ -154,7 +170,7 @@ def _deserves_index(table: Source, fields: Fields, count: int) -> bool:
 def declare_steps(
     table: Source, declared: Collection[Fields], row_type: RowType | None = None
 ) -> Steps[None]:
-    """Build those of some indexes that a table lacks, in steps of a few milliseconds."""
+    """Build the declared indexes that a table does not have yet, in steps of a few milliseconds."""
     rows = table._rows
     missing = {}
     for fields in declared:

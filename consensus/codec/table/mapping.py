@@ -1,7 +1,12 @@
-"""``Table``: a mapping whose rows are kept encoded.
+"""``Table``: a mapping that keeps its rows in serialized form.
 
-A row that a command uses is *open*: it exists as an object, and its text may be out of date. The
-open rows are encoded and closed when the command ends.
+A row that a command uses is *open*: it exists as an object, which the command can modify, so its
+serialized form (its *text*) may be out of date. When the command ends, the open rows are encoded
+and *closed*, which means that the table forgets the objects. A query opens no rows; it gets a fresh
+copy on each access.
+
+The texts are in an immutable ``Rows``, sorted by the *orders* (sort keys) of their keys. Copying a
+table or undoing a command therefore only copies a reference.
 """
 
 from __future__ import annotations
@@ -133,18 +138,22 @@ class Table(MutableMapping[K, V]):
         indexes: list[str | tuple[str, ...]] | None = None,
     ) -> None:
         self._open: dict[Order, tuple[K, V]] = {}
+        """The key and the object of each open row."""
         self._overlay: Overlay | None = None
-        """Exists from the first lookup among open rows until these are closed."""
+        """The indexes as adjusted for the open rows. It exists from the first lookup while rows are
+        open, until they are closed."""
         self._usage: Any = None
-        """The ``LookupUsage`` of its lookups."""
+        """The table's ``LookupUsage``, once a lookup has needed it."""
         self._codec: RowCodec | None = None
         self._writer: TableUser | None = None
+        """The running command, from its first use of the table until it ends."""
         self._is_replicated = False
-        """Whether other threads may read it, so that no row is opened outside a command."""
+        """Whether the table belongs to a member's state. Other threads may then read it, so rows
+        are opened only in commands."""
         self._shares = False
-        """Whether rows that are encoded outside a command can be graphs. The rows of a machine's
-        ``__init__`` cannot: members encode them at different indexes, before or after the group's
-        activation, and must get the same result."""
+        """Whether rows that are encoded outside a command keep shared objects shared. Rows from a
+        machine's ``__init__`` do not: members encode them at different indexes, before or after the
+        group activates that behaviour, and must get the same result."""
         first_orders: dict[Order, Order] = {}
         for key, row in rows.items() if isinstance(rows, Mapping) else rows:
             order = order_of(key)
@@ -169,6 +178,10 @@ class Table(MutableMapping[K, V]):
         return self._row(key, order, text, opens)
 
     def _row(self, key: K, order: Order, text: str, opens: bool) -> V:
+        """Return a row's object, decoding ``text`` unless the row is already open.
+
+        With ``opens``, a row that may be mutable stays open, so that changes to it are saved.
+        """
         if self._overlay is not None:
             self._overlay.touched.add(order)
         if order in self._open:
@@ -321,7 +334,7 @@ class Table(MutableMapping[K, V]):
         return other
 
     def _limit(self, key: Any) -> Order:
-        """Return the order of a limit or prefix."""
+        """Return the sort key for a range bound or prefix; raise ``TypeError`` for a wrong type."""
         order = order_of(key)
         if not CHECKED_KEY_LIMITS.applies_in(release_of_values()):
             return keys.without_classes(order)
@@ -335,9 +348,9 @@ class Table(MutableMapping[K, V]):
     def _keys(
         self, start: Order, stop: Order, reverse: bool, classes: tuple[str, ...] = ()
     ) -> Iterator[K]:
-        """Yield the keys that existed at the first step and still exist.
+        """Yield the keys in a range that existed when the loop began, and have not been deleted.
 
-        ``classes`` selects the keys whose first enumerations have these names.
+        ``classes`` keeps only the keys whose first enum members belong to enums with these names.
         """
         self._use((start, stop), is_range=True)
         tree = self._rows.tree
@@ -353,7 +366,12 @@ class Table(MutableMapping[K, V]):
                 yield self._open[order][0]
 
     def _use(self, what: Any, *, is_range: bool = False) -> bool:
-        """Note a read of a key, a range, or None for the size; return whether rows are opened."""
+        """Register an access with the running call, and return whether rows should be opened.
+
+        A command enlists the table, so that its rows are encoded when the command ends. A watched
+        query records ``what`` it has read: the order of a key, a pair of bounds, or None for the
+        table's length.
+        """
         running: TableUser | None = CURRENT.get()
         if running is None:
             return not self._is_replicated
@@ -374,6 +392,7 @@ class Table(MutableMapping[K, V]):
             self._overlay.touched.add(order)
 
     def _join(self, running: TableUser) -> None:
+        """Enlist the table in a command, and remember the content to restore on an undo."""
         self._writer, self._before = running, self._rows
         if running.tables is None:
             running.tables = UsedTables(running)
@@ -381,6 +400,7 @@ class Table(MutableMapping[K, V]):
         running.tables._is_encoded = False
 
     def _close(self, running: TableUser) -> None:
+        """Encode and close rows that were opened outside a command, before a command uses them."""
         codec = self._codec or running.row_codec()
         Context().run(encoded_rows, self, codec)  # as a snapshot or hash would have encoded them
 
@@ -394,7 +414,7 @@ class Table(MutableMapping[K, V]):
 
 
 def table_of(content: list[Any], codec: RowCodec, shares: bool) -> Table[Any, Any]:
-    """Return the table for the content of its tag; see ``Table._shares``."""
+    """Build a table from the decoded items of its serialized form; see ``Table._shares``."""
     table: Table[Any, Any]
     if not content or type(content[0]) is not RowGroup:
         table = Table(content)
@@ -408,7 +428,7 @@ def table_of(content: list[Any], codec: RowCodec, shares: bool) -> Table[Any, An
 
 
 def encoded_rows(table: Table[Any, Any], codec: RowCodec) -> Rows:
-    """Return the content of a table. Open rows are closed unless a command is using them.
+    """Return a table's content with all rows encoded. Close them unless a command is using them.
 
     Raises:
         TypeError: an open row cannot be encoded.
@@ -461,7 +481,7 @@ def current_rows(table: Table[Any, Any]) -> Rows | None:
 
 
 class UsedTables:
-    """The tables that one command has used."""
+    """The tables that one command has used, whose open rows are encoded when the command ends."""
 
     def __init__(self, running: TableUser) -> None:
         self._running = running

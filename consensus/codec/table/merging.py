@@ -21,7 +21,7 @@ Run = Sequence[Entry]
 
 RUNS_MAX: Final = fast_paths.limit(32, large=2)
 SLICE_ENTRIES: Final = fast_paths.limit(128, large=4)
-"""A step sorts at most so many entries of each of ``RUNS_MAX`` runs."""
+"""A step sorts at most this many entries from each of ``RUNS_MAX`` runs."""
 
 
 def tree_of(run: Run) -> Tree:
@@ -48,7 +48,7 @@ def tree_steps(runs: list[Run]) -> Steps[Tree]:
 
 
 def _merged(runs: list[Run]) -> Iterator[list[Entry]]:
-    """Yield the entries of some runs in ascending order, in lists of a bounded length."""
+    """Merge sorted lists, and yield the result in consecutive pieces of a bounded length."""
     starts = [0] * len(runs)
     while True:
         slices = [run[at : at + SLICE_ENTRIES] for run, at in zip(runs, starts, strict=True)]

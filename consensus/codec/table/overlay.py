@@ -1,14 +1,18 @@
-"""Copies of a table's indexes that follow its open rows, until these are closed.
+"""Keeps copies of a table's indexes up to date with the rows that a command is modifying.
 
-A command can change an open row in place at any time, so a lookup probes the indexed fields of the
-open rows. A *holder* is a row, or an object on the path from a row to an indexed field. Two rules
-let a loop of lookups and inserts take linear time:
+The table's own indexes describe the serialized rows. But a command can modify an *open* (decoded)
+row in place at any time, without the table noticing. So before each lookup, the overlay *probes*
+the indexed fields of the open rows: it reads them again, and compares them with the last values.
+
+A *holder* is a row, or an object on the path from a row to an indexed field. Two rules keep a loop
+of lookups and inserts linear rather than quadratic:
 
 - A holder that can be reached only through the table is not probed. It cannot change until the
   table returns its row again.
 - A holder that several rows share is probed once.
 
-Counts of references may differ between members, and decide only how much work is done.
+The first rule relies on reference counts. They may differ between members, so they decide only how
+much work is done, and never a result.
 """
 
 from __future__ import annotations
@@ -41,21 +45,25 @@ from consensus.runtime.logs import get_logger
 log = get_logger("consensus.methods")
 
 SLOW_PROBES: Final = 5_000_000
-"""So many probes take about half a second."""
+"""A command that makes this many probes, which take about half a second, logs a warning."""
 _SPARE_PROBES: Final = 8
 _LOOKUPS_PER_SWEEP: Final = fast_paths.limit(500, large=2)
 
 
 class _Watches:
-    """The probed fields of holders. The lists have one item for each field."""
+    """Detects in-place changes to indexed fields, by reading them again and comparing identities.
+
+    The three lists are parallel, with one item for each watched field of a holder.
+    """
 
     def __init__(self) -> None:
         self._places: dict[tuple[int, str, bool], int] = {}
-        """By the ``id`` of the holder, to which its probe refers, and how the field is read."""
+        """Each field's position in the lists, by the ``id`` of its holder and how the field is
+        read. The probe keeps the holder alive, so the ``id`` is not reused."""
         self._probes: list[Probe] = []
         self._seen: list[Any] = []
         self._orders: list[set[Order]] = []
-        """The keys of the rows that have had the holder."""
+        """The keys of the rows in which the holder has been found."""
 
     def __len__(self) -> int:
         return len(self._probes)
@@ -76,7 +84,11 @@ class _Watches:
         return set[Order]().union(*compress(self._orders, map(is_not, before, self._seen)))
 
     def remove_unshared(self) -> set[Order]:
-        """Stop referring to the holders of single rows, and return the keys of those rows."""
+        """Stop watching holders that belong to only one row, and return the keys of those rows.
+
+        The caller examines these rows again. Without the probes' references, it can tell whether
+        the command still refers to them.
+        """
         is_shared = [len(orders) > 1 for orders in self._orders]
         removed = set[Order]().union(*compress(self._orders, map(not_, is_shared)))
         self._places = dict(zip(compress(self._places, is_shared), count()))
@@ -87,11 +99,11 @@ class _Watches:
 
 
 class Overlay:
-    """The present entries of a table's rows.
+    """A table's indexes, adjusted for the current values of its open rows.
 
     Args:
-        texts: the rows from which ``indexes`` result.
-        opened: the table's open keys and rows, which the table goes on changing.
+        texts: the serialized rows that ``indexes`` were built from.
+        opened: the table's own dictionary of open keys and rows, which it continues to change.
     """
 
     def __init__(
@@ -114,7 +126,7 @@ class Overlay:
         self._probed = 0
 
     def update(self, rows: Tree) -> None:
-        """Give ``indexes`` the present values. Of the table's ``rows``, only open ones differ."""
+        """Bring ``indexes`` up to date before a lookup. ``rows`` shows which keys still exist."""
         self._lookups += 1
         probes = len(self._watches)
         if probes:
@@ -140,6 +152,7 @@ class Overlay:
             )
 
     def _move(self, order: Order) -> None:
+        """Replace the index entries of the row with the key ``order`` by its current ones."""
         if order in self._entries:
             old = self._entries[order]
         elif text := rowtree.find(self._texts, order):
@@ -154,7 +167,7 @@ class Overlay:
                 )
 
     def _read(self, order: Order) -> list[Entry]:
-        """Return the entries of an open row, and watch the holders that the command can reach."""
+        """Return an open row's entry for each index, and watch it for later changes in place."""
         entries = []
         for fields in self.indexes:
             entry: Entry = ()
@@ -173,11 +186,14 @@ class Overlay:
         is_reachable: bool,
         outer: tuple[int, ...],
     ) -> None:
-        """Watch the first holder on a path that the command can reach, and all later holders.
+        """Watch the objects along a field's path, from the first one that the command can reach.
 
         Args:
-            holder: has the object at the step ``start``. A variable would count as a place.
-            outer: the ``id`` of each list that directly contains it. A list can contain itself.
+            holder: a list with the object at step ``start`` of the path. Passing the object itself
+                would raise its reference count, and make it look reachable.
+            is_reachable: the command can reach an earlier object on the path.
+            outer: the ``id`` of each list around the object, to stop at a list that contains
+                itself.
         """
         collections, with_defaults = collections_of(path), follows(path, CHECKED_LOOKUPS)
         for step, name in enumerate((*path[start:], ""), start):

@@ -1,4 +1,12 @@
-"""The names of fields, and the parts and entries for their values."""
+"""Turns field values into tuples that can be sorted, whatever their types.
+
+A *part* is the sort key for one value: a pair of its type's ``Rank`` and the value, such as
+``(Rank.TEXT, "ann")``. An index *entry* concatenates the parts of a row's indexed fields and of its
+key. A *kind* says which values a part is meaningfully compared with: its rank, or its enum.
+
+A list or set gets a part that contains the parts of its elements. A plain tuple can be a sequence
+or one compound value, so it gets an *extended part*, which has both readings.
+"""
 
 from __future__ import annotations
 
@@ -29,9 +37,10 @@ WITH_TUPLES: Final = COLLECTIONS | {tuple}
 
 NONE: Final[Entry] = (Rank.NONE, order_of(None))
 UNORDERED: Final[Entry] = (Rank.UNORDERED, (Rank.UNORDERED,))
-"""The part of each value that has no order. It follows all others."""
+"""The part for every unsortable value, such as a record. It sorts after all sortable values."""
 HAS_ELEMENTS: Final[Entry] = (Rank.ELEMENTS, ())
-"""Among the entries for the elements of lists, each row has one further entry with this part."""
+"""Marks a row whose field is a list. Such a row has one entry with this part besides those for its
+elements, so that ``count_by`` can tell lists from other unsortable values."""
 PART_SIZE: Final = 2
 _COMPOSITE_RANKS: Final = frozenset({Rank.ELEMENTS, Rank.EXTENDED})
 _RANKS_WITH_KINDS: Final = _COMPOSITE_RANKS | {Rank.ENUM}
@@ -71,7 +80,7 @@ FURTHER_TYPES: Final[dict[type, Callable[[Any], Entry]]] = {
     **dict.fromkeys([IPv4Network, IPv6Network], _network_part),
     time: lambda value: UNORDERED if value.tzinfo else (Rank.TIME, value),
 }
-"""The types that have an order as values of a field, and cannot be keys."""
+"""The types that are sortable as field values, but cannot be keys."""
 
 
 def paths_of(names: Iterable[Any]) -> Fields:
@@ -88,7 +97,7 @@ def _path_of(name: str) -> FieldPath:
 
 
 def without_sign(name: Any) -> Any:
-    """Return the name in an argument of ``order_by``, such as ``-placed``."""
+    """Return an ``order_by`` argument without its minus sign: ``placed`` for ``-placed``."""
     return name.removeprefix("-") if isinstance(name, str) else name
 
 
@@ -98,7 +107,7 @@ def part_of(order: Order) -> Entry:
 
 
 def last_order(entry: Entry) -> Order:
-    """Return the order of the last part."""
+    """Return the order of the last part. For an index entry, that identifies the row's key."""
     return entry[-1] if type(entry[-1]) is tuple else entry[-PART_SIZE:]
 
 
@@ -108,17 +117,16 @@ def split(entry: Entry) -> list[Entry]:
 
 
 def without_key(entry: Entry) -> Entry:
-    """Return the parts of the fields."""
+    """Return an entry without its last part, which is the row's key."""
     return entry[:-PART_SIZE]
 
 
 def last_field(entry: Entry) -> Entry:
-    """Return the part before that of the key."""
+    """Return the part of an entry's last field, which comes just before the key."""
     return entry[-2 * PART_SIZE : -PART_SIZE]
 
 
 def rank_of(part: Entry) -> int:
-    """Return the rank of a part."""
     rank: int = part[0]
     return rank
 
@@ -141,7 +149,7 @@ def field_part(value: Any, path: FieldPath = ()) -> Entry:
 
 
 def value_part(value: Any, with_fractions: bool = True) -> Entry:
-    """Return the ordinary part for any value, because an index never rejects a row."""
+    """Return the ordinary part for a value. It never raises, because an index accepts every row."""
     if type(value) is str:
         return Rank.TEXT, value
     if further := FURTHER_TYPES.get(type(value)):
@@ -155,7 +163,7 @@ def value_part(value: Any, with_fractions: bool = True) -> Entry:
 
 
 def elements_part(elements: Iterable[Entry]) -> Entry:
-    """Return the part for the parts of some elements."""
+    """Combine the parts of a collection's elements into one part, without duplicates."""
     return Rank.ELEMENTS, tuple(sorted(set(elements)))
 
 
@@ -165,12 +173,13 @@ def has_elements(entry: Entry) -> bool:
 
 
 def _ordinary(part: Entry) -> Entry:
+    """Return the single-value reading of an extended part; any other part unchanged."""
     rank, value = part
     return value[0] if rank == Rank.EXTENDED else part
 
 
 def collapsed(entry: Entry) -> Entry:
-    """Return an entry as it is sorted: each list or set is a value without an order."""
+    """Return an entry in the form that is sorted, with ``UNORDERED`` for each list or set."""
     if not has_elements(entry):
         return entry
     parts = (UNORDERED if has_elements(part) else part for part in map(_ordinary, split(entry)))
@@ -183,7 +192,10 @@ def items_key(number: int) -> int:
 
 
 def element_entries(entry: Entry) -> Iterator[tuple[int, Entry]]:
-    """Yield the key in ``Index.elements`` and the entry for each element and each tuple's item."""
+    """Yield the extra entries with which ``where`` finds a row by a list element or a tuple item.
+
+    Each comes with the key of its tree in ``Index.elements``.
+    """
     whole = collapsed(entry)
     for number, part in enumerate(split(entry)):
         before, after = whole[: number * PART_SIZE], whole[(number + 1) * PART_SIZE :]
@@ -213,7 +225,7 @@ def matches(part: Entry, wanted: Entry) -> bool:
 
 
 def wanted_part(value: Any, with_fractions: bool) -> Entry:
-    """Return the part for an argument of a lookup."""
+    """Return the part for a value to search for; raise ``TypeError`` if it is not sortable."""
     if (part := value_part(value, with_fractions)) is UNORDERED:
         raise TypeError(
             f"this {type(value).__name__} has no order, so a Table cannot look it up. "
@@ -249,7 +261,7 @@ def kind_of(part: Entry) -> Kind:
 
 
 def compared_kind(kind: Kind, in_tuples: bool) -> Kind:
-    """Return the kind that a lookup compares. ``in_tuples`` is from ``looks_into_tuples``."""
+    """For an extended part's kind, choose its items' kinds if ``in_tuples``, or else its own."""
     if type(kind) is tuple:
         ordinary, items, _ = kind
         kind = items if in_tuples else ordinary
@@ -262,7 +274,7 @@ def differs_for_old_paths(kind: Kind) -> bool:
 
 
 def flattened(kinds: Iterable[Kind]) -> set[Kind]:
-    """Return the kinds of single values and of elements."""
+    """Return the kinds, with the kind of each list replaced by the kinds of its elements."""
     return {each for kind in kinds for each in (kind if isinstance(kind, frozenset) else [kind])}
 
 

@@ -1,4 +1,11 @@
-"""Supplies an index with the present values of a table's rows, and keeps the recently used ones."""
+"""Provides an up-to-date index for a lookup, building it on demand.
+
+A *stored* index describes the serialized rows. The *present* index also reflects the open rows,
+which the running command may have modified; see ``overlay``. Indexes that the program has not
+declared are kept in a least-recently-used cache.
+
+An ``OldPath`` names a field that is read by the rules of an older Raftyard release; see ``paths``.
+"""
 
 from __future__ import annotations
 
@@ -21,11 +28,11 @@ from consensus.runtime.behaviours import CHECKED_LOOKUPS
 from consensus.statemachine import run_steps
 
 UNDECLARED_MAX: Final = 8
-"""For one table. A further undeclared index replaces the one whose last use is the oldest."""
+"""The number of automatic indexes per table. Another one evicts the least recently used."""
 
 
 def indexed_fields(table: Source, like: FieldPath) -> Collection[Fields]:
-    """Return the fields of a table's indexes, with the rules of a path of the lookup."""
+    """Return the fields of each of a table's indexes, under the same rules as the path ``like``."""
     if type(like) is OldPath:
         return [in_release(like.release, fields) for fields in table._rows.indexes]
     return table._rows.indexes
@@ -38,7 +45,11 @@ def find_index(
     *,
     only_counts: bool,
 ) -> Fields | None:
-    """Return the fields of an exact index. Further fields do no harm if the lookup only counts."""
+    """Return the candidate with the ``equal`` fields, in any order, followed by ``ordered``.
+
+    Further fields would change the order of the rows, so they are allowed only with
+    ``only_counts``.
+    """
     size = len(equal) + len(ordered)
     for fields in candidates:
         has_size = len(fields) == size or (only_counts and len(fields) > size)
@@ -49,7 +60,7 @@ def find_index(
 
 
 def present_index(table: Source, fields: Fields) -> Index:
-    """Return an index with the present values of all rows."""
+    """Return the index on ``fields``, including the running command's changes to open rows."""
     if type(fields[0]) is OldPath:
         # Usually both rules give the same entries, so an upgrade need not build a second index.
         current = tuple(map(tuple, fields))
@@ -69,6 +80,7 @@ def present_index(table: Source, fields: Fields) -> Index:
 
 
 def _serves_old_paths(current: Index, fields: Fields) -> bool:
+    """Return whether an index built by the current rules has the entries that old rules give."""
     if any(map(differs_for_old_paths, chain.from_iterable(current.kinds))):
         return False
     return follows(fields[0], CHECKED_LOOKUPS) or (
@@ -77,19 +89,19 @@ def _serves_old_paths(current: Index, fields: Fields) -> bool:
 
 
 def note_use(table: Source, fields: Fields, used: Index) -> None:
-    """Let an index be the last that the table drops."""
+    """Mark an automatic index as the most recently used, so that it is evicted last."""
     if not used.is_declared:
         recent = usage_of(table).recent
         recent[fields] = recent.pop(fields, None)
 
 
 def _stored_index(table: Source, fields: Fields) -> Index:
-    """Return the index of a table's texts, and build it if necessary."""
+    """Return the index on ``fields`` for the serialized rows, and build it if there is none."""
     rows = table._rows
     if fields in rows.indexes:
         return rows.indexes[fields]
     reader = reader_of(table)
-    # The content before the command gets the index first, so that a refusal does not lose it.
+    # Build it for the content before the command first, so that an undo does not lose it.
     before = table._before if table._writer and table._before.size <= 2 * rows.size else rows
     if fields not in before.indexes:
         began_s = time.thread_time()
@@ -106,6 +118,7 @@ def _stored_index(table: Source, fields: Fields) -> Index:
 
 
 def _keep(table: Source, rows: Rows, fields: Fields, built: Index) -> None:
+    """Add a new index to ``rows``, and evict an automatic index if there are now too many."""
     note_use(table, fields, built)
     usage, indexes = usage_of(table), rows.indexes | {fields: built}
     undeclared = [each for each, found in indexes.items() if not found.is_declared]

@@ -1,8 +1,12 @@
-"""Reads the fields of a row that is an object. ``FieldReader`` reads the same values from its text.
+"""Reads the fields of decoded rows. ``FieldReader`` reads the same values from serialized rows.
 
-A field is what is stored under a name: an item of a dictionary, or an attribute that an instance
-has itself. For an ordinary class, a default in its body counts too. Whatever lacks the field has
-None. A path continues in each element of a list, set or plain tuple.
+The two must agree, or a lookup would depend on which rows are open. So a *field* is only what is
+stored under a name: an item of a dictionary, or an instance's own attribute, but not a property.
+For an ordinary class, a default in the class body counts too. A missing field is None. A path such
+as ``lines.item`` continues in each element of a list, set or plain tuple.
+
+A *probe* is a function without arguments that reads one field of one object, so that ``overlay``
+can check it cheaply for changes.
 """
 
 from __future__ import annotations
@@ -29,14 +33,15 @@ _STANDARD_PACKAGES: Final = frozenset(
     {"builtins", "collections", "datetime", "decimal", "enum", "fractions", "ipaddress"}
     | {"pathlib", "random", "re", "uuid", "zoneinfo"}
 )
-"""Those with storable classes. ``sys.stdlib_module_names`` differs between versions of Python."""
+"""The standard packages with storable classes. ``sys.stdlib_module_names`` would differ between
+Python versions, and so between members."""
 
 NAMES_WITH_DEFAULTS: Final[set[str]] = set()
 """The names for which this process may have read a default in a class."""
 
 
 class Access(enum.Enum):
-    """How the instances of a class have a field."""
+    """How to read a given field from the instances of a class."""
 
     ITEM = enum.auto()
     ATTRIBUTE = enum.auto()
@@ -80,7 +85,7 @@ def has_declarations(kind: Any) -> bool:
 
 @functools.lru_cache(maxsize=4096)
 def access_of(kind: type, name: str, with_defaults: bool = True) -> Access:
-    """Return how the instances of a class have a field."""
+    """Return how to read the field ``name`` from instances of the class ``kind``."""
     if issubclass(kind, dict):
         return Access.ITEM
     member = inspect.getattr_static(kind, name, _MISSING)
@@ -100,6 +105,7 @@ def access_of(kind: type, name: str, with_defaults: bool = True) -> Access:
 
 
 def _has_default(kind: type, name: str) -> bool:
+    """Return whether a non-record class has a plain value for ``name`` in its body or a base's."""
     owner = next((base for base in kind.__mro__ if name in vars(base)), None)
     if owner is None or is_standard(owner) or has_declarations(kind) or issubclass(kind, enum.Enum):
         return False
@@ -145,6 +151,7 @@ def value_in(row: Any, path: FieldPath) -> Any:
 
 
 def _elements_in(collection: Any, names: FieldPath, collections: frozenset[type]) -> Elements:
+    """Follow the field path ``names`` from each element of a collection, and collect the values."""
     found, values = Elements(), unpacked([collection], COLLECTIONS)
     for name in names:
         if tuple in collections and tuple in map(type, values):

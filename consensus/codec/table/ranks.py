@@ -12,7 +12,7 @@ class Rank:
     """
 
     ENUM_NAMES: Final = -1
-    """Of the last item of an order, which has the names of the enumerations in the key."""
+    """Marks the last item of an order, which lists the names of the enums in the key."""
     NONE: Final = 0
     NUMBER: Final = 1
     TEXT: Final = 2
@@ -29,9 +29,9 @@ class Rank:
     NETWORK: Final = 12
     TIME: Final = 13
     EXTENDED: Final = 97
-    """Of an extended part. No index or cursor is sorted by it."""
+    """Marks an extended part. No index or cursor is sorted by it."""
     ELEMENTS: Final = 98
-    """Of the values that a path finds in lists and sets."""
+    """Marks a part with the values that a path finds in lists and sets."""
     UNORDERED: Final = 99
     AFTER_ALL: Final = 100
 

@@ -1,4 +1,4 @@
-"""What a query has read of its tables, so that its watch can sleep until that changes."""
+"""Records what a watched query reads from tables, so that it is rerun only when that changes."""
 
 from __future__ import annotations
 
@@ -14,7 +14,10 @@ READS_MAX: Final = 1000
 
 
 class ViewRead(NamedTuple):
-    """A range of entries: ``with_rows``, or only which of them exist."""
+    """A range of the index on ``fields`` that a query has read.
+
+    Without ``with_rows``, the query depends only on which rows are in the range, as a count does.
+    """
 
     first: Entry
     end: Entry
@@ -23,12 +26,12 @@ class ViewRead(NamedTuple):
 
 
 Read = tuple[Order, Order | None] | ViewRead | None
-"""A range of keys, one key with None, a range of entries, or None for the size."""
+"""A range of keys, a single key paired with None, a range of an index, or None for the length."""
 EVERYTHING: Final = (LOWEST, HIGHEST)
 
 
 def note_read(table: object, read: Read) -> None:
-    """Tell the query of a watch what it has read."""
+    """Record a read of a table, if the running call is a watched query."""
     if (running := CURRENT.get()) is not None and running.reads is not None:
         reads = running.reads.setdefault(id(table), set())
         reads.add(read if len(reads) < READS_MAX else EVERYTHING)

@@ -1,4 +1,8 @@
-"""The classes of a table's rows. They do not depend on which rows are open."""
+"""Finds out which classes a table's rows have, for checking the field names in a lookup.
+
+The answer decides whether a command fails, so it must not depend on which rows are *open* (decoded
+for the running command).
+"""
 
 from __future__ import annotations
 
@@ -19,7 +23,7 @@ SAMPLE_ROWS: Final = 100
 
 
 def sample(table: Source) -> Iterator[tuple[Order, str]]:
-    """Return the first rows. Each member has the same."""
+    """Return the first rows in key order, which are the same on every member."""
     return islice(rowtree.items(table._rows.tree), SAMPLE_ROWS)
 
 
@@ -42,7 +46,11 @@ def all_classes(table: Source) -> set[type]:
 
 
 def _counted_classes(table: Source) -> set[type]:
-    """Return the classes of the rows that are not open. Only the first call reads all texts."""
+    """Return the classes of the rows that are not open.
+
+    The first call counts the classes of all serialized rows. Later calls update these counts from
+    the rows that have changed since.
+    """
     usage, tree, reader = usage_of(table), table._rows.tree, reader_of(table)
     if usage.counted is rowtree.EMPTY:
         usage.classes = Counter()

@@ -1,4 +1,7 @@
-"""The content of a ``Table`` as texts, and their hash.
+"""The serialized content of a ``Table``, and its hash.
+
+A row's *text* is the JSON of its key, a newline, and the JSON of the row. The table's hash is the
+sum of the hashes of all texts, so changing a row updates it without reading the other rows.
 
 A snapshot has the texts in groups::
 
@@ -45,10 +48,10 @@ GROUP_CHARACTERS: Final = 16 * 1024
 GRAPH_START: Final = '{"$":"graph","$":["'
 
 SEPARATOR: Final = "\n"
-"""Between the texts of key and row. JSON does not contain it."""
+"""Separates the key from the row in a text. The codec's JSON never contains a raw newline."""
 _GRAPH_ROW: Final = SEPARATOR + GRAPH_START
 UNWRITTEN: Final = ""
-"""The text of a row that exists only as an object so far."""
+"""The placeholder text of a new row that has not been encoded yet."""
 _NO_INDEXES: Final[Indexes] = {}
 
 _UUID_START: Final = '{"$":"UUID","$":"'
@@ -79,9 +82,10 @@ def digest_of(text: str | None) -> int:
 
 
 def _pair_text(key_text: str, row: Any, codec: RowCodec, shares: bool) -> tuple[str, Sequence[str]]:
-    """Return the text of a key and its row, and those parts of it that may be unreadable.
+    """Serialize a row with its key. Also return the fragments that might not decode again.
 
-    With ``shares``, one object in several places stays one object.
+    Most values are certain to decode, so ``_check_pair`` has to try only those fragments. With
+    ``shares``, an object that appears several times in the row is still one object after decoding.
     """
     row_text, graph, unproven = codec.row_texts(row) if shares else (codec.dumps(row), "", None)
     if graph:
@@ -93,7 +97,11 @@ def _pair_text(key_text: str, row: Any, codec: RowCodec, shares: bool) -> tuple[
 
 
 def _check_pair(text: str, unproven: Sequence[str], codec: RowCodec) -> None:
-    """Raise ``TypeError`` if a snapshot with a result of ``_pair_text`` could not be read."""
+    """Raise ``TypeError`` if a serialized row is nested too deeply, or cannot be decoded again.
+
+    Such a row would make every later snapshot unreadable. ``unproven`` has the fragments of
+    ``text`` that are not already known to decode.
+    """
     if len(text) > ROW_DEPTH_MAX and nests_deeper(text.encode(), ROW_DEPTH_MAX):
         raise TypeError(f"a row of a Table nests deeper than {ROW_DEPTH_MAX} levels")
     if unproven:
@@ -107,7 +115,10 @@ def _check_pair(text: str, unproven: Sequence[str], codec: RowCodec) -> None:
 
 @functools.cache
 def _index_updater() -> Callable[..., Indexes]:
-    """Return ``index.changed``. A client does not need it, and an import for each row is slow."""
+    """Import and return ``index.changed``, which updates the indexes after a row has changed.
+
+    The import is lazy because clients never need it, and cached because it would run for each row.
+    """
     from consensus.codec.table import index
 
     return index.changed
@@ -115,18 +126,20 @@ def _index_updater() -> Callable[..., Indexes]:
 
 @attrs.define(eq=False, weakref_slot=False, on_setattr=attrs.setters.NO_OP)
 class Rows:
-    """The content of a table at one time."""
+    """An immutable version of a table's content. Only the cache ``indexes`` is ever reassigned."""
 
     tree: Tree = rowtree.EMPTY
     size: int = 0
     digest: int = 0
     """The sum of the hashes of all texts."""
     indexes: Indexes = _NO_INDEXES
-    """Those that were built so far. A build assigns a new dictionary; nothing else changes."""
+    """The indexes built so far. Versions share this dictionary, so replace it instead of changing
+    it."""
 
     def with_text(
         self, order: Order, old: str | None, new: str | None, codec: Any, row: Any = None
     ) -> Rows:
+        """Return the content with one row's text replaced. None means that there is no such row."""
         size = self.size + (new is not None) - (old is not None)
         tree = rowtree.with_text(self.tree, order, new)
         indexes = self.indexes
@@ -158,7 +171,7 @@ class Rows:
 
     @classmethod
     def of_groups(cls, groups: list[RowGroup]) -> Rows:
-        """Return the content that a snapshot has in groups."""
+        """Return the content for the groups of rows that were read from a snapshot."""
         orders = [order for group in groups for order in group.orders]
         texts = [text for group in groups for text in group.texts]
         if all(map(operator.lt, orders, islice(orders, 1, None))):
@@ -170,7 +183,7 @@ class Rows:
     def with_rows(
         self, opened: Mapping[Order, tuple[Any, Any]], codec: RowCodec, shares: bool
     ) -> Rows:
-        """Return the content with the present texts of some keys and rows; see ``_pair_text``."""
+        """Return the content with the ``opened`` rows encoded; see ``_pair_text``."""
         rows, changes = self, {}
         for order, (key, row) in opened.items():
             old = rowtree.find(rows.tree, order)

@@ -1,6 +1,10 @@
-"""An immutable B-tree of texts. A change copies one path, so a copy of the tree is its root.
+"""An immutable B-tree from sort keys to strings, which holds a table's rows or an index.
 
-The shape of a tree depends on its history and differs between members. Only its items count.
+A change copies only the nodes on one path and shares the rest, so keeping an old version, for a
+snapshot or an undo, costs one reference. In an index, all strings are empty.
+
+The shape of a tree depends on its history and differs between members, so no result may depend on
+it.
 """
 
 from __future__ import annotations
@@ -34,7 +38,7 @@ def find(tree: Tree, key: Order) -> str | None:
 
 
 def texts_of(tree: Tree, known: Iterable[tuple[Order, str]]) -> list[str]:
-    """Return the texts of some keys that the tree has. Only those that are "" are searched."""
+    """Return the text for each (key, text) pair, looking it up in the tree where it is ""."""
     texts = []
     for key, text in known:
         if not text:
@@ -134,7 +138,10 @@ def items(
 
 
 def differing_keys(one: Tree, other: Tree, nodes_max: int) -> set[Order] | None:
-    """Return the keys whose texts differ; None if more than ``nodes_max`` nodes differ."""
+    """Return the keys whose texts differ; None if more than ``nodes_max`` nodes differ.
+
+    It compares nodes and texts by identity, so it is fast for two versions of the same tree.
+    """
     sides = [{id(one): one}, {id(other): other}]
     while True:
         sides = [{at: sides[n][at] for at in sides[n].keys() - sides[1 - n].keys()} for n in (0, 1)]

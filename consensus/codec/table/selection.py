@@ -1,7 +1,11 @@
-"""The arguments of a view, and the traversal of the entries that match them.
+"""The arguments of a view, and how to read the matching range of an index in the view's order.
 
-An index is ascending in all fields. An order with several directions reads it in groups: it finds
-the next value of the first field, and then reads the entries with that value by the next field.
+An index *entry* is a flat tuple with one *part* (a sort key of two items) for each indexed field,
+and one for the row's key. In the entries of a view, the parts of the ``where`` fields form a fixed
+*prefix*. The rest is the row's *position*: its ``order_by`` fields and its key.
+
+An index is ascending in all fields. A view that mixes directions reads it in groups: it finds the
+next value of the first field, and then reads the entries with that value by the next field.
 """
 
 from __future__ import annotations
@@ -27,7 +31,7 @@ from consensus.codec.table.rowtree import Order, Tree
 
 _entry_of: Final = itemgetter(0)
 _AFTER: Final = ()
-"""An entry with this further item comes directly after that entry."""
+"""Appending this item to an entry gives a bound that sorts directly after that entry."""
 
 
 class LookupPurpose:
@@ -40,22 +44,23 @@ class LookupPurpose:
 
 
 class Selection(NamedTuple):
-    """What ``where`` and ``order_by`` have received."""
+    """The arguments of ``where`` and ``order_by``, converted to paths and parts."""
 
     equal: Mapping[FieldPath, Entry] = {}
     """The part that each of these fields must have."""
     ordered: Fields = ()
     descending: tuple[bool, ...] = (False,)
-    """For each field of ``ordered``, and for the key."""
+    """The direction of each field of ``ordered``, and then of the key."""
     first: Entry = LOWEST
     end: Entry = HIGHEST
-    """The limits of the positions."""
+    """The view has the positions from ``first`` up to, but not including, ``end``."""
     limit: Entry = NONE
-    """The part of ``start`` or ``stop``."""
+    """The part of ``start``, or else of ``stop``, for checking its type. ``NONE`` without
+    either."""
 
     @property
     def fields(self) -> Fields:
-        """The fields of the exact index."""
+        """The fields of the ideal index: those of ``where``, and then those of ``order_by``."""
         return (*self.equal, *self.ordered)
 
     def prefix(self, equal: Fields) -> Entry:
@@ -63,7 +68,7 @@ class Selection(NamedTuple):
         return sum(map(self.equal.__getitem__, equal), ())
 
     def read(self, since: Entry = (), until: Entry = (), *, with_rows: bool) -> ViewRead:
-        """Return a range of entries that contains the matching rows between two positions."""
+        """Return the index range that a watch depends on, for the rows between two positions."""
         first, end = self.first, self.end
         if since or until:
             is_descending = self.descending[0]
@@ -75,7 +80,7 @@ class Selection(NamedTuple):
 
 
 class Found(NamedTuple):
-    """The rows of a selection, as a range of a tree."""
+    """The result of a lookup: the tree that has its rows, and where in that tree they are."""
 
     selection: Selection
     tree: Tree
@@ -85,7 +90,7 @@ class Found(NamedTuple):
     """For ``count_by``: the entries for the elements of the ordered field; see ``Index``."""
 
     def bounds(self) -> tuple[Entry, Entry]:
-        """Return the first entry and the end."""
+        """Return the inclusive lower and the exclusive upper bound of the rows in ``tree``."""
         selection, prefix = self.selection, self.prefix
         if prefix is None:
             return self._bound(selection.first), self._bound(selection.end)
@@ -105,7 +110,7 @@ class Found(NamedTuple):
         return zip(map(last_order, map(_entry_of, items)), repeat(""))
 
     def rows(self) -> Iterable[tuple[Order, str]]:
-        """Return ``rows_of`` all entries."""
+        """Return the order of each matching key, with its row's text or "", in the view's order."""
         return self.rows_of(self.entries())
 
     def position_in(self, entry: Entry) -> Entry:
@@ -117,13 +122,18 @@ class Found(NamedTuple):
         return rowtree.find(self.tree, self._bound(position)) is not None
 
     def _bound(self, limit: Entry) -> Entry:
+        """Convert a position, or a bound on positions, to the form of the keys in ``tree``."""
         if self.prefix is not None:
             return self.prefix + limit
         is_nested = len(limit) > 1 and type(limit[1]) is tuple
         return (*limit[1], *limit[PART_SIZE:]) if is_nested else limit
 
     def _following(self, position: Entry) -> Iterator[Iterator[tuple[Entry, str]]]:
-        """Yield the ranges that differ from a position in the key, then in each earlier field."""
+        """Yield consecutive ranges of entries that together are all rows after ``position``.
+
+        For ``order_by("a", "-b")``, these are the rows with the same ``a`` and ``b`` and a later
+        key, then those with the same ``a`` and a lower ``b``, and then those with a higher ``a``.
+        """
         descending = self.selection.descending
         own = position
         for number in reversed(range(len(descending))):
@@ -142,7 +152,11 @@ class Found(NamedTuple):
     def _between(
         self, first: Entry, end: Entry, descending: tuple[bool, ...]
     ) -> Iterator[tuple[Entry, str]]:
-        """Return the entries of a range, which differ only in the parts that have a direction."""
+        """Return the entries with positions from ``first`` to before ``end``, in the view's order.
+
+        ``descending`` has the directions of the last parts of a position. Any parts before those
+        must be equal throughout the range.
+        """
         if len(set(descending)) == 1:
             return rowtree.items(self.tree, self._bound(first), self._bound(end), descending[0])
         return self._in_groups(first, end, descending)

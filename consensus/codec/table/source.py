@@ -1,4 +1,9 @@
-"""A table as its lookups see it, and the values of one row, whether it is open or not."""
+"""Gives lookups access to a table's internals, and reads the fields of single rows.
+
+An *open* row, which a command has decoded and may have modified, is read from its object. Any other
+row is read from its *text*, the serialized key and row. ``order`` is the sort key that identifies a
+row in the table.
+"""
 
 from __future__ import annotations
 
@@ -28,12 +33,12 @@ from consensus.codec.table.rowtree import Order, Tree
 
 @attrs.define(eq=False)
 class LookupUsage:
-    """What the lookups of a table remember. It differs between members, and affects only speed."""
+    """Statistics and caches for lookups. They differ between members, and affect only speed."""
 
     recent: dict[Fields, None] = attrs.Factory(dict)
-    """The undeclared indexes. The last item was used last."""
+    """The fields of the automatic indexes, from the least to the most recently used."""
     filtered: Counter[Fields] = attrs.Factory(Counter)
-    """The number of rows that lookups have filtered, because they lacked this index."""
+    """For each missing index, how many rows lookups have had to filter without it."""
     doubtful: set[FieldPath] = attrs.Factory(set)
     """Fields that have caused a warning, and that are accepted whichever rows the table has."""
     counted: Tree = rowtree.EMPTY
@@ -57,7 +62,7 @@ class Source(Protocol):
 
 
 def usage_of(table: Source) -> LookupUsage:
-    """Return the ``LookupUsage``, which a table gets at its first need."""
+    """Return a table's ``LookupUsage``, creating it on first use."""
     usage: LookupUsage = table._usage or LookupUsage()
     table._usage = usage
     return usage
@@ -77,7 +82,7 @@ def text_of(table: Source, order: Order) -> str:
 
 
 def key_of(table: Source, order: Order, text: str) -> Any:
-    """Return a key as the table has it."""
+    """Return a row's key as it was stored, which may be 1.0 although the caller asked for 1."""
     codec: Any = table._codec
     if text:
         return codec.loads(text.partition(SEPARATOR)[0])
@@ -86,7 +91,7 @@ def key_of(table: Source, order: Order, text: str) -> Any:
 
 
 def value_of(table: Source, order: Order, path: FieldPath) -> Any:
-    """Return the value of a field; if it has no order, perhaps another such value."""
+    """Return the value of a row's field. An unsortable value may be replaced by a placeholder."""
     if opened := table._open.get(order):
         _, row = opened
         return value_in(row, path)
@@ -104,7 +109,7 @@ def entry_of(table: Source, order: Order, fields: Fields) -> Entry:
 
 
 def position_of(table: Source, order: Order, ordered: Fields) -> Entry:
-    """Return the position of a row.
+    """Return where a row sorts in a view: the sort keys of the fields ``ordered``, and of its key.
 
     It is read from the row, because an index can have 1 on one member and 1.0 on another.
     """

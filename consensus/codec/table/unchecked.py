@@ -33,7 +33,7 @@ _ROWS_SEARCHED: Final = 100
 
 
 def find(table: Source, selection: Selection, *, only_counts: bool) -> Found:
-    """Return the rows of a selection with fields, or raise ``TypeError`` if it is a mistake."""
+    """Return the rows of a lookup by fields, or raise ``TypeError`` if the lookup is invalid."""
     equal, ordered = selection.equal, selection.ordered
     fields = find_index(
         indexed_fields(table, selection.fields[0]), equal, ordered, only_counts=only_counts
@@ -52,7 +52,11 @@ def find(table: Source, selection: Selection, *, only_counts: bool) -> Found:
 
 
 def _check_names(table: Source, path: FieldPath) -> None:
-    """Raise ``TypeError`` if the first rows show that a path has a name that no class has."""
+    """Raise ``TypeError`` if a field that is None in all rows appears to be misspelled.
+
+    That is the case if an object in the first rows cannot have a name on the path, and no class of
+    the state machine declares that name.
+    """
     reader: TextReader | None = reader_of(table)
     if reader and all(map(reader.is_declared, path)):
         return
@@ -76,7 +80,7 @@ def _check_names(table: Source, path: FieldPath) -> None:
 
 
 def _lacks(holder: Any, name: str) -> bool:
-    """Return whether instances like this one never have a field."""
+    """Return whether the class of ``holder`` rules out a stored field called ``name``."""
     kind: type = type(holder)
     if isinstance(holder, dict) or declares(kind, name) or name in getattr(holder, "__dict__", ()):
         return False

@@ -1,6 +1,9 @@
-"""``TableView``: the rows of a table that have certain values, in the order of some fields.
+"""``TableView``: the filtered or sorted rows that ``Table.where`` and ``Table.order_by`` return.
 
-A client uses no view, so ``evaluation``, which does the work, is imported at its first use.
+A view only stores its arguments, and looks up its rows whenever it is used. In a query, a page is a
+view too, limited to fixed keys, so that its rows can be sent without decoding them.
+
+Clients never use views, so ``evaluation``, which does the work, is imported on first use.
 """
 
 from __future__ import annotations
@@ -35,15 +38,15 @@ _ALL_ROWS: Final = Selection()
 
 
 class _Page(NamedTuple):
-    """The rows of a page in a query."""
+    """The fixed set of rows to which ``page`` has limited a view in a query."""
 
     selection: Selection
     texts: dict[Order, str]
     read: ViewRead
     rows: dict[Order, Any]
-    """Those that the query has decoded, and may have changed."""
+    """The rows that the query has decoded, and may have changed."""
     content: Rows
-    """That of the table when the page was created."""
+    """The table's content when the page was created."""
 
 
 class _Keys(KeysView[K]):
@@ -298,7 +301,11 @@ class TableView(Mapping[K, V]):
         return self._copy_of(self, copies)
 
     def _copy_of(self, view: Any, copies: dict[int, Any]) -> Any:
-        """Return the copy of this view, or of its values or items."""
+        """Implement ``deepcopy`` for this view, or for its ``values()`` or ``items()``.
+
+        The copy is normally a ``dict`` or list of the rows. If the whole state machine is being
+        copied for an undo, it is a view of the copied table.
+        """
         running = CURRENT.get()
         if (
             running
@@ -329,6 +336,10 @@ class TableView(Mapping[K, V]):
         return self._reversed()
 
     def _note(self, *, with_rows: bool) -> None:
+        """If a watched query is running, record that it depends on this view.
+
+        Without ``with_rows``, it depends only on which rows match, and not on their content.
+        """
         if not is_watched():
             return
         if self._page is None:
@@ -337,7 +348,7 @@ class TableView(Mapping[K, V]):
             note_read(self._table, self._page.read)
 
     def _find(self, purpose: str = LookupPurpose.ROWS) -> Found:
-        """Check the arguments, and return the rows."""
+        """Validate the view's arguments, and look up its rows. A query reuses its last result."""
         table, selection, page = self._table, self._selection, self._page
         if self._found is not None and not table._open:
             rows, found = self._found
@@ -352,7 +363,7 @@ class TableView(Mapping[K, V]):
         return found
 
     def _items(self) -> Iterable[tuple[Order, str]]:
-        """Return the order of each key, and its text if that is at hand."""
+        """Return the sort key of each row in the view, with the serialized row if known, or ""."""
         if self._page and self._page.selection is self._selection:
             return self._page.texts.items()
         return self._find().rows()
@@ -393,7 +404,7 @@ def content_of(value: Any) -> Any:
 
 
 def stored_texts(view: TableView[Any, Any]) -> list[str] | None:
-    """Return the texts of a view's keys with their rows; None if they may be out of date."""
+    """Return a view's serialized keys and rows; None if decoded rows may have been changed."""
     items, table, page = view._items(), view._table, view._page
     view._note(with_rows=True)
     if table._open or (page and (page.rows or page.content is not table._rows)):
@@ -402,6 +413,6 @@ def stored_texts(view: TableView[Any, Any]) -> list[str] | None:
 
 
 def check_view(value: Any) -> None:
-    """Raise the error of a view with a mistake."""
+    """Evaluate a view now, so that invalid arguments raise ``TypeError`` here."""
     if view_of(value)._page is None:
         view_of(value)._find()
