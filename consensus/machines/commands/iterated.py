@@ -1,14 +1,18 @@
-"""Lets a command release each item of a long argument when its loop has passed that item.
+"""Speeds up bulk imports, by freeing each item of a long argument once the loop has passed it.
 
-A lookup in a ``Table`` examines all rows that the command can still reach (see ``overlay``). If the
-rows come from an argument, that would be all rows so far. So a ``list`` or ``dict`` is replaced
-with iterators over its items, if the bytecode proves that the command cannot notice that: each use
-of the parameter is one of the following, and each use that iterates runs at most once.
+Each lookup in a ``Table`` re-examines all rows that the command can still reach, because they may
+have been modified (see ``overlay``). If the rows come from a list argument, that is every row
+inserted so far, and the import takes quadratic time.
 
-    for row in rows               for key, row in rows.items()      len(rows)
-    for n, row in enumerate(rows) for row in rows.values()          if rows
+So a ``list`` or ``dict`` argument is replaced with iterators that drop their items, if the method's
+bytecode proves that it cannot notice. Each use of the parameter must be one of the following, and
+each loop must run at most once:
 
-Any other use, and any unknown instruction, leaves the argument as it is, and costs only time.
+- ``for row in rows``, or ``for n, row in enumerate(rows)``
+- ``for key, row in rows.items()``, or ``for row in rows.values()``
+- ``len(rows)``, or ``if rows``
+
+Any other use, and any unknown instruction, leaves the argument as it is, which costs only time.
 """
 
 from __future__ import annotations
@@ -29,11 +33,12 @@ from consensus.runtime import fast_paths
 
 ITEMS_MIN: Final = fast_paths.limit(200, large=2)
 COMMAND_BYTES_MIN: Final = 2 * ITEMS_MIN
-"""A shorter command has no argument with ``ITEMS_MIN`` items."""
+"""A shorter command cannot have an argument with ``ITEMS_MIN`` items."""
 
 _INSPECTING: Final = frozenset(
     {"locals", "vars", "eval", "exec", "breakpoint", "f_locals", "_getframe", "currentframe"}
 )
+"""Names with which a function could read a parameter without naming it."""
 _WITHOUT_EFFECT: Final = frozenset({"EXTENDED_ARG", "PRECALL", "PUSH_NULL", "KW_NAMES", "NOP"})
 _LOADS: Final = frozenset({"LOAD_FAST", "LOAD_FAST_BORROW"})
 _JUMPS: Final = frozenset({*dis.hasjrel, *dis.hasjabs})
@@ -41,7 +46,7 @@ _ENDS: Final = frozenset(
     {"RETURN_VALUE", "RETURN_CONST", "RAISE_VARARGS", "RERAISE"}
     | {"JUMP_FORWARD", "JUMP_BACKWARD", "JUMP_BACKWARD_NO_INTERRUPT"}
 )
-"""The next instruction does not follow these."""
+"""Execution never falls through from these instructions to the next one."""
 _COMPREHENSION: Final = ("LOAD_FAST_AND_CLEAR", "SWAP", "BUILD_", "SWAP", "GET_ITER")
 """In newer versions of Python, this follows the iterable of a comprehension with one variable."""
 _TRUTH_TESTS: Final = frozenset(
@@ -51,16 +56,18 @@ _TRUTH_TESTS: Final = frozenset(
 
 
 class _Uses(NamedTuple):
-    """How a function uses a parameter. ``loops`` includes the calls of a mapping's methods."""
+    """How a function uses a parameter that it only loops over, measures or tests for truth."""
 
     loops: int
+    """The number of loops over it, including loops over its ``items()`` or ``values()``."""
     needs_mapping: bool
+    """Whether the function calls ``items()`` or ``values()``, which must still fail for a list."""
 
 
 def release_items(
     machine: type, function: Callable[..., Any], arguments: dict[str, Any], call: Call
 ) -> None:
-    """Replace those of the decoded ``arguments`` of a call that the function only iterates."""
+    """Replace each long argument that ``function`` only loops over with a stand-in that drains."""
     if not fast_paths.USES_INTERNALS:
         return
     for name in arguments:
@@ -70,14 +77,14 @@ def release_items(
         uses = _uses_of(function, name) if type(function) is FunctionType else None
         if uses is None or (uses.needs_mapping and kind is list) or calls_id(machine):
             continue
-        call.arguments = {}  # it may have the same objects
+        call.arguments = {}  # it may refer to the same objects, and would keep them reachable
         if are_private([arguments[name]]):  # no other argument, and no default value, has it
             replacement = _Items if kind is list else _Pairs
             arguments[name] = replacement(arguments[name], uses.loops)
 
 
 class _Items:
-    """Stands for a list that is iterated at most ``loops`` times."""
+    """Replaces a list that is iterated at most ``loops`` times, and drops the consumed items."""
 
     def __init__(self, items: Iterable[Any], loops: int) -> None:
         remaining = deque(items)
@@ -92,7 +99,7 @@ class _Items:
 
 
 class _Pairs:
-    """Stands for a dictionary that is iterated at most ``loops`` times."""
+    """Replaces a ``dict`` that is iterated at most ``loops`` times, and drops consumed items."""
 
     def __init__(self, mapping: dict[Any, Any], loops: int) -> None:
         self._items = _Items(mapping.items(), loops)
@@ -112,7 +119,7 @@ class _Pairs:
 
 @functools.lru_cache(maxsize=1024)
 def _uses_of(function: FunctionType, name: str) -> _Uses | None:
-    """Return how a function uses a parameter; None if it may notice a replacement."""
+    """Analyse how a function uses the parameter ``name``; None if it is unsafe to replace."""
     code = function.__code__
     parameters = code.co_varnames[: code.co_argcount + code.co_kwonlyargcount]
     if name not in parameters or name in code.co_cellvars or _INSPECTING & {*code.co_names}:
@@ -158,7 +165,10 @@ def _only_loads(step: dis.Instruction, name: str) -> bool:
 def _called_global(
     before: dis.Instruction, load: dis.Instruction, after: Sequence[dis.Instruction]
 ) -> str:
-    """Return the global function whose first argument is a loaded variable, or ""."""
+    """If ``load`` passes a variable to a global function, as in ``len(rows)``, return its name.
+
+    ``before`` and ``after`` are the surrounding instructions. The result is "" for any other use.
+    """
     if before.opname != "LOAD_GLOBAL" or load.opname not in _LOADS:
         return ""
     has_start = after[0].opname in ("LOAD_CONST", "LOAD_SMALL_INT")  # as in enumerate(rows, 1)
@@ -167,7 +177,10 @@ def _called_global(
 
 
 def _iterates_view(after: Sequence[dis.Instruction]) -> bool:
-    """Return whether instructions begin a loop over the items or values of the top of the stack."""
+    """Return whether the instructions after loading ``x`` loop over its items or values.
+
+    That is, whether they are ``for ... in x.items()`` or ``for ... in x.values()``.
+    """
     if after[0].opname not in ("LOAD_METHOD", "LOAD_ATTR"):
         return False
     is_called = after[1].opname == "CALL" and after[1].arg == 0
@@ -175,7 +188,7 @@ def _iterates_view(after: Sequence[dis.Instruction]) -> bool:
 
 
 def _iterates(after: Sequence[dis.Instruction]) -> bool:
-    """Return whether instructions begin a loop over the top of the stack."""
+    """Return whether the instructions after loading ``x`` are ``for ... in x``."""
     names = [step.opname for step in after[: len(_COMPREHENSION)]]
     is_comprehension = all(map(str.startswith, names, _COMPREHENSION)) and after[1].arg == 2
     return names[0] == "GET_ITER" or is_comprehension

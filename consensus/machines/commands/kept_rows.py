@@ -1,6 +1,9 @@
-"""Warns if an attribute still refers to a row of a ``Table`` when a command has ended.
+"""Warns if a machine's attribute still refers to a row of a ``Table`` after a command.
 
-The table has only the text of the row from then on, so it misses changes through the attribute.
+An example is ``self.orders[key] = self.latest = Order(...)``. Once the command has ended, the table
+keeps only the serialized row, so later changes through ``self.latest`` do not reach it.
+
+A full search after every command would be too slow, so the check uses samples and can miss cases.
 """
 
 from __future__ import annotations
@@ -19,12 +22,12 @@ log = get_logger("consensus.methods")
 
 FIRST_COMMANDS: Final = 100
 INTERVAL: Final = 37
-"""After the first commands, only one in so many is searched for objects inside other objects."""
+"""After the first commands, nested objects are searched in only one of this many commands."""
 OBJECTS_MAX: Final = 200
 
 
 class KeptRows:
-    """The check for one machine."""
+    """The check for one state machine. It reports each attribute once."""
 
     def __init__(self) -> None:
         self._commands = 0
@@ -55,7 +58,7 @@ class KeptRows:
 
 
 def _objects(values: Iterable[Any], codec: ValueCodec) -> Iterator[Any]:
-    """Yield the values and a sample of the objects inside them."""
+    """Yield the values and objects nested in them, breadth first, up to ``OBJECTS_MAX`` in all."""
     pending = list(islice(values, OBJECTS_MAX))
     for value in islice(pending, OBJECTS_MAX):  # grows with the objects inside
         yield value

@@ -13,7 +13,7 @@ F = TypeVar("F", bound=Callable[..., Any])
 RowFunction = TypeVar("RowFunction", bound=Callable[[Any, Any], Any])
 
 Migration = str | list[RowMigration]
-"""What leads to one version: the name of a general migration, or one row migration per table."""
+"""The migration to one version: the name of a general migration, or a row migration per table."""
 
 _GENERAL: Final = "_raftyard_migration"
 _ROWS: Final = "_raftyard_row_migration"
@@ -113,7 +113,14 @@ def _function_of(member: Any) -> Any:
 
 
 def _declaration(name: str, member: Any) -> tuple[int, str]:
-    """Return the version to which a class attribute migrates, or 0; and its table, or ""."""
+    """Return the ``version`` and ``rows`` that ``@migration`` has put on a class attribute.
+
+    The version is 0 if the attribute is not a migration, and ``rows`` is "" for a general
+    migration.
+
+    Raises:
+        TypeError: a row migration has the wrong signature, or does not name its table.
+    """
     function = _function_of(member)
     if function is member and not is_method(member):
         return 0, ""

@@ -1,7 +1,9 @@
-"""Runs a long command in another thread, on a copy of its machine.
+"""Runs the migration of a large state in another thread, on a copy of the state machine.
 
-The event loop sends heartbeats meanwhile, and all readers see the state before the command. No
-other command runs, because the batch waits. The copy of a table shares its rows with the original.
+On the event loop, a long migration would stop heartbeats and cause an election. So the command is
+*prepared* in advance, and applying it then only installs the result. Meanwhile, queries see the
+state from before the command, and no other command runs, because the batch waits. Copying a table
+is cheap, because the copy shares the serialized rows.
 """
 
 from __future__ import annotations
@@ -29,14 +31,16 @@ from consensus.types import Entry
 
 @attrs.frozen
 class PreparedCommand:
-    """The outcome of the command at ``index``: an exception, or what changes the machine."""
+    """The result of running the command at ``index`` in advance."""
 
     index: int
     outcome: Callable[[Any], None] | BaseException
+    """The exception that the command raised, or a function that applies its changes to the
+    machine."""
     events: list[str]
 
     def complete(self, machine: Any) -> None:
-        """Let the running command have this outcome."""
+        """Raise the prepared exception, or apply the prepared changes and emit their events."""
         if isinstance(self.outcome, BaseException):
             raise self.outcome
         self.outcome(machine)
@@ -44,7 +48,7 @@ class PreparedCommand:
 
 
 def needs_thread(machine: Any) -> bool:
-    """Return whether a state is large, and a copy of its attributes is independent and complete.
+    """Return whether a state is large enough to need another thread, and is safe to copy.
 
     The answer may differ between members, so it must decide only where a command runs.
     """

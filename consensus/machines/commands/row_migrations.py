@@ -1,12 +1,15 @@
 """Migrations that convert each row of a table independently, so that they can run in advance.
 
-A row function gets neither the machine nor ``context``. Its result therefore depends only on the
-stored text of the row, and a later run needs to convert only the rows whose texts have changed.
-Reusing a result is correct only for such a pure function, so ``prepare`` keeps a result only if a
-second conversion of every row confirms it.
+In a rollout, a member *prepares* the converted table while the old release still serves. When the
+version is activated, only the rows that have changed since then are converted, so the pause is
+short.
 
-There is no lock, because a function that hangs would hold it forever. Threads share only immutable
-values, and each ``_Prepared`` is valid whichever thread has stored it last.
+Reusing a result is correct only if the *row function*, which is the user's ``@migration`` method,
+depends on nothing but the key and the row. So it gets neither the machine nor ``context``, and
+``prepare`` keeps a result only if a second conversion of every row confirms it.
+
+There is no lock, because a row function that hangs would hold it forever. Threads share only
+immutable values, and each ``_Prepared`` is valid whichever thread has stored it last.
 """
 
 from __future__ import annotations
@@ -35,11 +38,14 @@ from consensus.statemachine import GroupTime, run_steps
 _FAILED_TABLE: Final = "_raftyard_failed_table"
 _FAILED_ROW: Final = "_raftyard_failed_row"
 _PAIRED_ROWS: Final = (int, float, str, bytes, tuple)
-"""A migration may well turn such a row into a pair whose first item happens to equal the key."""
+"""Row types for which returning ``(key, row)`` may be intended, and so is not reported."""
 
 
 class RowMigrationError(Exception):
-    """A row migration has broken a rule. The message follows "failed with", and quotes no data."""
+    """A row migration has broken a rule.
+
+    The message completes the phrase "the migration has failed with", and never quotes stored data.
+    """
 
     is_loggable = True
 
@@ -56,7 +62,10 @@ class FailedRow:
 
 
 class _Prepared(NamedTuple):
+    """A table before and after an earlier conversion, whose unchanged rows can be reused."""
+
     release: Release
+    """The Raftyard release whose rules encoded the rows. Under another one, nothing is reused."""
     before: Rows
     after: Rows
 
@@ -71,7 +80,7 @@ class RowMigration:
         # An old migration may still use the name that the attribute had in its release.
         self.attribute: str = getattr(kind, "__renamed_fields__", {}).get(attribute, attribute)
         self.converted = 0
-        """The number of rows that the running conversion has done."""
+        """The number of rows that the running conversion has processed, for progress reports."""
         self._prepared: _Prepared | None = None
 
     @property
@@ -113,6 +122,10 @@ class RowMigration:
     def _convert_table(
         self, rows: Rows, release: Release, before_row: Callable[[], None], runs: int
     ) -> _Prepared:
+        """Convert the rows that have changed since the last conversion, and reuse the others.
+
+        Each is converted ``runs`` times, and the results must agree.
+        """
         release = max(release, ROW_MIGRATIONS.since)
         last = self._prepared
         if last is None or last.release != release:
@@ -148,7 +161,11 @@ class RowMigration:
         return rows
 
     def _convert_row(self, call: _RowCall, before_row: Callable[[], None], text: str) -> str:
-        """Do not call it from a generator or ``map``, which would misread a ``StopIteration``."""
+        """Run the row function on one serialized row, and return the new serialized row.
+
+        Do not call this from a generator or ``map``. They would misinterpret a ``StopIteration``
+        that the row function raises.
+        """
         before_row()
         self.converted += 1
         # A setting that one call changes, such as the decimal precision, reaches no other row.
@@ -156,7 +173,10 @@ class RowMigration:
 
     @contextlib.contextmanager
     def _converting(self) -> Iterator[None]:
-        """Mark an error instead of wrapping it, because its class decides whether members vote."""
+        """Record the table's name on any exception from the block, and reset the progress.
+
+        The exception is not wrapped, because its class decides whether there is a failure vote.
+        """
         try:
             yield
         except BaseException as error:
@@ -167,7 +187,11 @@ class RowMigration:
 
 
 class _RowCall(TableUser):
-    """Calls a row function. Tables inside the row behave as in a command, but without a machine."""
+    """Calls a row function, and acts as the running command for any tables nested in the row.
+
+    Such tables need a ``TableUser`` to be modified and encoded. There is no state machine here, so
+    most of its hooks do nothing.
+    """
 
     machine = None
     may_change = True
@@ -242,7 +266,10 @@ class _RowCall(TableUser):
 
 
 def _is_key_and_row(result: Any, key: Any, row: Any) -> bool:
-    """Recognize ``return key, row``, which would turn every record into a tuple."""
+    """Detect a row function that returns ``key, row`` by mistake, instead of only the row.
+
+    Left alone, that would turn every record in the table into a tuple.
+    """
     if type(result) is not tuple or len(result) != 2 or isinstance(row, _PAIRED_ROWS):
         return False
     return type(result[0]) is type(key) and result[0] == key and type(result[1]) is type(row)
@@ -278,7 +305,9 @@ def check_row_function(name: str, member: Any) -> None:
 
 
 def fingerprint_of_rows(migrations: Sequence[RowMigration]) -> str:
-    """Return the ``fingerprint`` of a version's row migrations. It is logged, and must not change.
+    """Return a hash of the code of a version's row migrations.
+
+    The hash is logged, so the way in which it is computed must never change.
 
     It has the stored names of the tables, which stay the same when an attribute is renamed.
     """

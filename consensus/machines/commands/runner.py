@@ -1,7 +1,12 @@
-"""Runs the commands of a method machine.
+"""Applies logged commands to a ``MethodMachine``: decodes each call, and runs its method.
 
-A command takes the path ``apply_steps``, ``apply``, ``run``. The methods of ``MethodMachine`` are
-not on that path. They exist for overrides that call ``super()``, and for unit tests.
+A command passes through ``apply_steps``, ``apply`` and ``run``. The corresponding methods of
+``MethodMachine`` are not on that path. They exist for overrides that call ``super()``, and for unit
+tests. ``adapter.own`` has the overrides, if the user's class defines any.
+
+An exception from a command has one of three *origins*. If it comes from the command, all members
+get it, and it becomes the command's result. If it comes from the host, the member halts. If that is
+uncertain, as for ``MemoryError``, it is raised as ``UncertainFailure`` to start a failure vote.
 """
 
 from __future__ import annotations
@@ -58,7 +63,7 @@ ERRORS_KEPT: Final = 1000
 
 @attrs.define
 class CommandStats:
-    """The calls of one command on this member."""
+    """Statistics for the calls of one command method on this member."""
 
     calls: int = 0
     failures: int = 0
@@ -66,12 +71,12 @@ class CommandStats:
     """The failures other than ``Refused``."""
     seconds: float = 0.0
     observe_at: int = 1
-    """The observer is called from this number of calls on, and increases it."""
+    """The number of calls at which the observer is next called. The observer raises it."""
     latest_errors: deque[tuple[int, str]] = attrs.Factory(lambda: deque(maxlen=ERRORS_KEPT))
-    """The index of each entry, and the class of its exception."""
+    """The command index and the exception class of each recent error."""
 
     def add_failure(self, index: int, error: str) -> None:
-        """Count a call that has raised; ``error`` is "" for a refusal."""
+        """Count a call that raised. ``error`` names the exception, and is "" for ``Refused``."""
         self.failures += 1
         if error:
             self.errors += 1
@@ -79,7 +84,7 @@ class CommandStats:
 
 
 class CommandRunner:
-    """The commands of one machine in memory."""
+    """Runs the commands of one in-memory state machine."""
 
     def __init__(self, adapter: MethodAdapter) -> None:
         self._adapter = adapter
@@ -88,7 +93,8 @@ class CommandRunner:
         self._state = adapter.state
         self._large = LargeWork()
         self._forms: dict[Hashable, tuple[Method, Call]] = {}
-        """Logged calls that match their method as they are; see ``split_call``."""
+        """Caches the method for each *form* of call, so that similar calls skip validation. Calls
+        have the same form if they differ only in argument values; see ``split_call``."""
         self.spans: CommandSpans | None = None
         """Set when the member has started, unless it only replays a log."""
         self._apply_one: Callable[[Entry], Any] = self.apply
@@ -96,7 +102,7 @@ class CommandRunner:
             self._apply_one = functools.partial(self._apply_through, adapter.own.apply)
 
     def prepare(self, command: bytes) -> bytes:
-        """Check a call, and return it as it is logged."""
+        """Validate a call before it is proposed, and return the bytes to log."""
         try:
             logged = self._table.prepare(command)
         except InvalidCommand:
@@ -110,7 +116,7 @@ class CommandRunner:
         own = self._adapter.own
         if own.apply_batch:
             return self._state.change(own.apply_batch, entries)
-        # An own ``apply`` and the checking mode need the arguments and the result at once.
+        # An overridden ``apply`` and checking mode cannot wait for another thread to decode.
         is_direct = not (own.apply or self._adapter.observer.run_command)
         decode = self._resolve_logged if is_direct else None
         prepare = self._adapter.versions.preparation(self._machine)
@@ -124,7 +130,10 @@ class CommandRunner:
         return [self._apply_one(entry) for entry in entries]
 
     def _apply_through(self, function: Callable[[Entry], Any], entry: Entry) -> Any:
-        """Call a function that does more than ``apply``, as a part of the entry's command."""
+        """Call the user's override of ``apply`` as the command for ``entry``.
+
+        The override can then use ``context`` and emit events, even outside its call of ``super()``.
+        """
         self._state.freeze_snapshots()
         running = RunningCommand(self._machine, entry, self._adapter.time)
         result = Context().run(running.run, function, entry)
@@ -133,7 +142,11 @@ class CommandRunner:
         return result
 
     def _resolve_logged(self, command: bytes, form: Hashable) -> Any:
-        """Return the method, call and arguments of a logged command, or its refusal."""
+        """Decode a logged command, and return its method, its ``Call`` and its arguments.
+
+        If the command is rejected, return the error result for its caller instead of that tuple.
+        ``form`` is the key under which the method is cached for similar calls.
+        """
         if decoded := self._large.decoded(command):
             return decoded.result()
         try:
@@ -217,7 +230,10 @@ class CommandRunner:
     def run(
         self, running: RunningCommand, method: Method, arguments: dict[str, Any], call: Call
     ) -> Any:
-        """Run a command of ``running.machine`` and return its result, also for an exception."""
+        """Run a command's method, and return its result or its encoded exception.
+
+        An exception that must halt the member or start a failure vote is raised instead.
+        """
         RUNNING.set(running)
         events, running.is_atomic = len(running.events), method.atomic
         try:
@@ -252,7 +268,7 @@ class CommandRunner:
             return self._adapter.exception_result(error, call)
 
     def run_directly(self, function: Callable[..., Any], atomic: bool) -> Any:
-        """Call the function of a command of a machine that belongs to no node."""
+        """Run a command on a machine that is not attached to a node, as in a unit test."""
         self._state.freeze_snapshots()
         if not (atomic or self._adapter.always_atomic):
             return function(self._machine)
@@ -271,7 +287,11 @@ class CommandRunner:
 def _with_views(
     running: RunningCommand, body: Callable[..., Any], machine: Any, /, **arguments: Any
 ) -> Any:
-    """Call a method and evaluate the views in its result, so that their errors undo it too."""
+    """Call a command's method, and evaluate any table views in its result.
+
+    Views are lazy. Evaluating them inside the atomic section makes an invalid lookup undo the
+    command like any other error.
+    """
     result = body(machine, **arguments)
     return without_views(result) if running.has_views else result
 
@@ -281,7 +301,10 @@ def _call(function: Callable[..., Any], /, *args: Any, **options: Any) -> Any:
 
 
 def _log_failure(machine: type, method: str, error: BaseException) -> None:
-    """Log the program's last line before an error, but no message: it may contain arguments."""
+    """Log the class of a command's exception, and the last line of user code in its traceback.
+
+    The message is left out, because it may contain the command's arguments.
+    """
     place = last_own_line(error, machine)
     command, kind = f"{machine.__name__}.{method}", type(error).__name__
     log.warning("a command raised an exception", command=command, error=kind, at=place)

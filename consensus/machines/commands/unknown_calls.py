@@ -1,10 +1,10 @@
-"""Logged calls that the machine's class does not know, as after a command was renamed.
+"""Handles logged calls that match no command of the class, for example after a rename.
 
-- A call that was checked before it was logged was applied by all members. This member must halt:
-  without the call its state would differ.
-- A call that was not checked comes from a release that refused wrong calls when it applied them. It
-  is refused again, unless the data directory records that the class had this command with these
-  arguments. Then the member must halt, too.
+- If the call was validated before it was logged (``Call.checked``), other members may have applied
+  it. This member must halt, because its state would differ without the call.
+- An unchecked call comes from an old Raftyard release, which rejected invalid calls only when it
+  applied them. It is rejected again, unless the data directory records that the class once had this
+  command with these arguments. Then the member must halt too.
 """
 
 from __future__ import annotations
@@ -62,7 +62,7 @@ def refuse_logged_call(
 
 
 def _was_known(call: Call, methods: MethodTable, context: NodeContext) -> bool:
-    """Return whether an earlier release of the class knew the call and this one does not."""
+    """Return whether an earlier release had this method and these arguments, unlike this one."""
     names = call.arguments.keys()
     recorded = context.recorded_commands.get(call.method)
     if recorded is None or not names <= set(recorded):

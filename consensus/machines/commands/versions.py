@@ -1,8 +1,14 @@
-"""Versions of a method machine: which one is active, and the commands that activate the next.
+"""Tracks the active version of a ``MethodMachine``, and runs the migrations to later versions.
+
+The *declared* version is the one in the class. The *active* version is the one that the state has.
+It changes through a logged command, the *activation*, so all members migrate at the same index.
 
 A class with ``version=3`` gets the commands ``activate_version_2`` and ``activate_version_3``. The
-group logs no command that some member lacks, so an activation waits for the end of a rolling
-upgrade. The scripts of a SQL machine are commands of the same kind.
+group logs a command only if every member has it, so an activation waits for the end of a rolling
+restart. The scripts of a SQL machine are commands of the same kind.
+
+An activation carries a *fingerprint*, a hash of the migration's code. A member whose migration
+differs can then tell that it might not get the same result as the others.
 """
 
 from __future__ import annotations
@@ -61,16 +67,16 @@ def is_activation(command: bytes) -> bool:
 
 
 def is_migration(command: bytes) -> bool:
-    """Return whether a logged call activates a version of a machine that has been used."""
+    """Return whether a logged call migrates existing state, unlike a new machine's activation."""
     return is_activation(command) and f'"code":"{_NEW}"'.encode() not in command
 
 
 class MigrationChanged(UncertainError):
-    """The log activates a version with another migration than this program has."""
+    """The migration in this program differs from the one with which the version was activated."""
 
 
 class _Unstorable(Exception):
-    """A migration has left a state without a snapshot. The message quotes no values."""
+    """A migration has left a state that cannot be serialized. The message quotes no values."""
 
 
 @contextlib.contextmanager
@@ -93,10 +99,11 @@ def logged_migration(machine: str, version: int) -> Iterator[None]:
 
 
 def _run_atomically(machine: Any, migration: Migration) -> None:
-    """Run a migration, and undo it if it raises or leaves a state without a snapshot.
+    """Run a migration, and undo it if it raises or leaves a state that cannot be serialized.
 
-    The command is not logged as atomic, so that a state that cannot be copied is a failure of the
-    migration too. Otherwise the members would propose the command again and again.
+    The activation is deliberately not logged as an atomic command. The copy for the undo is made
+    here, so that a state that cannot be copied counts as a failed migration. Otherwise the members
+    would propose the activation again and again.
     """
     adapter: Any = adapter_of(machine)
     if adapter.always_atomic:
@@ -113,13 +120,17 @@ def _run_atomically(machine: Any, migration: Migration) -> None:
 
 
 def _needs_copy(machine: Any, migration: Migration) -> bool:
-    """A row migration changes only its tables, and a table can undo its own changes."""
+    """Return whether the state must be copied before a migration, so that it can be undone.
+
+    A row migration changes only tables, which can undo their own changes. It needs a copy only to
+    emulate older Raftyard releases.
+    """
     release = machine._raftyard_adapter.time.release
     return isinstance(migration, str) or not ROW_MIGRATIONS_WITHOUT_COPY.applies_in(release)
 
 
 def _run(machine: Any, migration: Migration) -> None:
-    """Run a migration; raise ``_Unstorable`` if it leaves a state without a snapshot."""
+    """Run a migration; raise ``_Unstorable`` if the resulting state cannot be serialized."""
     adapter: Any = adapter_of(machine)
     if isinstance(migration, str):
         with adapter.versions.closing_idle_rows():
@@ -147,7 +158,10 @@ def describe_failure(error: BaseException, machine: type, version: int) -> str:
 
 
 class Versions:
-    """The versions of one machine of the class ``kind``. Without a node, the newest is active."""
+    """The versions of one machine of the class ``kind``.
+
+    On a machine that is not attached to a node, as in a unit test, the declared version is active.
+    """
 
     def __init__(self, kind: Any) -> None:
         options = kind._raftyard_options
@@ -159,22 +173,23 @@ class Versions:
         self._migrations = migrations_of(kind) if self.declared > 1 else {}
         self.is_migrating = False
         self.has_migrated = False
-        """Whether a migration has changed the state with which the member has started."""
+        """Whether a migration has changed the state with which the member started."""
         self._first_index = 0
+        """The index of the machine's first command. Only that one can initialize a new machine."""
         self._failure = 0, ""
-        """The version whose migration has failed since this start, and why."""
+        """The version whose migration has failed since startup, and why."""
         self.failed_row: FailedRow | None = None
         """Where that migration has failed, if it is a row migration."""
         self.attempted: Callable[[], None] = lambda: None
         """Called after each attempt to activate a version, in the thread of the commands."""
         self.may_leave_loop = False
-        """Whether the event loop has to send heartbeats during a migration."""
+        """Whether a long migration may move to another thread, so that heartbeats continue."""
         self._prepared: PreparedCommand | None = None
         self._idle_rows: IdleRows | None = None
 
     @property
     def closed_rows(self) -> int:
-        """The number of rows that the running migration has closed. Any thread can read it."""
+        """How many rows the running migration has finished with. Any thread can read this."""
         idle_rows = self._idle_rows
         return idle_rows.closed if idle_rows else sum(it.converted for it in self._row_migrations())
 
@@ -193,7 +208,10 @@ class Versions:
 
     @contextlib.contextmanager
     def closing_idle_rows(self) -> Iterator[None]:
-        """Let the migration in the block keep only those rows open that it refers to."""
+        """During the block, encode and free the table rows that the migration no longer refers to.
+
+        Otherwise a migration that visits every row would hold the whole table as objects.
+        """
         running = RUNNING.get()
         may_close = fast_paths.USES_INTERNALS and not calls_id(self._kind)
         self._idle_rows = IdleRows(running) if running and may_close else None
@@ -246,13 +264,16 @@ class Versions:
             )
 
     def preparation(self, machine: Any) -> Callable[[Entry], Steps[None]] | None:
-        """Return what must run before each entry of a batch, if a migration may be among them."""
+        """Return a hook that runs a migration ahead of its log entry; None if none can be due."""
         if self.may_leave_loop and self.active < self.declared:
             return partial(self._prepare_steps, machine)
         return None
 
     def _prepare_steps(self, machine: Any, entry: Entry) -> Steps[None]:
-        """Run the migration of a large state outside the event loop; ``activate`` completes it."""
+        """If ``entry`` migrates a large state, do the work in another thread, ahead of time.
+
+        ``activate`` installs the result when the entry is applied.
+        """
         version = self.active + 1
         if version not in self._migrations or not self._activates(entry.command, version):
             return
@@ -267,7 +288,11 @@ class Versions:
     def _conversion_steps(
         self, machine: Any, version: int, index: int
     ) -> Steps[PreparedCommand | None]:
-        """Convert the rows in another thread. The command then finds them already converted."""
+        """Run a version's row migrations in another thread, without changing the tables yet.
+
+        The activation at ``index`` then reuses the converted rows. The result is None if the tables
+        cannot be read; the activation then gets the same error, and reports it.
+        """
         migrations = cast(list[RowMigration], self._migrations[version])
         release = machine._raftyard_adapter.time.release
         try:
@@ -290,7 +315,7 @@ class Versions:
         return (yield from thread_steps(convert))
 
     def _activates(self, command: bytes, version: int) -> bool:
-        """Return whether a command runs this program's migration to ``version``."""
+        """Return whether a command activates ``version``, with this program's migration code."""
         if not is_migration(command):
             return False
         try:
@@ -310,9 +335,11 @@ class Versions:
     def activate(
         self, machine: Any, version: int, code: str, index: int, reset: Callable[[], None]
     ) -> int:
-        """Migrate the machine to ``version`` at ``index``, and return the active version.
+        """Apply the activation at ``index``, and return the version that is active afterwards.
 
-        Several members may have proposed it. ``reset`` gives the machine its initial state.
+        Several members may have proposed the same activation, so any but the next version's is
+        ignored. ``code`` is the logged fingerprint, or "new" if the activation initializes a new
+        machine, for which ``reset`` restores the initial state.
         """
         prepared, self._prepared = self._prepared, None
         if prepared and prepared.index != index:
@@ -327,12 +354,13 @@ class Versions:
             self.attempted()
         elif version == self.active + 1 and code != _NEW:
             if has_changed(code, self.code(version)):
-                # Whether it has succeeded is known only to the members that have run that code.
+                # Only members that have run the logged code know whether it succeeded.
                 raise MigrationChanged(f"the migration to version {version} has changed")
             self._migrate(machine, version, prepared)
         return self.active
 
     def _is_wrapped(self, version: int) -> bool:
+        """Return whether a decorator has turned a general migration into another kind of object."""
         name = self._migrations.get(version)
         if not isinstance(name, str):
             return False
