@@ -1,4 +1,8 @@
-"""The node: one ``StateMachine`` on one ``Engine``. ``layer`` has all that it needs from above."""
+"""The node, which connects one ``StateMachine`` to one ``Engine``.
+
+Start with ``node``, which traces a write and a read through the other modules. ``layer`` defines
+what a node needs from the packages above it.
+"""
 
 from typing import TYPE_CHECKING
 

@@ -1,8 +1,12 @@
-"""Lets the commands that do not fit into a member's ``Window`` wait in front of the log.
+"""Queues a member's commands before they are logged, and sheds them under overload.
+
+The *window* is the number of its own commands that a member may have in the log without having
+applied them; see ``Window``. Further commands *wait* here until they are *sent* to the engine.
+Commands are identified by their sequence numbers.
 
 Invariants:
 
-1. A command that leaves through ``fail`` or ``remove`` was never sent, so it is never applied.
+1. A command that is failed or removed here was never sent, so it is definitely not applied.
 2. Waiting commands are sent in the order of their arrival. Only those for which ``never_waits`` is
    true overtake them: a renewal that waited behind other work would lose its lock.
 3. If the engine drops or loses a command, the commands that wait behind it fail too, and are
@@ -37,7 +41,7 @@ POLL_S: Final = 0.05
 NEW_LEADER_S: Final = 0.25
 """The engine has this much time to report the commands that a change of leader has dropped."""
 PROGRESS_S: Final = 2.0
-"""A member that has applied no own command for so long is waiting for its group."""
+"""A member that has applied none of its own commands for this long is waiting for its group."""
 MARGIN_S: Final = 1.0
 """A command is shed if it has less time left than this plus twice the latency of a command."""
 BUSY_SHARE: Final = 0.85
@@ -50,10 +54,10 @@ _BEHIND_FAILED: Final = "the command was not applied, because the command before
 
 
 class CommandKinds:
-    """What the layer knows about a command before it is logged. The default is nothing."""
+    """Hooks with which the ``Layer`` classifies commands. By default, all are treated alike."""
 
     def never_waits(self, command: bytes) -> bool:
-        """Return whether a command is sent even if the window is full. Their number must be low."""
+        """Return whether a command bypasses the window, as a lock renewal does. Few may do so."""
         return False
 
     def is_never_shed(self, command: bytes) -> bool:
@@ -70,12 +74,12 @@ class CommandKinds:
 
 
 class FlowControl:
-    """The waiting commands of one node, by their sequence numbers.
+    """The queue of one node's commands that are waiting for room in its window.
 
     Args:
-        engine: reports who leads.
+        engine: reports who the leader is.
         window: counts the commands that were sent.
-        fail: gives a command's caller an error.
+        fail: raises an error in a command's caller.
         wake: makes the node call ``admit`` soon.
     """
 
@@ -96,8 +100,10 @@ class FlowControl:
         self._arrivals: dict[int, tuple[float, float]] = {}
         """When each waiting command arrived, and its timeout."""
         self.shed: set[int] = set()
+        """The commands that were shed, and will fail at their deadlines."""
         self._bytes = 0
         self._dropped: ConsensusError | None = None
+        """The error for all waiting commands, once the engine has dropped an earlier command."""
         self._leadership: tuple[int, NodeId | None] | None = None
         self._leadership_s = self._progress_s = self._sent_s = self._rest_until_s = -math.inf
         self._poll: asyncio.TimerHandle | None = None
@@ -152,7 +158,11 @@ class FlowControl:
             self._wake()
 
     def _has_leader(self, now_s: float) -> bool:
-        """Return whether a leader is known, and stop counting commands that are probably lost."""
+        """Return whether a leader is known, and free the window of commands that seem lost.
+
+        A sent command seems lost if it is still uncommitted after ``SENT_S``, or shortly after the
+        leader has changed.
+        """
         status = self._engine.status()
         if (status.term, status.leader) != self._leadership:
             self._leadership, self._leadership_s = (status.term, status.leader), now_s
@@ -179,11 +189,14 @@ class FlowControl:
         if not self.waiting:
             return False
         since_s, timeout_s = self._arrivals[next(iter(self.waiting))]
-        # One slow command can have delayed a probe, so this relies on the faster of two.
+        # One slow command can distort a measured latency, so use the lower of the last two.
         return since_s + timeout_s - now_s < 0.9 * min(*self._window.latencies_s, MARGIN_S)
 
     def _shed_late(self, wanted: int, now_s: float) -> None:
-        """Shed the commands that are in front of the first ``wanted`` ones with enough time."""
+        """Skip the commands at the front of the queue that have too little time left to succeed.
+
+        The scan ends once it has found ``wanted`` commands to keep.
+        """
         needed_s, late = MARGIN_S + 2 * self._window.latencies_s[-1], list[int]()
         for place, (sequence, command) in enumerate(self.waiting.items()):
             if place - len(late) == wanted:
@@ -198,7 +211,7 @@ class FlowControl:
             self.overload.sheds_until_s = now_s + SHEDDING_S
 
     def _add(self, commands: dict[int, bytes], timeouts_s: Mapping[int, float]) -> None:
-        """Like ``_pop``, it avoids a loop in Python, because a large burst passes through it."""
+        """Append commands to the queue. It avoids a Python loop, because bursts can be large."""
         self.waiting.update(commands)
         arrivals = zip(repeat(monotonic()), map(timeouts_s.get, commands, repeat(math.inf)))
         self._arrivals.update(zip(commands, arrivals, strict=True))
@@ -211,7 +224,7 @@ class FlowControl:
         return commands
 
     def rest_s(self) -> float:
-        """Return for how long the member should log no further work, so that others catch up."""
+        """Return how long to hold off sending, so that slower members can catch up."""
         return min(max(0.0, self._rest_until_s - monotonic()), REST_S_MAX)
 
     def waited_s(self) -> float:
@@ -220,7 +233,7 @@ class FlowControl:
 
     @property
     def is_shedding(self) -> bool:
-        """Whether the member has rejected a command a moment ago."""
+        """Whether the member has rejected or shed a command within the last ``SHEDDING_S``."""
         return monotonic() < self.overload.sheds_until_s
 
     @property
@@ -234,13 +247,13 @@ class FlowControl:
         return bool(self._window.unapplied or self.rest_s()) or self.is_progressing
 
     def committed(self, run: Committed) -> None:
-        """Take note of own commands that the engine has delivered."""
+        """Record that some of this member's commands are committed, which may make room."""
         self._window.committed(run)
         if self.waiting:
             self._wake()
 
     def applied(self, batch: Sequence[Committed], commands: int, seconds: float) -> None:
-        """Take note of a batch with the commands of any members."""
+        """Record that a batch, with commands from any member, took ``seconds`` to apply."""
         own = self._window.applied(batch, commands, seconds)
         if not self.waiting:
             return
@@ -255,7 +268,7 @@ class FlowControl:
             self._wake()
 
     def dropped(self, sequence: int, error: ConsensusError) -> None:
-        """Take note of an own command that the engine does not deliver."""
+        """Record that a sent command has failed, so that the commands behind it fail too."""
         self._window.forget(sequence)
         if self.waiting:
             if sequence < next(iter(self.waiting)):

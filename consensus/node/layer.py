@@ -1,8 +1,12 @@
-"""What a node needs from the packages above it. It imports none of them.
+"""The interface between a node and the packages above it, none of which it imports.
 
-A ``Layer`` stands between a node and the user's machine. It gives the node one ``StateMachine`` to
-apply, and may check commands, delay reads and answer requests of other members. Its
-``FailureHandler`` decides how the member continues at a command that fails or is skipped.
+A ``Layer`` stands between a node and the user's state machine. It gives the node one
+``StateMachine`` to apply commands to, and may validate commands, delay reads and answer requests
+from other members. Features such as deployments are built on these hooks.
+
+Its ``FailureHandler`` decides how the member continues at a command that fails or is skipped. If an
+error may be specific to one host, the member *pauses* at that command, and the members log their
+outcomes as *votes* to decide whether the command counts.
 
 A layer uses the node through ``NodeParts``. All methods run in the node's event loop.
 """
@@ -19,7 +23,7 @@ from consensus.statemachine import StateMachine, Steps
 from consensus.types import Committed, Entry, MachineVersion
 
 VOTE_PREFIX: Final = b"\xffRYv raftyard vote 1 "
-"""Begins the log entries of the ``FailureHandler``. No caller may propose such an entry."""
+"""Marks the log entries of the ``FailureHandler``. No caller may propose such an entry."""
 
 NEEDS_SAME_RELEASE: Final = (
     "the state was not saved, so the next startup needs the same release of the program. "
@@ -30,7 +34,7 @@ NO_HANDLER: Final = "the leader's node has no `answer` handler"
 
 
 class Pause(Future[None]):
-    """The step of a member that waits for other members or an operator, perhaps for long."""
+    """What a paused member waits for, possibly for long: other members' votes, or an operator."""
 
 
 class FailureHandler(Protocol):
@@ -50,10 +54,10 @@ class FailureHandler(Protocol):
         """Raise ``ReadFailed`` if the member's state may not be one that the group has had."""
 
     def read_ahead(self, vote: bytes, index: int) -> None:
-        """Take a committed entry with ``VOTE_PREFIX``, before earlier commands are applied."""
+        """Receive a vote as soon as it is committed, before earlier commands are applied."""
 
     def needs_parts(self, entries: Sequence[Entry]) -> bool:
-        """Return whether a batch must pass through ``next_part``."""
+        """Return whether a batch must be applied piece by piece, using ``next_part``."""
 
     def next_part(self, entries: Sequence[Entry]) -> Steps[range | Pause]:
         """Return the indexes of the first entries that can be applied together, or a pause."""
@@ -108,7 +112,7 @@ class Layer:
 
     @property
     def may_apply_slowly(self) -> bool:
-        """True while a slow batch is no mistake, as in a migration for which commands wait."""
+        """True while a slow batch is expected and needs no warning, as during a migration."""
         return False
 
     def open(self) -> None:
@@ -121,7 +125,7 @@ class Layer:
         """Begin the background work, after the engine has started. The node may have halted."""
 
     def fail(self, error: ConsensusError) -> None:
-        """Raise ``error`` in all who wait, because the node has halted or stopped."""
+        """Raise ``error`` in every waiting caller, because the node has halted or stopped."""
 
     async def stop(self, finish_commands: Callable[[], Awaitable[None]]) -> None:
         """End the background work, and save the state. The engine still runs.
@@ -149,25 +153,29 @@ class Layer:
     async def admit(
         self, commands: Sequence[bytes], timeout_s: float
     ) -> tuple[dict[int, ConsensusError], float]:
-        """Return the errors of the refused commands by their places, and the time that is left."""
+        """Wait until commands may be proposed, or reject them.
+
+        Return the errors of the rejected commands by their positions in ``commands``, and how much
+        of the timeout is left.
+        """
         return {}, timeout_s
 
     def check_can_catch_up(self) -> None:
         """Raise ``ReadFailed`` if the member applies no further command without an operator."""
 
     async def admit_read(self, timeout_s: float) -> None:
-        """Wait until a confirmed read may see the state; raise ``ReadFailed`` if that is late."""
+        """Wait until a confirmed read may see the state; raise ``ReadFailed`` on a timeout."""
 
     def check_state(self) -> None:
         """Raise ``ReadFailed`` if no query may see the member's state."""
         self.failures.check_state()
 
     def query(self, request: Any, ends_s: float) -> Any:
-        """Return the answer to a query, or a future. ``ends_s`` is a time of ``monotonic``."""
+        """Return the answer to a query, or a future. ``ends_s`` is its ``monotonic`` deadline."""
         return self.machine.query(request)
 
     async def answer(self, request: bytes) -> bytes | None:
-        """Return the leader's answer to ``ask_leader``; None if the request is the program's."""
+        """Answer an ``ask_leader`` request; None passes it on to the application's handler."""
         return None
 
     def can_lead(self) -> bool:

@@ -24,12 +24,12 @@ from consensus.runtime.concurrency.deadlines import Deadlines
 from consensus.types import EngineStatus, NodeId
 
 SAME_LEADER_RETRY_S: Final = 0.05
-"""Seconds before a call is repeated on the leader that refused it. It may be transferring its
-leadership, or the link to it may be down: the end of either changes no status."""
+"""Seconds before a call is retried on the leader that rejected it. That leader may be transferring
+its leadership, or the link to it may be down. No status change announces the end of either."""
 
 RETRIED_ERRORS: Final = frozenset({NotLeader, ProposalDropped, ReadFailed, SwitchUnderWay})
-"""Errors of calls that had no effect and may succeed with another leader. Subclasses do not count:
-every leader would refuse those calls."""
+"""Errors of calls that had no effect and may succeed with another leader. Subclasses such as
+``QueueFull`` are not retried, because a new leader would not help."""
 
 T = TypeVar("T")
 Leadership = tuple[int, NodeId]
@@ -95,7 +95,11 @@ class LeaderRetry:
     async def _next_leadership(
         self, failed: Leadership | None, wait_until_s: float
     ) -> Leadership | None:
-        """Wait for another leadership than ``failed``, or ``SAME_LEADER_RETRY_S`` for the same."""
+        """Wait for a term and leader to retry with; None if there is none in time, or on closing.
+
+        One that differs from ``failed`` is returned immediately, and the same one only after
+        ``SAME_LEADER_RETRY_S``.
+        """
         loop = asyncio.get_running_loop()
         while not self._closed:
             current, left_s = self._current(), wait_until_s - loop.time()

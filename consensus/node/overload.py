@@ -13,9 +13,9 @@ from consensus.runtime.logs import get_logger
 log = get_logger(__name__)
 
 SHEDDING_S: Final = 2.0
-"""For so long after it has rejected a command, a member sheds load."""
+"""After rejecting a command, a member sheds late commands for this long."""
 REPORTED_S: Final = 10.0
-"""For so long after a rejection, the member's status has the warning ``overloaded``."""
+"""After a rejection, the member's status has the warning ``overloaded`` for this long."""
 LOG_INTERVAL_S: Final = 60.0
 CANCELLED_MAX: Final = 16
 """More cancellations of waiting commands within ``SHEDDING_S`` count as rejections."""
@@ -42,7 +42,11 @@ class Overload:
             log.warning(_problem(kind).text, code=Code.OVERLOADED.value)
 
     def note_cancellation(self) -> None:
-        """Note a caller that has given up waiting. It may be using its own timeout."""
+        """Record that a caller has given up on a waiting command.
+
+        Callers may cancel instead of passing a timeout, so frequent cancellations count as
+        overload.
+        """
         now_s = monotonic()
         if now_s < self._cancelled_s[0] + SHEDDING_S:
             self.note_rejection()

@@ -1,4 +1,8 @@
-"""Linearizable reads: concurrent reads share a ReadIndex (thesis, section 6.4)."""
+"""Linearizable reads, using ReadIndex (section 6.4 of Ongaro's thesis on Raft).
+
+The leader confirms with a quorum that it still leads, and returns its commit index. Once this
+member has applied that index, its state includes every write acknowledged before the read began.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +16,7 @@ from consensus.node.applier import Applier
 from consensus.runtime.concurrency.deadlines import Deadline, Deadlines
 
 DEADLINE_STEP_S: Final = 0.01
-"""Timeouts are rounded up to such steps, so that reads share their deadlines."""
+"""Deadlines are rounded to steps of this length, so that many reads share one timer."""
 
 Waiting = dict[float, tuple[Deadline, list[asyncio.Future[None]]]]
 """Reads by the step in which they time out."""
@@ -46,7 +50,7 @@ class LinearizableReads:
 
     @cached_property
     def _loop(self) -> asyncio.AbstractEventLoop:
-        """The running event loop; ``asyncio.get_running_loop`` makes a system call."""
+        """The event loop, cached because ``asyncio.get_running_loop`` makes a system call."""
         return asyncio.get_running_loop()
 
     def wait(self, timeout_s: float) -> asyncio.Future[None]:

@@ -23,9 +23,9 @@ log = get_logger("consensus.node.node")
 
 
 class RunState:
-    """A node runs from its start until its program stops it, or until it halts by itself.
+    """A node runs from startup until the application stops it, or until it halts by itself.
 
-    A node never runs again. Only the first reason for a halt counts.
+    It cannot be started again. Only the first reason for a halt is kept.
 
     Args:
         engine: records that the machine's state is damaged.
@@ -46,7 +46,7 @@ class RunState:
         self.halted = asyncio.Event()
 
     def error(self) -> ConsensusError:
-        """Return the error for a call of a node that does not run."""
+        """Return the error to raise in a caller while the node is not running."""
         if self.halt_reason:
             return (Removed if self.is_removed else Halted)(self.halt_reason)
         if self.is_stopped:
