@@ -33,7 +33,11 @@ def extend_in_python(crc: int, data: bytes) -> int:
 
 
 def _fold(carry: int, data: bytes, size: int) -> bytes:
-    """Return shorter data with the same remainder, by adding each block to the next one."""
+    """Return shorter data with the same CRC remainder, by folding each block into the next one.
+
+    ``carry`` is the remainder of any earlier data. Each block of ``size`` bytes is removed, and
+    XORed into the following bytes once for each of the ``_shifts``.
+    """
     bits, shifts = 8 * size, _shifts(size)
     mask = (1 << bits) - 1
     end = ((len(data) - CRC_BYTES) // size - 1) * size
@@ -47,7 +51,12 @@ def _fold(carry: int, data: bytes, size: int) -> bytes:
 
 @functools.cache
 def _shifts(size: int) -> list[int]:
-    """Return the bits of a block that have the effect of the first bit of the block before it."""
+    """Return the shifts with which ``_fold`` moves a block of ``size`` bytes into the next block.
+
+    A CRC is linear. Flipping one bit of the data therefore has the same effect as flipping a fixed
+    pattern of up to 32 bits that starts ``size`` bytes later. The pattern is the remainder of that
+    one bit after ``size`` zero bytes, and the result lists the positions of its set bits.
+    """
     remainder = _divide(1, bytes(size))
     return [bit for bit in range(8 * CRC_BYTES) if remainder >> bit & 1]
 

@@ -70,7 +70,11 @@ class FailingTimers:
 
 
 def _name_of(run: TimerRun) -> tuple[str, str, str]:
-    """Return what a timer that is set again has in common with the failed timer."""
+    """Return the key under which a timer's failure is listed: machine, method and timer key.
+
+    A timer that is set again must get the same key, so that its success clears the failure. An
+    automatic key, which begins with "#", differs each time, so the encoded call is used instead.
+    """
     timer = run.timer
     has_key = timer.key and not timer.key.startswith("#")
     return run.machine, timer.method, timer.key if has_key else timer.call
