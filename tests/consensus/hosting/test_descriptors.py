@@ -14,12 +14,11 @@ from consensus import Replica, command
 from consensus.errors import StorageError
 from consensus.runtime.system import shortage
 from consensus.runtime.system.shortage import is_shortage, lacks_descriptors
+from tests.consensus.hosting.pairs import InMemory, InSqlite
 from tests.consensus.hosting.without_descriptors import (
     EXPECTED,
     LIMITS,
     ROOT,
-    InMemory,
-    InSqlite,
     leave_free,
 )
 from tests.ports import reserved_addresses

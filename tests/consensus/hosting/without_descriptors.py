@@ -25,15 +25,15 @@ from unittest import mock
 
 import lmdb
 
-from consensus import ConsensusError, MethodMachine, Replica, Table, command, query
+from consensus import ConsensusError, Replica
 from consensus.engines.native.snapshots.outgoing import OutgoingSnapshots
 from consensus.errors import Halted, ReadFailed
 from consensus.launcher.ports import ReservedPorts
 from consensus.storage import wal
 from kvstore.embed import EmbeddedCluster
 from kvstore.server.member import Server
-from statemachines.sqlite import SqliteMachine
 from statemachines.sqlite.store import store
+from tests.consensus.hosting.pairs import InMemory, InSqlite
 
 ROOT = str(Path(__file__).parents[3])
 LIMITS = resource.getrlimit(resource.RLIMIT_NOFILE)
@@ -97,32 +97,6 @@ def leave_free(count):
     for each in lowest:
         os.close(each)
     resource.setrlimit(resource.RLIMIT_NOFILE, (max(lowest, default=2) + 1, LIMITS[1]))
-
-
-class InMemory(MethodMachine):
-    def __init__(self):
-        self.values: Table[str, str] = Table()
-
-    @command
-    def put(self, key: str, value: str) -> None:
-        self.values[key] = value
-
-    @query
-    def get(self, key: str) -> str | None:
-        return self.values.get(key)
-
-
-class InSqlite(SqliteMachine):
-    migrations = ("CREATE TABLE pairs (key PRIMARY KEY, value)",)
-
-    @command
-    def put(self, key: str, value: str) -> None:
-        self.db.execute("REPLACE INTO pairs VALUES (?, ?)", (key, value))
-
-    @query
-    def get(self, key: str) -> str | None:
-        row = self.db.execute("SELECT value FROM pairs WHERE key = ?", (key,)).fetchone()
-        return row and row[0]
 
 
 class Replicas:
