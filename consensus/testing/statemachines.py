@@ -62,6 +62,16 @@ HOST_DEPENDENT: Final = {
 }
 """Messages for machines whose state depends on one of these variables."""
 
+NO_POSITION: Final = (
+    "the reopened machine has a state, but its position is 0, so a restart would apply its "
+    "commands twice. Save the position together with the state, and return it from position"
+)
+WRONG_POSITION: Final = (
+    "the position does not belong to the state. Save the index, term and clock_ms of every entry "
+    "together with its changes"
+)
+NOT_DISCARDED: Final = "discard must delete the state and the position, also on disk"
+
 SHARED: Final = "return a copy of what the state holds, such as list(self.items)"
 
 ONE_HOST: Final = {"PYTHONHASHSEED": "1", "TZ": "<-12>12", "HOSTNAME": "one"}
@@ -110,7 +120,7 @@ class StateMachineContract(abc.ABC):
 
     @abc.abstractmethod
     def make_machine(self, directory: Path) -> StateMachine:
-        """Return a new machine. The contract itself calls ``open_storage``.
+        """Return a new machine. The contract calls ``open_storage`` if it overrides ``position``.
 
         Only a machine that opens its own files needs ``directory``.
         """
@@ -146,7 +156,8 @@ class StateMachineContract(abc.ABC):
             together = many.apply_batch(entries)
             assert len(together) == len(entries)
             assert [type(result) for result in together] == [type(result) for result in singly]
-            assert one.state_hash() == many.state_hash()
+            same = one.state_hash() == many.state_hash()
+            assert same, f"apply_batch differs from single entries, or {NOT_DETERMINISTIC}"
             assert self._answers(one) == self._answers(many)
 
     def test_commands_change_the_state(self, tmp_path: Path) -> None:
@@ -235,7 +246,8 @@ class StateMachineContract(abc.ABC):
                 same = self._answers(target) == self._answers(source)
                 assert same, _describe_difference("answers queries differently", target, source)
                 if target.position().index:
-                    assert target.position() == position_of(last)
+                    same = target.position() == position_of(last)
+                    assert same, "restore_steps must save its position together with the state"
                 ahead.apply_batch(more)
                 target.apply_batch(more)
                 same = target.state_hash() == ahead.state_hash()
@@ -259,7 +271,8 @@ class StateMachineContract(abc.ABC):
             assert b"".join(frozen.chunks()) == b"".join(chunks)
             frozen.release()
             restore(target, chunks, position_of(entries[half - 1]))
-            assert target.state_hash() == before
+            same = target.state_hash() == before
+            assert same, "later commands changed a snapshot: snapshot must return a copy"
 
     def test_chunks_are_bounded(self, tmp_path: Path) -> None:
         """Snapshot chunks are small enough to write or send without blocking the event loop."""
@@ -300,16 +313,16 @@ class StateMachineContract(abc.ABC):
 
     def test_a_durable_machine_is_a_prefix_of_its_log(self, tmp_path: Path) -> None:
         """A reopened durable state machine has exactly the state of the log up to its position."""
-        self._skip_unless_durable(tmp_path)
         entries = entries_of(self.commands())
         with self._machine(tmp_path, "machine"):
             pass
         with self._machine(tmp_path, "machine", 0) as again:
             at = again.position()
-            assert 0 < at.index <= len(entries)
-            assert at == position_of(entries[at.index - 1])
             with self._machine(tmp_path, "twin", at.index) as twin:
-                assert again.state_hash() == twin.state_hash()
+                same = again.state_hash() == twin.state_hash()
+            assert same, WRONG_POSITION if at.index else NO_POSITION
+        self._skip_unless_durable(tmp_path)
+        assert at in map(position_of, entries), f"{at}: {WRONG_POSITION}"
 
     def test_discarding_empties_it(self, tmp_path: Path) -> None:
         """A discarded state machine is empty and at index 0, even after it is reopened."""
@@ -317,12 +330,12 @@ class StateMachineContract(abc.ABC):
             with self._machine(tmp_path, "machine") as machine:
                 durable = machine.position().index > 0
                 machine.discard()
-                assert machine.position() == Position()
-                assert not durable or machine.state_hash() == fresh.state_hash()
+                assert machine.position() == Position(), NOT_DISCARDED
+                assert not durable or machine.state_hash() == fresh.state_hash(), NOT_DISCARDED
             if durable:
                 with self._machine(tmp_path, "machine", 0) as machine:
-                    assert machine.position() == Position()
-                    assert machine.state_hash() == fresh.state_hash()
+                    assert machine.position() == Position(), NOT_DISCARDED
+                    assert machine.state_hash() == fresh.state_hash(), NOT_DISCARDED
 
     @pytest.mark.parametrize("case", ["same log", "another term", "a shorter log", "another group"])
     def test_the_log_decides(self, tmp_path: Path, case: str) -> None:

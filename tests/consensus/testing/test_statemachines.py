@@ -184,6 +184,20 @@ class IgnoresDiscard(RecordingMachine):
         self.discarded += 1
 
 
+class NoPosition(RecordingMachine):
+    """Wrong: its state is on disk, but its position stays 0."""
+
+    def position(self) -> Position:
+        return Position()
+
+
+class IndexOnly(RecordingMachine):
+    """Wrong: its position has no term and no time."""
+
+    def position(self) -> Position:
+        return Position(super().position().index)
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("machine", "durable", "test", "text"),
@@ -196,10 +210,12 @@ class IgnoresDiscard(RecordingMachine):
         (ByClock, False, "test_equal_logs_make_equal_machines", "entry.clock_ms"),
         (InPlace, False, "test_a_failed_restore_leaves_old_or_new", "neither the old state"),
         (InPlace, True, "test_a_killed_restore_leaves_old_or_new", "neither the old state"),
-        (UnfrozenSnapshot, False, "test_a_snapshot_is_frozen", "^assert b"),
+        (UnfrozenSnapshot, False, "test_a_snapshot_is_frozen", "must return a copy"),
         (Sharing, False, "test_results_share_nothing_with_the_state", "return a copy"),
         (Rewriting, False, "test_a_prepared_command_does_the_same", "makes another command"),
-        (IgnoresDiscard, True, "test_discarding_empties_it", "^assert Position"),
+        (IgnoresDiscard, True, "test_discarding_empties_it", "discard must delete"),
+        (NoPosition, True, "test_a_durable_machine_is_a_prefix_of_its_log", "commands twice"),
+        (IndexOnly, True, "test_a_durable_machine_is_a_prefix_of_its_log", "term and clock_ms"),
     ],
 )
 def test_the_suite_finds_faulty_machines(
@@ -243,6 +259,8 @@ SuiteUnfrozenSnapshot = _suite(UnfrozenSnapshot, False)
 SuiteSharing = _suite(Sharing, False)
 SuiteRewriting = _suite(Rewriting, False)
 SuiteIgnoresDiscardDurable = _suite(IgnoresDiscard, True)
+SuiteNoPositionDurable = _suite(NoPosition, True)
+SuiteIndexOnlyDurable = _suite(IndexOnly, True)
 
 
 class SuiteForgetful(TestMethodMachine):
