@@ -10,30 +10,44 @@ A proposal has one of three outcomes:
 
 from __future__ import annotations
 
+from functools import partial
+from types import FunctionType
 from typing import Any
 
 
-def _reduce_exception(error: BaseException) -> tuple[Any, ...]:
-    """Implement ``__reduce__`` for exceptions whose constructors build the message.
+def _reduce_exception(error: BaseException, _protocol: Any) -> Any:
+    """Implement ``__reduce_ex__`` for exceptions whose constructors build the message.
 
     By default, ``pickle`` passes the finished message to the constructor again. This is not a base
     class, because the names of an exception's bases are part of a command's stored result.
     """
-    base: Any = next(kind for kind in type(error).__mro__ if kind.__module__ == "builtins")
-    _, arguments, *attributes = base.__reduce__(error)
-    return _restore_exception, (type(error), base, arguments), *attributes
+    kind, reduced = type(error), error.__reduce__()
+    if kind.__reduce__ is BaseException.__reduce__ and isinstance(kind.__init__, FunctionType):
+        return _Constructor(kind), *reduced[1:]
+    return reduced
 
 
-def _restore_exception(kind: type, base: Any, arguments: tuple[Any, ...]) -> Any:
-    error = base.__new__(kind, *arguments)
-    base.__init__(error, *arguments)
-    return error
+class _Constructor:
+    """Creates an exception without ``__init__``, but only after it has been pickled.
+
+    Members of all releases must compute the same state. So ``copy``, which commands can use, still
+    calls the class. The pickle names no new function, because ``SyncObj`` sends it to old members.
+    """
+
+    def __init__(self, kind: type) -> None:
+        self._kind = kind
+
+    def __call__(self, *arguments: Any) -> Any:
+        return self._kind(*arguments)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return partial, (self._kind.__new__, self._kind)
 
 
 class ConsensusError(Exception):
     """Base class of this package's exceptions, except ``Refused``."""
 
-    __reduce__ = _reduce_exception
+    __reduce_ex__ = _reduce_exception
 
 
 class ProposalDropped(ConsensusError):

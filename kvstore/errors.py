@@ -74,7 +74,7 @@ class EtcdError(Exception):
     not.
     """
 
-    __reduce__ = _reduce_exception
+    __reduce_ex__ = _reduce_exception
 
     def __init__(self, status: Status) -> None:
         super().__init__(status.message)

@@ -8,7 +8,7 @@ from consensus.errors import _reduce_exception
 class SyncObjException(Exception):
     """A call failed. ``errorCode`` is a ``FAIL_REASON``, "Timeout", "BindError" or a message."""
 
-    __reduce__ = _reduce_exception
+    __reduce_ex__ = _reduce_exception
 
     def __init__(self, errorCode: int | str, *args: object) -> None:
         super().__init__(errorCode, *args)

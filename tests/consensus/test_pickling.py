@@ -3,13 +3,23 @@
 import copy
 import errno
 import inspect
+import io
 import pickle
 
 import pytest
 
 import kvstore.client
-from consensus import Client, CommandFailed, MethodMachine, SyncClient, command, proxy
+from consensus import (
+    Client,
+    CommandFailed,
+    ConsensusError,
+    MethodMachine,
+    SyncClient,
+    command,
+    proxy,
+)
 from consensus.machines.outcomes.exceptions import create_exception, describe_exception
+from consensus.machines.outcomes.results import copy_result
 from docs.tools.public import public_names
 from kvstore.client.errors import TlsProblem
 from kvstore.errors import LEASE_NOT_FOUND
@@ -65,6 +75,34 @@ def test_every_public_exception_keeps_its_text_and_fields():
         error.added_later = 5
         error.add_note("a note")
         assert content(pickle.loads(pickle.dumps(error))) == content(error)
+
+
+def test_a_pickle_names_no_function_that_an_old_member_lacks():
+    """``SyncObj`` pickles arguments and snapshots."""
+
+    class OldMember(pickle.Unpickler):
+        def find_class(self, module, name):
+            found = super().find_class(module, name)
+            assert module in ("builtins", "functools") or inspect.isclass(found), name
+            assert not name.startswith("_") or found in exception_classes(), name
+            return found
+
+    for kind in exception_classes():
+        assert type(OldMember(io.BytesIO(pickle.dumps(example_of(kind)))).load()) is kind
+
+
+@pytest.mark.parametrize("copier", [copy.copy, copy.deepcopy, copy_result])
+def test_a_command_copies_an_exception_as_old_members_do(copier):
+    """They use Python's default, and a command or a session can store the copy."""
+
+    def copied(base):
+        class Late(base):
+            def __init__(self, days):
+                super().__init__(f"late by {days}")
+
+        return copier(Late(1)).args
+
+    assert copied(ConsensusError) == copied(Exception)
 
 
 class Files(MethodMachine):

@@ -32,7 +32,7 @@ class Violation(AssertionError):
         details: what was observed.
     """
 
-    __reduce__ = _reduce_exception
+    __reduce_ex__ = _reduce_exception
 
     def __init__(self, guarantee: int, kind: str, details: str) -> None:
         super().__init__(f"{kind}: {details}\nExpected: {GUARANTEES[guarantee]}.")
