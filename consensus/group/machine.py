@@ -1,4 +1,15 @@
-"""The machine that a node applies: the user's machines, and the states of the services."""
+"""The state machine that a node applies: the user's machines, plus the framework's own state.
+
+A *service* is a feature of the framework, such as deduplication, timers or events. It can have its
+own commands in the log, and replicated state, which is stored as a *section* of the snapshot.
+
+Committed entries arrive in *batches*. A batch is cut into *parts*, between which the member may
+hash its state for comparison with other members. A part is grouped into *runs*, each of which has
+commands for one machine. The *gate* (``ProgramGate``) sees the entries first. It applies the steps
+of a switch to a new program, and drops the commands that must not run because of a switch.
+
+Long operations are generators (``Steps``), which yield so that the event loop can keep running.
+"""
 
 from __future__ import annotations
 
@@ -55,10 +66,11 @@ _command_of: Final = itemgetter(3)
 class GroupMachine(StateMachine):
     """All replicated state of a member whose machines are in memory.
 
-    Commands of a service and sections of snapshots go to the ``services``. Four of them also take
-    part in the user's commands, and are called directly for speed: the records of calls admit a
-    command, the schedule turns the run of a timer into one, the monitor divides batches for its
-    hashes, and the resolver settles a failure.
+    The ``services`` receive their own commands and snapshot sections. Four of them are also
+    involved in the user's commands, and are called directly for speed: deduplication recognizes
+    retries, the schedule turns a timer's entry into its command, the monitor says when a hash is
+    due, and the resolver runs the failure vote for a command whose error may be specific to this
+    host.
     """
 
     part_entries = PART_ENTRIES
@@ -94,7 +106,9 @@ class GroupMachine(StateMachine):
         self.capture = StateCapture(group.parts, lambda: (self.applied_index, self.snapshot()))
         self._applied_ms = 0
         self._begun_index = 0
+        """The last index of the batch or snapshot that the member has begun to apply."""
         self._first_hashed_index = 1
+        """The state is not hashed before this index. A skipped command raises it."""
         self.changed_at: dict[str, int] = {}
         """The applied index after the last change of each machine."""
         self.changes: defaultdict[str, asyncio.Event] = defaultdict(asyncio.Event)
@@ -105,7 +119,7 @@ class GroupMachine(StateMachine):
 
     @property
     def events(self) -> EventHistory:
-        """The current history. A restore replaces the object."""
+        """The stored events. Do not keep this object, because loading a snapshot replaces it."""
         return self._group.event_service.state
 
     def prepare_command(self, command: bytes) -> bytes:
@@ -123,7 +137,7 @@ class GroupMachine(StateMachine):
         return self._router.adapters[name], request
 
     def visible_index(self) -> int:
-        """Return the highest index whose effect a query may have seen, also within a batch."""
+        """Return the highest index whose effect a query may have seen, even during a batch."""
         return max(self.applied_index, self._begun_index)
 
     def apply(self, entry: Entry) -> Any:
@@ -141,6 +155,7 @@ class GroupMachine(StateMachine):
         return self._apply_part(entries)
 
     def _needs_gate(self, entries: Sequence[Entry]) -> bool:
+        """Return whether the gate may have to remove headers, apply a step or drop a command."""
         return self._gate.needs_take(entries)
 
     def _apply_parts(self, entries: Sequence[Entry]) -> Steps[list[Any]]:
@@ -149,9 +164,9 @@ class GroupMachine(StateMachine):
         Members receive the same log in different batches. So whatever they compare must happen at
         a place that the entries determine, never at the end of a batch. A part ends:
 
-        - before the first entry whose clock makes a hash or a capture due. Otherwise the members
-          would hash different indexes, and could not detect a divergence;
-        - after the index that the previous run has hashed, where a replay is verified;
+        - before the first entry whose clock makes a hash or an agreed snapshot (``capture``) due.
+          Otherwise the members would hash different indexes, and could not detect a divergence;
+        - after the last index that the member hashed before its restart, to verify the replay;
         - where an activation or a step of a switch changes the rules for the following entries;
         - after ``part_entries``, so that the event loop can send heartbeats.
 
@@ -184,7 +199,11 @@ class GroupMachine(StateMachine):
         return results
 
     def _activate(self, entries: Sequence[Entry]) -> Steps[list[Entry]]:
-        """Run ``Activation.begin``, and change the states as a newly active release requires."""
+        """Activate the Raftyard release that the first entry's header names, if it is newer.
+
+        Converts the machines' states if that release requires it. Returns the entries before the
+        next activation, without their activation headers.
+        """
         previous = self.time.release
         part = self._activation.begin(entries)
         if previous < COMPLETED_MODELS.since <= self.time.release:
@@ -193,19 +212,21 @@ class GroupMachine(StateMachine):
         return part
 
     def _apply_to_gate(self, entry: Entry) -> Any:
-        """Apply a step of a switch, or a command that the switch drops."""
+        """Apply an entry that no machine sees: a step of a switch, or a dropped command."""
         self._applied_runs([], entry)
         return self._gate.apply(entry)
 
     def pass_vote(self, vote: Entry) -> Steps[None]:
-        """Advance to a vote, as a member does that restores a snapshot of the vote's index.
+        """Advance ``applied_index`` to an entry of a failure vote, which no machine applies.
 
-        Members compare hashes, and the positions of events, by ``applied_index``.
+        A member that restores a snapshot taken at that entry has this index too. The two must
+        agree, because members compare hashes and the positions of events by ``applied_index``.
         """
         self._applied_runs([], vote)
         return self._check_replay()
 
     def _check_replay(self) -> Steps[None]:
+        """Compare the state with its hash from before the restart, on reaching that index."""
         if self.applied_index == self._replay.index:
             applied_ms = self._applied_ms
             hashes = yield from self._hasher.memory_steps()
@@ -302,7 +323,10 @@ class GroupMachine(StateMachine):
         return results
 
     def _applied_runs(self, runs: Iterable[Run], last: Entry) -> None:
-        """Advance to the entry ``last``, and wake the watchers of the machines with a run."""
+        """Record that all entries up to ``last`` are applied, and wake the tasks that wait.
+
+        Each machine that has one of the ``runs`` counts as changed.
+        """
         _, self.applied_index, self._applied_ms, _ = last
         self.was_used = True
         for name, run in runs:
@@ -320,7 +344,7 @@ class GroupMachine(StateMachine):
         return self._router.apply_steps(name, entries)
 
     def publish(self, name: str, index: int, texts: Sequence[str]) -> None:
-        """Take the events and the changes of timers of the command at ``index``."""
+        """Store the serialized events and timer changes that the command at ``index`` emitted."""
         if changes := [text for text in texts if text.startswith(CHANGE)]:
             self.schedule.apply_changes(name, index, changes)
             self.due_changed.set()
@@ -328,20 +352,24 @@ class GroupMachine(StateMachine):
             self.events.add(name, index, events, self.time.group_id)
 
     def postpone(self, by_ms: int) -> None:
-        """Move the ends of all durations, because ``Entry.clock_ms`` has jumped."""
+        """Delay timers and expiries by ``by_ms``, because ``Entry.clock_ms`` has jumped."""
         for service in self._services:
             service.postpone(by_ms)
         for name in self._expiring:
             self._router.adapters[name].postpone(by_ms)
 
     def depends_on_clock(self) -> bool:
-        """Return whether a jump of ``Entry.clock_ms`` needs the entry ``resume``."""
+        """Return whether anything is pending that a jump of the clock would have to postpone."""
         if any(service.depends_on_clock() for service in self._services):
             return True
         return any(self._router.adapters[name].next_due_ms() is not None for name in self._expiring)
 
     def _results_before(self, failure: UncertainFailure, name: str) -> list[Any]:
-        """Return the results before a failed command; halt if the machine has its own batches."""
+        """Return the results of the commands that ran before the one that raised ``failure``.
+
+        Raises ``failure`` again, which halts the member, if it does not identify that command, or
+        if the machine has its own code for applying batches.
+        """
         failed = failed_entry(failure)
         if failed is None or self._router.adapters[name].own.apply_steps:
             raise failure
@@ -349,7 +377,12 @@ class GroupMachine(StateMachine):
         return failed.results
 
     def _settle(self, name: str, entry: Entry, failure: UncertainFailure | None) -> Steps[Any]:
-        """Return the result of a command about which the members decide."""
+        """Return the result of a command that is subject to a failure vote.
+
+        Either it has just raised an error that may be specific to this host (``failure``), or it is
+        already marked for a decision, for example because it failed on another member. The resolver
+        determines its outcome, and may pause the member until the others have voted.
+        """
         effect_steps = partial(self._effect_steps, name)
         is_stored = self._has_stored(name, entry.index)
         applied: list[Any] = []
@@ -371,11 +404,15 @@ class GroupMachine(StateMachine):
         return result
 
     def _has_stored(self, name: str, index: int) -> bool:
-        """Return whether a machine has the state after ``index`` on disk, from before its start."""
+        """Return whether an on-disk machine had stored the command at ``index`` before startup."""
         return False
 
     def _effect_steps(self, name: str) -> Steps[str]:
-        """Return what a failed command has left in a machine; see ``Vote.effect``."""
+        """Return a digest of the state in which a failed command has left a machine.
+
+        Members compare it in the failure vote (``Vote.effect``), because the command may have
+        changed the state before it failed.
+        """
         if name == TIME:
             return NO_EFFECT
         hashes_by_machine = yield from self._hasher.memory_steps([name])
@@ -410,9 +447,10 @@ class GroupMachine(StateMachine):
     def _read_steps(
         self, position: Position, chunks: Iterable[bytes], loaded: Mapping[str, ServiceState]
     ) -> Steps[ReplaceState]:
-        """Read a snapshot, and return the function that replaces all states in one step.
+        """Decode a snapshot, and return a function that installs all of its states together.
 
-        ``loaded`` has the sections that a check has already read from this snapshot.
+        ``loaded`` has the sections that the compatibility check has already decoded from this
+        snapshot, which are not read again.
         """
         states: dict[Service, Any] = {
             each: loaded.get(each.section, each.new_state()) for each in self._with_state
@@ -448,7 +486,7 @@ class GroupMachine(StateMachine):
         self.continue_at(Position())
 
     def continue_at(self, position: Position) -> None:
-        """Note that the state was replaced with that of ``position``."""
+        """Reset the indexes and notify the services, after the whole state has been replaced."""
         self._begun_index = self.restored_index = position.index
         last = Entry(position.term, position.index, position.clock_ms, b"")
         self._applied_runs([(name, []) for name in self._router.adapters], last)
@@ -462,9 +500,10 @@ class GroupMachine(StateMachine):
 
 
 class PlainGroupMachine(GroupMachine):
-    """The state of a member whose only machine receives the log's commands unchanged.
+    """The state of a member with a plain ``StateMachine``, which receives commands unchanged.
 
-    Its log and snapshots have no headers, records or events. A machine on disk keeps its position.
+    Its log has no headers, and its snapshots have no deduplication records or events. An on-disk
+    machine stores its own position in the log.
     """
 
     part_entries = sys.maxsize

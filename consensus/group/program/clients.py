@@ -1,8 +1,11 @@
 """Finds the changes that break the clients of the old program.
 
-There is one rule: the reader of a value must know all that its writer can send. An old client
-writes calls, and reads results and events. No check can see which program the clients have, or
-which methods they call, so each finding is a warning.
+There is one rule: the reader of a value must understand everything that its writer can send. An old
+client writes calls, and reads results and events. No check can see which program the clients have,
+or which methods they call, so each finding is a warning.
+
+The check compares *descriptions*, which list a machine's methods and classes. A ``Shape`` is the
+description of one class: its fields, or its enum members.
 """
 
 from __future__ import annotations
@@ -25,11 +28,11 @@ from consensus.runtime.annotations import ClassSearch, written_annotations
 
 
 class ClientChanges:
-    """Compares two descriptions of one machine.
+    """Iterates over the changes to one machine that may break old clients.
 
     Args:
-        table: the methods of the present program.
-        previous, present: the descriptions.
+        table: the methods of the new program.
+        previous, present: the machine's descriptions in the old and the new program.
         emitted: the names of the classes in stored events.
     """
 
@@ -55,7 +58,7 @@ class ClientChanges:
             yield _change(f"former clients may not read results or events: {text}", need)
 
     def _in_calls(self) -> Iterator[tuple[str, str]]:
-        """Yield each change, with what the clients need. So do the following methods."""
+        """Yield the method changes that make old calls fail, each with what clients must do."""
         calls = _calls_in(self._present, self._table.machine)
         for name, before in self._previous_calls.items():
             method = f"{self._table.machine.__name__}.{name}"
@@ -66,6 +69,7 @@ class ClientChanges:
                 yield text, "makes only calls that both programs accept"
 
     def _in_arguments(self) -> Iterator[tuple[str, str]]:
+        """Like ``_in_calls``, for changes to the classes that old clients send as arguments."""
         names = {
             *self._previous.get("argument_classes", ()),
             *self._previous.get("query_classes", ()),
@@ -88,6 +92,7 @@ class ClientChanges:
                     yield f"{name}.{field} is gone", "does not send that field"
 
     def _in_results(self) -> Iterator[tuple[str, str]]:
+        """Like ``_in_calls``, for changes to the classes in results and events."""
         for name in sorted(self._result_classes()):
             before, after = self._previous["classes"].get(name), self._present["classes"][name]
             if "alias_of" in after:  # no member writes this name
@@ -111,7 +116,7 @@ class ClientChanges:
         return next((name for name in names if name in self._previous["classes"]), "")
 
     def _result_classes(self) -> set[str]:
-        """Return the classes in the events, and in the results of the old methods."""
+        """Return the names of the classes that old clients can receive in events and results."""
         # A class also stands for its subclasses and fields. Every SQL machine inherits classes that
         # lead to ``Exception``, so each new exception of the program would count as a result.
         known = {
@@ -135,14 +140,20 @@ def _change(text: str, need: str) -> Change:
 
 
 def _calls_in(machine: MachineDescription, kind: type) -> dict[str, CallDescription]:
-    """Omit migrations and SQL scripts, which only members propose."""
+    """Return the commands and queries that clients can call, by name.
+
+    This omits migrations and SQL scripts, which only members propose.
+    """
     own = PREFIX, getattr(kind, "_raftyard_setup_prefix", PREFIX)
     calls = {**(machine["commands"] or {}), **machine.get("queries", {})}
     return {name: call for name, call in calls.items() if not name.startswith(own)}
 
 
 def _returned_classes(method: Method, known: set[type]) -> set[type]:
-    """Return the classes that a method declares as its result; else all ``known`` classes."""
+    """Return the classes that a method can return, according to its annotation.
+
+    If it returns a value but has no annotation, or one with ``Any``, all ``known`` classes count.
+    """
     annotations = written_annotations(method.function)
     if "return" not in annotations:
         return known if _returns_value(method) else set()
@@ -159,7 +170,7 @@ def _returns_value(method: Method) -> bool:
 
 
 def _unknown_members(writer: Shape, reader: Shape) -> list[str]:
-    """Return the members of an enumeration whose values the reader lacks."""
+    """Return the writer's enum members whose values the reader's enum does not have."""
     members = writer.get("members", {}) if "members" in reader else {}
     return [name for name, value in members.items() if value not in reader["members"].values()]
 
@@ -172,7 +183,10 @@ def _missing_fields(writer: Shape, reader: Shape) -> list[str]:
 
 
 def _refused_fields(writer: Shape, reader: Shape) -> list[str]:
-    """Return the fields for which a class with slots has no place. A client ignores such fields."""
+    """Return the fields that the writer sends, but that the reader's slots cannot hold.
+
+    This matters only for arguments, because a client ignores unknown fields in a result.
+    """
     if reader["allowed"] is None:
         return []
     accepted = {*reader["allowed"], *reader.get("inherited_names", ())}

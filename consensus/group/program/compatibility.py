@@ -1,17 +1,20 @@
-"""Checks that a program can use everything that is stored for it, and changes nothing.
+"""Checks that a program can use everything that is stored for it, without changing the data.
 
-Stored data name parts of the program in attributes, rows, keys of tables, pending timers, events,
-consumers, results of keyed calls, and the log after the snapshot. All values are decoded by one
-``Inspector``, and all calls are resolved by the machine's own table of methods.
+Stored data refer to the program's classes and commands in several *places*: attributes, table rows
+and keys, pending timers, events, consumers, the results of calls with an idempotency key, and the
+log after the snapshot. An ``Inspector`` decodes the values, and the machine's own table of methods
+resolves the calls. A snapshot also has a *description* of the program that wrote it, which lists
+its commands, classes and attributes. The check compares that with the new program's description.
 
-A fatal change is always refused. A harmful change is refused if the data have a description and the
-program is new to the member. Otherwise it is a warning: without a description an earlier release of
-Raftyard has accepted such a program, and a member that has run with a program must be able to start
-with it again, whatever other members have sent it meanwhile.
+Each change has an ``Impact``. A *fatal* change keeps the member from loading its state or applying
+its log, and is always rejected. A *harmful* change would halt it later, or alter the meaning of
+values. It is rejected if the data have a description and the program is new to the member.
+Otherwise it is a warning: data without a description come from an earlier Raftyard release, which
+accepted such a program, and a member must be able to restart with the program that it last ran,
+whatever other members have sent it since.
 
-The log of a group also has calls that the member has not received yet. The other members log them
-while it is down, so before they can know its new program. A class in the arguments of a command
-therefore counts as stored, unless the member is alone.
+Other members keep logging calls while this one is down, before they can know its new program. A
+class in the arguments of a command therefore counts as stored, unless the member is alone.
 """
 
 from __future__ import annotations
@@ -83,7 +86,10 @@ SectionListener = Callable[[str, Iterable[bytes]], None]
 
 
 class UnsavedCommands(NamedTuple):
-    """The first command of another label that a member may have applied but not saved, or 0."""
+    """Commands that a member may have applied under another label, without saving the result.
+
+    Only the old program may replay them. ``first_index`` is 0 if there are none.
+    """
 
     first_index: int
     is_running: bool
@@ -107,10 +113,10 @@ class StoredData:
         is_paused: the member stops before some command, so it runs no timer.
         index: the index of the snapshot.
         all_programs: every program that the group has run; empty if some may be unknown.
-        may_sample: nothing uses the checked states, so they need not have all unchanged rows.
+        may_sample: nobody will load the decoded states, so a sample of unchanged rows is enough.
         directory: the data directory from which the data come, with the machines on disk.
         receiver: the data directory of the member that has received the snapshot in a handover.
-        unsaved: None if the source does not show how a member has shut down.
+        unsaved: None if the source of the data does not show how a member has shut down.
         has_labels: False if the engine ignores labels.
     """
 
@@ -136,8 +142,8 @@ class CompatibilityCheck:
     """One check of the machines of an open router against stored data.
 
     Args:
-        preview: is given for a check before a deployment, and counts its rows. Such a check loads
-            each state, even if no class has changed.
+        preview: receives the progress of a check before a deployment; None if a member checks the
+            data that it is about to load. A preview decodes each state, even if nothing changed.
     """
 
     def __init__(
@@ -152,7 +158,7 @@ class CompatibilityCheck:
         self._adapters = router.with_methods
         self._last = self._by_current_names(stored.last_program)
         self._described: Program = {}
-        """The description in the snapshot."""
+        """The description of the program that wrote the snapshot."""
         self._inspectors: list[tuple[str, Inspector]] = []
         self._is_new = self._last != self._program or not router.skipped >= {*stored.last_skipped}
         self._records = CallRecords(router)
@@ -161,7 +167,7 @@ class CompatibilityCheck:
         self._label = label_of(router.adapters.values())
         self._snapshot_label = ""
         self._next_label: str | None = None
-        """That of the switch that is open in the snapshot."""
+        """The label to which a switch had begun when the snapshot was taken, or None."""
         self._versions: dict[str, int] = {}
         """The active versions in the snapshot."""
         self.is_preview = preview is not None
@@ -177,7 +183,10 @@ class CompatibilityCheck:
 
     @property
     def is_deployment(self) -> bool:
-        """False for a member that merely restarts, or that has never run a program."""
+        """Whether this is a preview, or a member that starts with a new label.
+
+        It is False for a member that merely restarts, or that has never run a program.
+        """
         stored = self._stored
         has_run = stored.last_label is not None or stored.snapshot is not None
         return self.is_preview or (self.changes_label and stored.has_labels and has_run)
@@ -189,12 +198,16 @@ class CompatibilityCheck:
         return any(self._versions.get(name, 1) < it.versions.declared for name, it in adapters)
 
     def running(self, name: str) -> MachineDescription | None:
-        """Return the description of a machine in the release that has run last."""
+        """Return a machine's description in the program that the member ran last."""
         return self._last.get(name) or self._described.get(name)
 
     @cached_property
     def _may_be_rollback(self) -> bool:
-        # After a migration, or with a further default, a rollback equals no earlier program.
+        """Whether the program could be a return to an earlier release.
+
+        It could if it equals an earlier program, if those are unknown, or if it declares a higher
+        version, as a rollback with changed code must.
+        """
         for name, adapter in self._adapters.items():
             previous = self.snapshot_writer(name)
             if previous and previous.get("version", 1) < adapter.versions.declared:
@@ -261,7 +274,10 @@ class CompatibilityCheck:
             )
 
     def check_code(self) -> None:
-        """Add the obstacles to running beside the previous release. Call it after ``run``."""
+        """Report changes that make it unsafe to run beside the old release under one label.
+
+        Call it after ``run``.
+        """
         if self.changes_label:
             return
         for name, adapter in self._adapters.items():
@@ -273,7 +289,10 @@ class CompatibilityCheck:
                     self.findings.add(change, kind=FindingKind.CHANGED_CODE)
 
     def check_types(self) -> None:
-        """Note whether a state keeps values of an old type for good. Call it after ``run``."""
+        """Report stored values whose declared type has changed, unless a migration is pending.
+
+        Nothing else would ever convert them. Call it after ``run``.
+        """
         changes: list[Change] = []
         for name, adapter in self._adapters.items():
             previous = self.snapshot_writer(name)
@@ -292,7 +311,7 @@ class CompatibilityCheck:
                 self.findings.escalate(change, FindingKind.OLD_TYPE)
 
     def check_clients(self) -> None:
-        """Warn of changes that need an earlier release of the clients. Call it after ``run``."""
+        """Warn of changes for which clients must be updated first. Call it after ``run``."""
         for name, adapter in self._adapters.items():
             previous = self.running(name)
             if previous and adapter.takes_only_calls:
@@ -311,6 +330,7 @@ class CompatibilityCheck:
     def _add(
         self, place: str, is_described: bool, change: Change, impact: Impact = Impact.HARMFUL
     ) -> None:
+        """Record a change as an error or a warning, by the rules in the module's docstring."""
         if impact is Impact.UNLESS_ROLLBACK and not self._may_be_rollback:
             impact = Impact.HARMFUL
         is_harmful = impact is Impact.HARMFUL and is_described and self._is_new
@@ -322,6 +342,11 @@ class CompatibilityCheck:
     def _inspector(
         self, name: str, place: str, if_undecodable: Impact, *, in_log: bool = False
     ) -> _Place:
+        """Return a checker for the data of the machine ``name`` in one place.
+
+        The data are attributed to the program that wrote the snapshot or, with ``in_log``, to the
+        program that the member ran last.
+        """
         previous = (self._last.get(name) if in_log else None) or self.snapshot_writer(name)
         is_described = (
             bool(previous and "release" in previous) if in_log else name in self._described
@@ -408,7 +433,11 @@ class CompatibilityCheck:
                     place.add(change, Impact.WARNING)
 
     def _known_rows(self, adapter: MethodAdapter, described: Any) -> KnownRows | None:
-        """Return a member's cache. It begins with a snapshot that a handover will replace."""
+        """Return the cache of decoded rows that shortens a later handover, if there is one.
+
+        A member creates it when its snapshot belongs to another label. That member will receive a
+        newer snapshot while commands are paused, and then decodes only the rows that differ.
+        """
         if self._preview is not None:
             return None
         if self._label not in (self._snapshot_label, self._next_label):
@@ -420,6 +449,7 @@ class CompatibilityCheck:
     def _check_attributes(
         self, name: str, previous: MachineDescription, state: Any, place: _Place
     ) -> None:
+        """Report attributes that look renamed without a declaration, or reuse a dropped name."""
         adapter = self._adapters[name]
         present = self._program[name]
         before = previous.get("attributes") or list(previous.get("initial", ()))
@@ -469,9 +499,11 @@ class CompatibilityCheck:
             yield entry, *self._router.route_logged(command)
 
     def _check_calls_of_peers(self, name: str) -> None:
-        """Refuse to be the first member that gives the arguments of a command another meaning.
+        """Report an argument class whose new meaning differs from that on every other member.
 
-        If the members differ already, both the upgrade and its rollback must be able to finish.
+        The others can log calls with that class during the restarts, which this member would
+        misread. If any of them already agrees with the new program, nothing is reported, so that
+        both the upgrade and its rollback can finish.
         """
         peers = [self._by_current_names(each) for each in self._stored.peer_programs]
         previous = self._last if peers else self._described
@@ -531,7 +563,11 @@ class CompatibilityCheck:
                 places[key].values.loads(text)
 
     def _check_results(self) -> None:
-        """A record does not name its machine, so a result is of the first that had its classes."""
+        """Check the results that deduplication records keep for calls with an idempotency key.
+
+        A record does not name its machine, so each result is checked against the first machine
+        whose old program had all the classes in it.
+        """
         place = "results of calls with an idempotency key"
         places = {name: self._inspector(name, place, Impact.WARNING) for name in self._adapters}
         for text in self._records.keyed_results():
@@ -554,7 +590,7 @@ def _is_migrate(entry: Entry) -> bool:
 def _retyped_attributes(
     machine: str, previous: MachineDescription, present: MachineDescription
 ) -> Iterator[Change]:
-    """Yield a change for each attribute to which ``__init__`` gives another type."""
+    """Yield a change for each attribute whose initial value in ``__init__`` has a new type."""
     before = previous.get("initial", {})
     after = present.get("initial", {})
     for name in sorted(before.keys() & after.keys()):
@@ -575,7 +611,7 @@ def _lacks_machine(name: str) -> Change:
 
 
 class _Place:
-    """Checks the values and calls of one machine in one place.
+    """Checks the values and calls of one machine in one place, such as the log or the timers.
 
     Args:
         add: receives each change with its impact.
@@ -603,7 +639,7 @@ class _Place:
     def check_call(
         self, command: bytes, skipped: Collection[str], *, repeats: bool = False
     ) -> None:
-        """Check a call as it is logged. ``repeats`` says that it is of a periodic timer."""
+        """Check that the program can run a serialized call. ``repeats`` marks a periodic timer."""
         table, call = self._adapter.table, None
         with contextlib.suppress(InvalidCommand):
             call = decode_call(command)

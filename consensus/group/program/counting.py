@@ -1,4 +1,9 @@
-"""Reads a state so that a check can count its values, although some are decoded several times."""
+"""Lets the compatibility check count each stored value once, even if it is decoded twice.
+
+The check reports how many values a change affects, and counts them as they are decoded. But the
+reader receives the JSON in chunks. It *scans* (tries to decode) a value before it knows whether the
+value is complete, and otherwise goes back and decodes the same text again.
+"""
 
 from __future__ import annotations
 
@@ -11,13 +16,11 @@ from consensus.codec.state.reader import JsonReader, KeptGroup
 
 
 class CountingReader(JsonReader):
-    """Tells which scans were in vain.
-
-    The reader scans a value before it knows whether the value is complete in the available text,
-    and otherwise goes back.
+    """A reader that reports whether its last scan will be repeated.
 
     Args:
-        settle: called before each scan, with whether the last scan's values are decoded again.
+        settle: called before each scan. Its argument is True if the values of the last scan will be
+            decoded again, so that their counts must be discarded.
     """
 
     def __init__(
@@ -26,9 +29,9 @@ class CountingReader(JsonReader):
         super().__init__(chunks, codec)
         self._settle = settle
         self._offset = 0
-        """The place of the available text in the whole text."""
+        """The position of the buffered text in the whole JSON document."""
         self._scanned: float = 0
-        """Where the last scan has ended in the whole text; infinite if it has failed."""
+        """Where the last scan ended in the whole document; infinite if it failed."""
         self._scan_once = self._scan
         self._scan = self._settle_and_scan
 
@@ -40,7 +43,7 @@ class CountingReader(JsonReader):
         return value, end
 
     def _keep(self, group: KeptGroup) -> bytes:
-        """Count the values that reading the group decodes. No scan repeats them."""
+        """Read a group of table rows, and keep its counts: no later scan decodes it again."""
         self._settle(self._offset < self._scanned)
         text = super()._keep(group)
         self._settle(False)

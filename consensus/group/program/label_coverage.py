@@ -1,4 +1,9 @@
-"""Finds the code that can change without changing a program's ``source_label``."""
+"""Finds the code that can change without changing a program's ``source_label``.
+
+``source_label`` computes the label (the build ID) by hashing source files. If commands depend on a
+file that is not hashed, two releases that behave differently can have the same label. They would
+then apply commands side by side, and the members' states could diverge.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +33,10 @@ _WRITE_THE_LABEL: Final = (
 
 
 def label_gaps(router: Router, *, may_import: bool) -> Iterator[tuple[Change, FindingKind]]:
-    """Yield nothing for a hand-written label. ``may_import`` follows imports inside commands."""
+    """Yield a finding for the code that the label misses; nothing for a hand-written label.
+
+    ``may_import`` allows importing the modules that commands import inside their bodies.
+    """
     label = label_of(router.adapters.values())
     hashed = {file.real_path for file in source_files(label)}
     if not hashed:
@@ -63,7 +71,7 @@ def label_gaps(router: Router, *, may_import: bool) -> Iterator[tuple[Change, Fi
 def _command_modules(
     adapter: MethodAdapter, hashed: Container[object], may_import: bool
 ) -> Iterator[ModuleType]:
-    """Yield the modules that commands use. It may omit those that are ``hashed``."""
+    """Yield the modules that commands use. Those whose files are in ``hashed`` may be omitted."""
     table = adapter.table
     # The cached search finds more modules, and usually saves a member the second one.
     if may_import or any(source_path(it) not in hashed for it in whole_code_of(table).modules):

@@ -1,8 +1,8 @@
-"""Finds the changes with which two programs could give one entry of the log different effects.
+"""Finds the changes with which two programs could give one log entry different effects.
 
-Under the same label, both programs apply the entries that are logged during the restarts.
-No comparison can tell
-whether their effects are equal, so an obstacle is a warning, and no member refuses to start for it.
+Such a change is an *obstacle* to a rolling restart under the same label, because old and new code
+then apply the same entries side by side. Comparing code cannot prove that the effects differ, so an
+obstacle is a warning, and never prevents a member from starting.
 """
 
 from __future__ import annotations
@@ -34,12 +34,12 @@ _READING_ALL_FIELDS: Final = frozenset(
 
 
 class Obstacles:
-    """Compares two descriptions of one machine.
+    """Iterates over the obstacles in one machine.
 
     Args:
-        table: the methods of the present program.
-        previous, present: the descriptions.
-        stored_classes: the changed classes of which values were found.
+        table: the methods of the new program.
+        previous, present: the machine's descriptions in the old and the new program.
+        stored_classes: the changed classes that have instances in the stored data.
     """
 
     def __init__(
@@ -68,7 +68,7 @@ class Obstacles:
         return names
 
     def __iter__(self) -> Iterator[Change]:
-        # A new version promises the former effects until its activation.
+        # Code with a new version must keep the old behaviour until that version is activated.
         if self._present.get("version", 1) <= self._previous.get("version", 1):
             yield from (Change(text, _SWITCH_OR_VERSION) for text in self._changed_code())
         for name, command in self._previous_commands.items():
@@ -79,6 +79,7 @@ class Obstacles:
             yield from (Change(text, _SWITCH) for text in self._changed_class(name))
 
     def _changed_code(self) -> Iterator[str]:
+        """Yield a message for each changed command, and for changed code that commands use."""
         before = self._previous.get("parts", {})
         after = self._present.get("parts", {})
         if "further_parts" in self._previous:
@@ -153,7 +154,7 @@ class Obstacles:
             yield f"the fields of {name} have changed, and {reason}"
 
     def _why_fields_matter(self, name: str, before: Shape, after: Shape) -> str:
-        """Return why new, renamed or reordered fields may change an effect; otherwise ""."""
+        """Return how commands could notice new, renamed or reordered fields of a class, or ""."""
 
         def differs(*keys: str) -> bool:
             return any(key in before and before.get(key) != after.get(key) for key in keys)

@@ -1,8 +1,9 @@
-"""Tells which calls need no check, because a call of the same form has passed it.
+"""Speeds up the compatibility check of timers, by skipping calls like one that has passed.
 
-A program has a few forms of calls, and can have a million timers. The *form* of a call is its text
-without the values on which no check depends: plain texts and numbers, and the content of a few
-tags. It keeps the types, the names of arguments and fields, and the members of enumerations.
+A program can have a million timers, but their calls have only a few forms. The *form* of a call is
+a regular expression: its JSON, with wildcards for the values on which no check depends, such as
+plain strings and numbers. It keeps the types, the names of arguments and fields, and enum members.
+A *tag* is the type name in the JSON of a value that is not a plain JSON type.
 """
 
 from __future__ import annotations
@@ -15,11 +16,11 @@ from consensus.group.descriptions.shapes import Shape
 from consensus.runtime import fast_paths
 
 FORMS_MAX: Final = fast_paths.limit(16, off=0)
-"""For each command, because a call is compared with one form after the other."""
+"""The limit per command. It is low, because a call is compared with each form in turn."""
 CALL_CHARACTERS_MAX: Final = 4096
 
 _CHECKED: Final = ',"checked":true'
-"""Follows the arguments of a logged call."""
+"""The text that follows the arguments in a logged call."""
 _STRING: Final = r'"[^"\\]*+(?:\\.[^"\\]*+)*+"'
 _VALUES: Final = {"string": _STRING, "float": r"-?\d++[.e][\de+-]++", "integer": r"-?\d++"}
 _TOKEN: Final = re.compile(
@@ -33,17 +34,17 @@ _TOKEN: Final = re.compile(
         ]
     )
 )
-"""Only a token that a form does not keep has a named group."""
+"""Splits a call into tokens. Those that match a named group become wildcards in its form."""
 _TAG_OF_CONTAINER: Final = re.compile(r'\{"\$":"([^"]*)","\$":[\[{]')
 _ALWAYS_READABLE: Final = ("tuple", "datetime", "time", "timedelta", "timezone")
 
 
 class PassedCalls:
-    """The forms of the calls that have passed one check, by a program with these ``classes``."""
+    """The forms of the calls that have passed. ``classes`` describes the checked program."""
 
     def __init__(self, classes: Mapping[str, Shape]) -> None:
         self._forms: dict[str, list[re.Pattern[str]]] = {}
-        """By ``_command_of``."""
+        """The forms of each command, keyed by ``_command_of``."""
         records = [
             f"{family} {name}"
             for name, shape in classes.items()
@@ -51,7 +52,7 @@ class PassedCalls:
             if "fields" in shape and not shape["runs_own_code"]
         ]
         self._containers = {*_ALWAYS_READABLE, *records}
-        """The tags that can read each list or object of the right form."""
+        """The tags whose decoding succeeds for any content of the right form."""
 
     def __contains__(self, call: str) -> bool:
         for form in self._forms.get(_command_of(call), ()):  # noqa: SIM110 (``any`` is slower)
@@ -60,7 +61,11 @@ class PassedCalls:
         return False
 
     def add(self, call: str) -> None:
-        """Note that a call has passed. Others of its form pass too, unless a value can decide."""
+        """Remember the form of a call that has passed the check.
+
+        A call is not remembered if other values of the same form could fail, for example because a
+        class runs its own code when it is decoded.
+        """
         forms = self._forms.setdefault(_command_of(call), [])
         has_room = len(forms) < FORMS_MAX and len(call) <= CALL_CHARACTERS_MAX
         if has_room and self._containers.issuperset(_TAG_OF_CONTAINER.findall(call)):
@@ -68,7 +73,7 @@ class PassedCalls:
 
 
 def _command_of(call: str) -> str:
-    """Return the end of a call, which names its command."""
+    """Return the end of a serialized call, which has the command's name, without parsing it."""
     return call.rpartition(":")[2]
 
 

@@ -1,6 +1,8 @@
-"""Reports stored data that a running member receives, and that some member's program cannot use.
+"""Warns of timers and snapshots that a running member receives, but some program cannot use.
 
-The check at a start cannot see the timers that are set afterwards, or a snapshot of another member.
+The compatibility check at startup cannot see timers that are set later, or a snapshot from another
+member. To *resolve* a stored call is to match its command name and arguments with a program's
+methods. A member halts if it has to apply a call that it cannot resolve.
 """
 
 from __future__ import annotations
@@ -26,15 +28,15 @@ from consensus.machines.router import Router
 from consensus.types import NodeId
 
 PENDING_TIMERS: Final = "pending timers"
-"""Their name as a place of stored data, in ``Findings``."""
+"""How findings refer to the timers when they say where a value is stored."""
 END_THE_TIMER: Final = "Keep the command for one release, and let it call context.cancel"
 INTERVAL_S: Final = 0.5
 STEP_CALLS: Final = 50
 PAUSE_S: Final = 0.01
-"""A search pauses after each step, so that many timers take a small share of the time."""
+"""The pause after every ``STEP_CALLS`` resolved calls, which limits the CPU use of a search."""
 
 _PASSED_PER_CALL: Final = 20
-"""Recognizing so many calls of a known form takes as long as resolving one call."""
+"""How many calls ``PassedCalls`` can recognize in the time that it takes to resolve one."""
 _REMEDY: Final = (
     "That program cannot run these timers. Before they are due, give all members one program "
     "that accepts both the old and the new calls"
@@ -44,7 +46,10 @@ _REMEDY: Final = (
 def unresolved_call(
     adapter: MethodAdapter, call: Call, skipped: Collection[str], *, repeats: bool = False
 ) -> Change | None:
-    """Return why a machine would halt at a logged call, or None. A periodic timer ``repeats``."""
+    """Return why a machine would halt at a logged call, or None if it would not.
+
+    ``repeats`` says that the call belongs to a periodic timer, which needs a different remedy.
+    """
     table = adapter.table
     try:
         table.resolve(call, "command")
@@ -89,8 +94,8 @@ class PendingCallWatch:
     async def run(self) -> None:
         """Keep the warnings up to date, until cancelled.
 
-        A member's own commands set only timers that it can run. So with equal programs, a search
-        is needed only for timers from before the start, or from a snapshot.
+        A program sets only timers that it can run. So if all members have the same program, only
+        timers from before this member's startup, or from a snapshot, need to be searched.
         """
         machine, problems = self._machine, self._monitor.reported
         restored_index, searched_index, others = machine.restored_index, -1, dict[str, Program]()
@@ -151,6 +156,7 @@ class PendingCallWatch:
                     yield Change(f"the program of member {member} {lack}", _REMEDY)
 
     def _lack(self, member: NodeId, program: Program, name: str, call: Call) -> str:
+        """Return what another member's program is missing to run a call, or ""."""
         report = self._table.others.get(member)
         if name not in program or report is None:  # it may know the machine by another name
             return ""

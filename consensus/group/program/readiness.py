@@ -11,6 +11,11 @@ after this member is ready. The methods here resolve that deadlock:
 | should systemd stop waiting? | ``leaves_start_to_operator``, ``ends_start`` |
 
 The conditions that depend on the other members are pure functions in the two ``rules`` modules.
+
+A member *takes part* in a rollout if it has restarted with ``auto_switch`` and a label that the
+group has yet to take. It is *prepared* once it has passed the compatibility check and the *trial*,
+a dry run of its migrations. The switch then begins with the log entry Begin, and the *handover*
+sends it the latest state. Migrate makes the switch final, and Abort cancels it.
 """
 
 from __future__ import annotations
@@ -32,9 +37,9 @@ from consensus.group.reports.exchange import Exchange
 from consensus.node.parts import NodeParts
 
 FIND_GROUP_S: Final = 10.0
-"""A member that takes no part assumes that nobody serves if no leader answers for this long."""
+"""After this long without a leader, a member outside a rollout assumes that nobody serves."""
 STUCK_S: Final = 10.0
-"""A startup fails after it has needed another restart for this long. That may be under way."""
+"""How long a startup waits for another voter's restart, which may be under way, before failing."""
 
 
 class DeploymentReadiness:
@@ -61,7 +66,9 @@ class DeploymentReadiness:
     # -- startup -------------------------------------------------------------------------------
 
     async def wait_started(self, timeout_s: float) -> bool:
-        """Return True if the member has done its part of a deployment, and False if a read decides.
+        """Return True if the member counts as started because it has done its part of a deployment.
+
+        After False, the caller must test readiness as usual, with a linearizable read.
 
         Raises:
             ReadFailed: its part has failed, or has not ended in time.
@@ -75,8 +82,8 @@ class DeploymentReadiness:
     async def wait_prepared(self, timeout_s: float) -> bool:
         """Return True once the member is prepared, and False if it takes no part.
 
-        If the handover follows at once, it also waits for that, up to the end of ``timeout_s``. A
-        failure after Begin raises nothing: a program that ended here could not take the Abort.
+        If the handover follows immediately, it also waits for that, within ``timeout_s``. A failure
+        after Begin raises nothing, because the member must keep running for the Abort.
 
         Raises:
             ReadFailed: the preparation has failed, or has not ended in time, or the group needs
@@ -124,8 +131,8 @@ class DeploymentReadiness:
         """Wait until the member can answer queries (False), or only others must restart (True).
 
         The member counts as ready in both cases, because a supervisor may wait for that before it
-        restarts the next member. A trial that fails or outlasts ``timeout_s`` also gives True: a
-        program that ended with an error here could not take the Abort.
+        restarts the next member. A trial that fails or outlasts ``timeout_s`` also gives True,
+        because an error would make the process exit, and it must keep running for the Abort.
 
         Raises:
             ReadFailed: neither has happened in time.
@@ -150,7 +157,7 @@ class DeploymentReadiness:
         return False
 
     def _awaits_restarts(self) -> bool:
-        """Return whether Begin names this member's label, which too few voters have for Migrate."""
+        """Return whether a switch to this member's label needs more voters to restart with it."""
         members = self._reports.members()
         label = self._gate.label
         is_next = latest_state(members).next_label == label
@@ -161,16 +168,17 @@ class DeploymentReadiness:
     # -- the health check ----------------------------------------------------------------------
 
     def check_trial(self) -> None:
-        """Raise ``ReadFailed`` until the trial has passed, so that a bad release stops here."""
+        """Raise ``ReadFailed`` while the trial runs or has failed, to halt a rolling restart."""
         if self._gate.trial is Trial.RUNNING:
             raise ReadFailed("this member tries its migrations on a copy of the data")
         if self._gate.trial is Trial.FAILED:
             raise ReadFailed(self._advisor.trial_failure())
 
     def joins_after_switch(self) -> bool:
-        """Return whether a member without a state is a learner that awaits the voters' restarts.
+        """Return whether this member is a new learner that counts as ready without a state.
 
-        It gets no state before the switch ends, so a rolling restart must not wait for that state.
+        It receives its state only after the switch, which needs the voters to restart. A rolling
+        restart that waited for that state would never finish.
         """
         if not self._parts.state.is_running:
             return False
@@ -205,14 +213,18 @@ class DeploymentReadiness:
         return True
 
     def check_no_rollout(self) -> None:
-        """Raise ``ReadFailed`` if the member takes part after all, for example after an Abort."""
+        """Raise ``ReadFailed`` if the member takes part in a rollout, as it may after an Abort."""
         if self._rollout.preparation:
             raise ReadFailed(self._gate.problem())
 
     # -- systemd -------------------------------------------------------------------------------
 
     async def leaves_start_to_operator(self) -> bool:
-        """Return whether the member takes no part, and further restarts cannot cause an outage."""
+        """Return whether to tell systemd that startup is complete, even if the member is unready.
+
+        That is allowed only outside a rollout, and only if restarting further members with this
+        program cannot stop a group that still serves.
+        """
         rollout = self._rollout
         if rollout.preparation or not rollout.is_running:
             return False
@@ -229,7 +241,7 @@ class DeploymentReadiness:
         return not rules.is_stranded(self._engine.node_id, rollout.reports.group())
 
     def ends_start(self) -> bool:
-        """Return whether the member should end its process; see ``rules.ends_start``."""
+        """Return whether to exit, so that the member's supervisor reports a failed startup."""
         rollout = self._rollout
         if not rollout.is_running or (rollout.has_new_label and not rollout.has_reports):
             self._unstuck_s = None

@@ -1,4 +1,8 @@
-"""Checks a state that a running member has received, as a start checks the stored state."""
+"""Runs the compatibility check on a snapshot that a member receives in a handover.
+
+The *handover* sends the old program's final state to the members that run the new program. They
+checked their own data at startup, but this state is newer.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +21,7 @@ from consensus.storage.program_record import all_programs
 
 
 class CheckedSnapshot(NamedTuple):
-    """Why the program must not load a snapshot, or the sections that the check has loaded."""
+    """Why the program must not load a snapshot, or else the service states already decoded."""
 
     refusal: str = ""
     sections: Mapping[str, ServiceState] = {}
@@ -35,7 +39,8 @@ def check_received(
 
     Args:
         directory: the member's data directory.
-        refuses_doubts: the switch is automatic, so no operator has accepted the blockers.
+        refuses_doubts: also reject findings that ``raftyard switch --force`` could override. This
+            is for automatic switches, in which no operator has accepted them.
     """
     programs = all_programs(directory)
     stored = StoredData(snapshot=chunks, index=index, all_programs=programs, receiver=directory)
@@ -53,7 +58,7 @@ def check_received(
 
 
 def keep_states(findings: Findings, index: int) -> None:
-    """Let the member load the states that the check has decoded from the snapshot at ``index``."""
+    """Hand the states that the check decoded to the machines, so they are not decoded twice."""
     for adapter, state in findings.states.items():
         adapter.checked_state = index, partial(adapter.state.prepare_load, state)
     findings.states.clear()

@@ -1,4 +1,10 @@
-"""Records each change of a member's program, so that a replay can avoid crossing it."""
+"""Records on disk which program applied which part of a member's log.
+
+Replaying entries with a different program can give different results, so tools that replay the log
+use this record to avoid crossing a change of program. A program is identified by its ``Digests``:
+one hash for each *aspect*, such as its label, its code or a default value. A *period* is the range
+of the log that one program applied.
+"""
 
 from __future__ import annotations
 
@@ -53,7 +59,7 @@ def digests_of(program: Program, label: str | None) -> Digests:
     digests = {"commands": _digest(names), " ".join(["code", *kinds]): _digest(fingerprints)}
     if parts:
         digests["parts"] = _digest(parts)
-    if further_parts:  # an aspect of its own, which release 0.6.0 has not recorded
+    if further_parts:  # a separate aspect, because release 0.6.0 did not record it
         digests["further parts"] = _digest(further_parts)
     if label is not None:
         digests["label"] = digest_of(label).hex()
@@ -61,9 +67,10 @@ def digests_of(program: Program, label: str | None) -> Digests:
 
 
 def _value_digests(program: Program) -> Digests:
-    """Return the hashes of the values that reach the state although no command names them.
+    """Return a hash for each initial attribute value, field default and enum value.
 
-    Each value is an aspect of its own, so a new field or class does not make another program.
+    These affect the state without appearing in any command's code. Each is a separate aspect, so
+    adding a field or a class does not make the program count as a different one.
     """
     values: defaultdict[str, set[str]] = defaultdict(set)
     for machine in program.values():
@@ -83,8 +90,8 @@ def _digest(texts: Iterable[str]) -> str:
 class ProgramRecorder(Service):
     """Writes the member's ``ProgramRecord``.
 
-    A program runs no command until the member is current. Its period therefore begins at the last
-    state that the member has loaded by then: its own state, or a snapshot of the leader.
+    A program runs no command until its label is the group's. Its period therefore begins at the
+    last state that the member has loaded by then: its own state, or a snapshot of the leader.
     """
 
     def __init__(
@@ -136,7 +143,11 @@ class ProgramRecorder(Service):
             own["version"] += 1
 
     def _check_origin_of_label(self) -> None:
-        """Warn of a label that was pinned for a fix, because the next release may still have it."""
+        """Remember computed labels, and warn if one of them comes back as a hand-written label.
+
+        Pinning the old label is a way to deploy a fix without a switch. If the next release still
+        has that label, its changes are deployed without a switch too.
+        """
         label, computed = self._gate.label, self._record.computed_labels
         is_computed = bool(source_files(label))
         if is_computed and label not in computed:
@@ -154,11 +165,11 @@ class ProgramRecorder(Service):
 
     @property
     def program_digest(self) -> str:
-        """A hash of the member's program, from ``start`` on."""
+        """A hash of the member's program. It is valid only after ``start``."""
         return _digest(f"{aspect}: {digest}" for aspect, digest in self._program.items())
 
     def keep_preparation(self, note: PreparationNote | None) -> None:
-        """Store or remove the note of a rollout."""
+        """Store the note that lets a rollout's preparation survive a restart; None removes it."""
         self._write(attrs.evolve(self._record, preparation=note))
 
     def _update_soon(self) -> None:

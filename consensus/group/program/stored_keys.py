@@ -1,7 +1,7 @@
-"""Finds the keys of pending timers that a new program would spell differently.
+"""Finds the keys of pending timers that a new program would serialize differently.
 
-Such a key is stored without its classes: a named tuple by the positions of its fields, a member of
-an enumeration by its value. A command could no longer cancel or replace the timer.
+Such a key is stored without its classes: a named tuple by the positions of its fields, and an enum
+member by its value. If those change, a command can no longer cancel or replace the timer.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ _TOKEN: Final = re.compile(r'"(?:[^"\\]|\\.)*"|[()]|[^(),]+')
 
 
 class ChangedKeys:
-    """The changes between two programs' classes that concern keys."""
+    """The changes to enums and named tuples that can alter a timer's key; false if none."""
 
     def __init__(
         self, previous: Mapping[str, Shape], present: Mapping[str, Shape], dropped: Collection[str]
@@ -76,7 +76,7 @@ class ChangedKeys:
 
 
 def _may_be(token: str, types: list[str]) -> bool:
-    """Return whether an item of a key can have one of the types, as far as its text tells."""
+    """Return whether a serialized item of a key could have one of the ``types``; True if unsure."""
     if types == ["str"]:
         return token.startswith('"')
     return types != ["int"] or token.lstrip("-").isdigit()

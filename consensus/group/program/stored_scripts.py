@@ -1,4 +1,8 @@
-"""Compares the SQL scripts of a program with those that its databases have applied."""
+"""Compares the SQL scripts of a program with those that its databases have applied.
+
+A script is a schema migration, and runs only once. If a release edits or omits an applied script,
+its code expects a different schema than the databases have.
+"""
 
 from __future__ import annotations
 
@@ -30,14 +34,17 @@ class ScriptCheck:
 
     @property
     def has_pending(self) -> bool:
-        """Whether a database is missing a script of the program. It is valid after ``run``."""
+        """Whether the program has a script that a database has not applied. Valid after ``run``."""
         return any(
             len(self._applied.get(name, ())) < len(scripts.declared)
             for name, scripts in self._scripts.items()
         )
 
     def read_section(self, name: str, chunks: Iterable[bytes]) -> None:
-        """Take the part of a snapshot that belongs to a machine on disk."""
+        """Read the applied scripts from an on-disk machine's part of a snapshot.
+
+        That copies the database, so it is skipped if the scripts are known from elsewhere.
+        """
         scripts = self._scripts.get(name)
         stored, check = self._stored, self._check
         if scripts is None or not check.is_deployment:
@@ -69,7 +76,11 @@ class ScriptCheck:
         return running.get("scripts") if running else None
 
     def _read_directory(self, name: str) -> None:
-        """The database can be older than a snapshot that the member has stored, but not loaded."""
+        """Read the applied scripts from the database in the member's data directory.
+
+        The longer list wins, because the database can be older than a snapshot that the member has
+        stored but not loaded.
+        """
         with self._reading(name):
             if path := self._machine_directory(self._stored.directory, name):
                 applied = self._scripts[name].applied_in_directory(path)
@@ -100,7 +111,10 @@ class ScriptCheck:
 def _differences(
     machine: str, scripts: Scripts, applied: Sequence[str], running: Sequence[str]
 ) -> Iterator[tuple[Change, FindingKind]]:
-    """Yield each edited or missing script. ``running`` has the digests of the running release."""
+    """Yield a finding for each applied script that the program has edited or omitted.
+
+    ``running`` has the digests of the scripts in the release that the member ran last.
+    """
     for number, script in enumerate(applied, 1):
         if number > len(scripts.declared):
             is_compatible = scripts.only_adds(script)

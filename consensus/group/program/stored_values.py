@@ -1,4 +1,10 @@
-"""Decodes stored values as a member would, and notes what a new program does to them."""
+"""Decodes stored values as a member would, and reports how a new program would change them.
+
+In the stored JSON, a value that is not a plain JSON type has a *tag*. For the program's own
+classes, the tag consists of a *family*, such as ``record``, and the class name. A *record* is an
+instance of a class with named fields. Each class is compared with its ``Shape`` in the description
+of the program that wrote the data. Programs list what they remove on purpose in ``__dropped__``.
+"""
 
 from __future__ import annotations
 
@@ -37,11 +43,11 @@ _NO_SHAPE: Final = Shape(allowed=None, required=[])
 _WITH_KEYS: Final = ("dict", "set", "frozenset")
 
 _Retyped = list[tuple[str, list[str], list[str]]]
-"""Fields with their former and their present types."""
+"""Fields whose annotation has changed, each with its old and its new types."""
 
 
 class _Layout(NamedTuple):
-    """What is the same for all stored records of one class that have the same fields."""
+    """The cached check of a record, valid for all with the same class and stored fields."""
 
     name: str
     lost_field: str
@@ -51,7 +57,7 @@ class _Layout(NamedTuple):
 def changed_type(
     subject: str, value: Any, previous: list[str] | None, present: list[str] | None
 ) -> Change | None:
-    """Return the change of an annotation that a stored value no longer matches."""
+    """Return a change if an annotation has changed, and the stored ``value`` no longer fits it."""
     if not previous or not present or previous == present or is_one_of(value, present):
         return None
     return _retyped(subject, value, present)
@@ -74,7 +80,7 @@ def changed_items(
     present: MachineDescription,
     codec: ValueCodec,
 ) -> Iterator[Change]:
-    """Yield a change for each key or item of an attribute that has lost its declared type."""
+    """Yield a change for each stored key or item that no longer fits its attribute's annotation."""
     for attribute, roles in present.get("item_types", {}).items():
         previous_types = previous.get("item_types", {}).get(attribute, {}).values()
         for before, (role, after) in zip(previous_types, roles.items(), strict=False):
@@ -87,7 +93,7 @@ def changed_items(
 
 
 def reused_name(name: str) -> Change:
-    """Return the change of a program that declares a field or attribute that it had dropped."""
+    """Return the finding for a field or attribute whose name an earlier release had dropped."""
     return Change(
         f"{name} was dropped, and now gets its old values back",
         "Choose another name, unless this is a rollback. A rollback with changed code must declare "
@@ -96,9 +102,10 @@ def reused_name(name: str) -> Change:
 
 
 class Inspector(ValueCodec):
-    """A codec that reports to ``found``, and reads a value that it cannot decode as None.
+    """A codec that reports changes while it decodes, and returns None for an undecodable value.
 
-    Unless it has ``failures``, its values are those of any codec, so a member can load them.
+    While ``failures`` is 0, it returns the same values as the normal codec, so a member can load
+    them without decoding the state again.
 
     Args:
         classes: the classes of the machine.
@@ -121,15 +128,15 @@ class Inspector(ValueCodec):
         self._changed = {k for k, shape in self._previous.items() if shape != self._present.get(k)}
         self._found = found
         self._removed_field = ""
-        """The last field that a value had and its class has lost. It may have told keys apart."""
+        """The last stored field that its class no longer has. Keys may have differed only in it."""
         self._unchanged: set[str] = set()
-        """The tags whose values have no finding if they can be decoded."""
+        """The tags whose values only need to be decoded, without further checks."""
         self._layouts: dict[tuple[str, ...], _Layout] = {}
-        """By tag and stored fields, the records in which only a retyped field has findings."""
+        """By tag and stored fields, the records that only need their field types checked."""
         self.changed_classes: set[str] = set()
         """The changed classes of which values were read."""
         self.lost_fields: dict[str, bool] = {}
-        """Each field that values had and their class has lost, and whether it was required."""
+        """Each stored field that its class no longer has, and whether it was required."""
         self.failures = 0
 
     @functools.cached_property
@@ -159,7 +166,7 @@ class Inspector(ValueCodec):
         return self._inspect(pairs, shared)
 
     def _inspect(self, pairs: list[tuple[str, Any]], shared: ReadObjects | None) -> Any:
-        """Decode and check a value, and note which later values need fewer checks."""
+        """Decode and fully check a tagged value, and cache what similar values can skip."""
         (_, tag), (_, content) = pairs
         family, name = self._split(tag)
         stored = dict(content) if type(content) is dict else content  # decoding may change it
@@ -217,7 +224,10 @@ class Inspector(ValueCodec):
         return Change(str(error), "Make the class accept its stored values")
 
     def _lost_member(self, name: str, content: Any) -> Change | None:
-        """Return the change for a value that an enumeration has lost, unless it is dropped."""
+        """Return a change if the enum ``name`` no longer has the stored value ``content``.
+
+        Returns None if the program declares that member as dropped.
+        """
         present = self._present[name]
         if "members" not in present:
             return None
@@ -233,7 +243,10 @@ class Inspector(ValueCodec):
         )
 
     def _replacement(self, name: str, content: dict[str, Any]) -> Change | None:
-        """Return the change if a record has a field that is gone, and lacks a new one."""
+        """Return a change if a stored record suggests an undeclared rename of a field.
+
+        That is the case if it has a field that the class has lost, and is missing one that is new.
+        """
         previous, stored = self._previous.get(name, _NO_SHAPE), {*content, *content.get(UNSET, ())}
         dropped = [*self._dropped, *self._previously_dropped]
         removed, added = replaced_fields(name, previous, self._present[name], dropped)
@@ -247,7 +260,10 @@ class Inspector(ValueCodec):
         return replacement(name, removed, added, kind)
 
     def _check_record(self, name: str, content: dict[str, Any]) -> bool:
-        """Report the changes of a record; return whether they follow from its ``_Layout``."""
+        """Report how the new class changes one stored record.
+
+        Returns True if other records with the same fields need only have their field types checked.
+        """
         previous = self._previous[name]
         present = self._present[name]
         if replaced := self._replacement(name, content):
@@ -285,7 +301,7 @@ class Inspector(ValueCodec):
                 self._found(change, Impact.WARNING)
 
     def _lost_field(self, name: str, content: dict[str, Any]) -> str:
-        """Return the last field that a record has and its class has lost, or ""."""
+        """Return the last field of a stored record that its class no longer has, or ""."""
         present = fields_in(self._present[name])
         stored = (field for field in reversed(fields_in(self._previous[name])) if field in content)
         return next((f"{name}.{field}" for field in stored if field not in present), "")
@@ -299,6 +315,7 @@ class Inspector(ValueCodec):
                 self._found(change, Impact.HARMFUL)
 
     def _check_keys(self, stored: int, distinct: int) -> None:
+        """Report a collection that shrinks on loading, because a removed field made keys equal."""
         field = self._removed_field
         if distinct < stored and field and field not in self._dropped and not self.failures:
             change = Change(

@@ -104,7 +104,10 @@ def _check_initial_states(router: Router, findings: Findings) -> None:
 
 
 def _check_shutdown(stored: StoredData, findings: Findings) -> None:
-    """Only the previous release may apply its commands again, because it gave their results."""
+    """Report commands that the member applied with the old release, but did not save.
+
+    Callers have received their results, so only that release may replay them.
+    """
     unsaved = stored.unsaved
     if not findings.changes_label:
         return
@@ -125,9 +128,10 @@ def _check_shutdown(stored: StoredData, findings: Findings) -> None:
 
 
 def _try_loading(findings: Findings) -> None:
-    """Run each class's own ``load_state``, on another instance than the caller's.
+    """Try each class's own ``load_state`` on a new instance, and report an exception.
 
-    That method may change its argument, so ``findings`` no longer has these states afterwards.
+    That method may modify its argument, so the states that it receives are removed from
+    ``findings``.
     """
     for adapter in list(findings.states):
         if adapter.own.load_state:
@@ -145,7 +149,7 @@ def _try_loading(findings: Findings) -> None:
 
 
 def _check_indexes(findings: Findings) -> None:
-    """Warn of each declared index with which a lookup in the stored rows would raise."""
+    """Warn of each declared table index whose fields do not fit the stored rows."""
     from consensus.codec.table.checks import wrong_name  # it would delay member startup
 
     for adapter, state in findings.states.items():

@@ -8,8 +8,8 @@
 | ``service`` | the preparation of one member |
 | ``reports`` | exchanges the members' progress |
 | ``proposer`` | proposes Begin and Abort while the member leads |
-| ``messages`` | the texts of problems |
+| ``messages`` | the wording of problems in the status |
 
-``switch`` does everything between Begin and Finish. An early trial needs a second node, so it is in
-``hosting.program.trial``.
+``switch`` does everything between Begin and Finish. The *early trial*, a dry run of the migrations
+before Begin, needs a second node, so it is in ``hosting.program.trial``.
 """

@@ -1,4 +1,10 @@
-"""What a member says while it takes part in a rollout."""
+"""The problems and remedies that a member shows in its status during a rollout.
+
+A member *takes part* in a rollout after it has restarted with a new label. Its *preparation* is the
+compatibility check and the *trial*, a dry run of the migrations. Begin then pauses commands, and
+the *handover* sends it the state. Where a function returns None, the status shows the more general
+problem from ``switch.messages`` instead.
+"""
 
 from __future__ import annotations
 
@@ -22,9 +28,9 @@ _WAIT: Final = "Wait before you restart the next member"
 
 
 def problem(name: str, group: Group, wait: Wait | None, cause: str) -> Problem | None:
-    """Return the problem of a member that takes part; None if that of the switch says more.
+    """Return the problem of a member that takes part, or None to use that of the switch.
 
-    ``cause`` says why its preparation has failed.
+    ``wait`` says why the member is not ready, and ``cause`` why its preparation has failed.
     """
     label = group.switches[name].label
     if wait is not None and wait.is_failure:
@@ -53,7 +59,7 @@ def problem(name: str, group: Group, wait: Wait | None, cause: str) -> Problem |
 
 
 def without_part(name: str, group: Group) -> Problem | None:
-    """Return the problem of a member that takes no part; None if that of the switch says more."""
+    """Return the problem of a member that takes no part, or None to use that of the switch."""
     label, state = group.switches[name].label, group.state
     if state.is_automatic and label in (state.label, state.next_label):
         return handover(name, group)
@@ -145,7 +151,7 @@ def _abort_cause(name: str, group: Group) -> str:
 
 
 def aborted(cause: AbortCause, limit_s: float) -> str:
-    """Return the words for the cause of an Abort."""
+    """Return the explanation of why the group aborted its automatic switch."""
     return {
         AbortCause.TRIALS_FAILED: "all trials have failed",
         AbortCause.NOT_SAVED: "the previous program could not save its state",
@@ -158,7 +164,8 @@ def aborted(cause: AbortCause, limit_s: float) -> str:
 def handover(name: str, group: Group) -> Problem | None:
     """Return the problem of any member while an automatic Begin is due or open.
 
-    A blocked leader has that of the switch: its successor may need a snapshot that it cannot send.
+    Returns None for a blocked leader, which needs the advice of the switch: its successor may need
+    a snapshot that it cannot send.
     """
     state = group.state
     own = group.switches[name]
@@ -202,12 +209,12 @@ def waits_for_leader(label: str) -> Problem:
 
 
 def trial_failed(cause: str) -> str:
-    """Return the cause of a preparation whose trial has failed, before or after Begin."""
+    """Return the message for a preparation that failed in its trial, before or after Begin."""
     return f"its trial has failed, and has changed no data: {cause}"
 
 
 def failed_for_earlier_rows(cause: str) -> str:
-    """Return the cause of a failed early trial, whose rows are as old as the member's restart."""
+    """Add advice to a trial's failure: it saw the data as they were when the member restarted."""
     return (
         f"{cause}. If you correct the data instead of the program, let this member catch up with "
         "the previous release before you retry"
@@ -215,5 +222,5 @@ def failed_for_earlier_rows(cause: str) -> str:
 
 
 def doubted(doubts: Collection[str]) -> str:
-    """Return the cause of a preparation whose check has doubts."""
+    """Return the message for findings of the check that only a forced manual switch accepts."""
     return f"{'; '.join(doubts)}. Only `raftyard switch --force` accepts that"

@@ -1,4 +1,9 @@
-"""Proposes the automatic Begin and Abort while the member leads."""
+"""Proposes the automatic Begin and Abort while the member leads.
+
+In a rollout, the leader logs Begin once a majority has restarted and is prepared with the new
+label. It logs Abort if that switch cannot complete. ``rules`` makes both decisions from the
+members' progress reports.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +36,7 @@ RETRY_S: Final = 0.05
 
 
 class RolloutProposer(Service):
-    """Follows the reports. It also runs without ``auto_switch``, which the next program may add."""
+    """Acts on the reports, even without ``auto_switch``, which the next program may add."""
 
     def __init__(
         self,
@@ -56,7 +61,7 @@ class RolloutProposer(Service):
         self._requests = requests
         self._tasks = tasks
         self._timed = (0, 0)
-        """The term and the step to which ``_had_majority_s`` belongs."""
+        """The term and step index for which ``_had_majority_s`` was measured."""
         self._had_majority_s = 0.0
 
     def start(self) -> None:
@@ -84,7 +89,10 @@ class RolloutProposer(Service):
             await asyncio.sleep(RETRY_S)
 
     def _without_majority_s(self, group: Group) -> float:
-        """Return for how long this leader has seen no answering majority with the next label."""
+        """Return how long this leader has gone without a majority that runs the new label.
+
+        A new term or a new step restarts the measurement.
+        """
         now_s = time.monotonic()
         timed = self._engine.status().term, group.state.step_index
         if timed != self._timed or rules.has_next_majority(group):

@@ -1,4 +1,9 @@
-"""Puts a member's ``RolloutProgress`` into its report, and reads that of the others."""
+"""Puts a member's ``RolloutProgress`` into its report, and reads that of the others.
+
+Members exchange reports through the leader, outside the log. A report is a dictionary. Its key
+``rollout`` says how far the member has prepared a new program, and ``switch`` how far it has
+followed the switch.
+"""
 
 from __future__ import annotations
 
@@ -10,12 +15,12 @@ from consensus.group.reports.table import MemberReport, ReportTable
 
 
 def read_progress(report: MemberReport) -> RolloutProgress:
-    """Return the progress in a report of any release."""
+    """Return the progress in a report, ignoring any fields that a later release has added."""
     return RolloutProgress(*report.get("rollout", ())[: len(RolloutProgress._fields)])
 
 
 class RolloutReports:
-    """The key ``rollout`` of the reports in ``table``."""
+    """Reads and writes the key ``rollout`` of the reports in ``table``."""
 
     def __init__(self, switches: SwitchReports, drops: Drops, table: ReportTable) -> None:
         self._drops = drops
@@ -32,7 +37,12 @@ class RolloutReports:
         return True
 
     def _all(self) -> dict[str, RolloutProgress]:
-        """Release 0.7 stores keys that it does not know, but never the key ``switch``."""
+        """Return the last progress of every member that has reported, including this one.
+
+        Reports without the key ``switch`` are ignored. Release 0.7 saves unknown keys such as
+        ``rollout`` to disk but never ``switch``, so their progress may be left over from before a
+        restart.
+        """
         others = {
             name: read_progress(report)
             for name, report in self._table.others.copy().items()
@@ -41,11 +51,11 @@ class RolloutReports:
         return {**others, self._table.node_id: self.own}
 
     def has_preparation(self) -> bool:
-        """Return whether any member has taken part, according to its last report."""
+        """Return whether any member takes part in a rollout, according to its last report."""
         return any(progress.preparation for progress in self._all().values())
 
     def group(self) -> Group:
-        """Return what this running member knows. Only a leader knows which members answer."""
+        """Return this member's view of the group, as the input for the rules of a rollout."""
         answering = self._switches.answering()
         rollouts = {name: each for name, each in self._all().items() if name in answering}
         everyone = {name: answering.get(name, SwitchProgress()) for name in self._drops.members()}

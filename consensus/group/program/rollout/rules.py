@@ -1,6 +1,15 @@
 """The rules of a rollout, as pure functions.
 
-``docs/project/DEPLOYMENT_PROTOCOL.md`` explains the terms and the numbered invariants.
+In a *rollout*, members restart one at a time with a new *label* (build ID), and the group switches
+to it automatically. A restarted member *takes part*: it checks its program and tries the
+migrations, and is then *prepared*. Meanwhile the voters with the old label keep *serving*, that is,
+applying commands. Once a majority is prepared, the leader logs Begin, which pauses commands. The
+new program gets the state from a *source*: a voter that has every applied command. Abort cancels a
+Begin.
+
+A member is *answering* if it has recently responded to the leader, and otherwise *silent*. It is
+*current* while its label is the group's. ``docs/project/DEPLOYMENT_PROTOCOL.md`` has the numbered
+invariants.
 """
 
 from __future__ import annotations
@@ -26,6 +35,7 @@ from consensus.storage.program_record import PreparationNote
 NEVER: Final = -1
 """An index before all steps."""
 OBSTRUCTING_CODES: Final = (Code.STATE_DIFFERS, *NEEDS_LOG_CODES)
+"""Problems with which a serving voter's state may be wrong or incomplete."""
 
 
 class Preparation(enum.StrEnum):
@@ -37,11 +47,11 @@ class Preparation(enum.StrEnum):
     PREPARED = "prepared"
     FAILED = "failed"
     ABORTED = "aborted"
-    """Only the status says so. The member reports ``PREPARED``, and counts for a further Begin."""
+    """Shown only in the status. The member reports ``PREPARED``, and counts for another Begin."""
 
 
 class RolloutProgress(NamedTuple):
-    """What a member tells the others, also without ``auto_switch``. New fields come last.
+    """A member's report on rollouts, sent even without ``auto_switch``. Only append fields.
 
     Args:
         preparation: its ``Preparation``.
@@ -96,7 +106,7 @@ class Group(NamedTuple):
 
     @property
     def silent_members(self) -> list[str]:
-        """The members that are down. ``everyone`` also has removed ones, which cannot start."""
+        """The members that do not answer, except removed ones, which cannot be restarted."""
         known = self.everyone.keys() & self.switches.keys()
         return sorted({*self.voters, *known} - self.rollouts.keys())
 
@@ -109,7 +119,7 @@ class Group(NamedTuple):
         return is_quorum(len(voters), len(self.voters))
 
     def holders(self, label: str) -> list[str]:
-        """Return the answering voters with a label that have the states of the latest step."""
+        """Return the answering voters that run ``label`` and have the group's latest state."""
         state = self.state
         return [
             name
@@ -122,37 +132,43 @@ class Group(NamedTuple):
 
 
 def has_new_label(label: str, note: PreparationNote | None, *, was_current: bool) -> bool:
-    """Return whether a member with ``auto_switch`` may take part (invariant 11).
+    """Return whether a member's label is new to it, as a rollout requires (invariant 11).
 
-    ``was_current`` says that it was last current under this label. The note of an earlier run takes
-    precedence, because a replay of the log can make a member current for a moment.
+    ``was_current`` says that the member last served under this label. A ``note`` from an earlier
+    preparation of the label takes precedence, because replaying the log can make a member current
+    for a moment.
     """
     return not was_current or (note is not None and note.label == label)
 
 
 def is_overtaken(state: SwitchState, note: PreparationNote, *, was_current: bool) -> bool:
-    """Return whether the group has taken a further label since a member's first preparation.
+    """Return whether the group has moved to another label since a member began to prepare.
 
-    ``was_current`` says that the member was last current under the group's label. The note can name
-    an earlier label, because members that are blocked do not know the later steps.
+    Such a member no longer takes part. A member that last served under the group's label
+    (``was_current``) is never overtaken, even if its ``note`` names an earlier label. It may have
+    written that note while it was blocked, and did not know the later steps.
     """
     return note.group_label != state.label and not was_current
 
 
 def takes_part(label: str, state: SwitchState) -> bool:
-    """Return whether a member with a new label takes part now, unless it is overtaken."""
+    """Return whether the group's state lets a member with ``label`` take part in a rollout.
+
+    It does not if the group has that label already, or a manual switch has begun.
+    """
     return label != state.label and not is_operators_switch(state)
 
 
 def is_operators_switch(state: SwitchState) -> bool:
-    """Return whether an operator's Begin is open."""
+    """Return whether a manual switch has begun, and has not reached Migrate or Abort."""
     return state.next_label is not None and not state.is_automatic
 
 
 def stop_renews(preparation: Preparation, state: SwitchState) -> bool:
-    """Return whether the member prepares anew after a clean stop (invariant 14).
+    """Return whether a clean shutdown makes the next preparation count as new (invariant 14).
 
-    A supervisor's limit for a start can end a slow preparation or handover, again and again.
+    Only a new preparation allows another Begin after an Abort. A shutdown during the preparation or
+    after Begin does not count, because a supervisor's startup timeout can cause it repeatedly.
     """
     return preparation is not Preparation.RUNNING and state.next_label is None
 
@@ -167,12 +183,15 @@ def serving_voters(group: Group) -> list[str]:
 
 
 def has_release(group: Group) -> bool:
-    """Return whether the log may have an automatic Begin (invariant 12)."""
+    """Return whether a Raftyard release with rollouts is active, or can be (invariant 12)."""
     return any(progress.has_release for progress in group.rollouts.values())
 
 
 def obstructed_voters(group: Group) -> list[str]:
-    """Return the voters because of which no voter is prepared (invariant 12)."""
+    """Return the serving voters whose state may be wrong, or cannot be saved (invariant 12).
+
+    While there is one, no voter counts as prepared, because the switch would spread that state.
+    """
     return [
         name
         for name in serving_voters(group)
@@ -183,7 +202,8 @@ def obstructed_voters(group: Group) -> list[str]:
 def prepared_voters(label: str, group: Group) -> list[str]:
     """Return the answering voters that are prepared with a label.
 
-    A new member counts only beside a voter that has checked the program with the group's data.
+    A new member has no data to check, so it counts only together with a voter that has checked the
+    program against the group's data.
     """
     prepared = [
         name
@@ -201,14 +221,20 @@ def is_anew(progress: RolloutProgress, state: SwitchState) -> bool:
 
 
 def needs_restore(label: str, group: Group) -> bool:
-    """Return whether a switch back to a label would lose values that a migration has changed."""
+    """Return whether ``label`` is the old label of an unfinished switch that has migrated data.
+
+    Switching back to it could lose values, so the operator must restore a backup instead.
+    """
     holders = backup_holders(group.switches) if group.state.is_migrating else []
     backups = [group.switches[name] for name in holders]
     return any(each.backup_label == label and each.needs_restore for each in backups)
 
 
 def wanted_label(group: Group) -> str | None:
-    """Return the label for which Begin needs only a source (invariants 13 to 15)."""
+    """Return the label that a majority has prepared, if it may begin (invariants 13 to 15).
+
+    ``due_label`` adds the last condition, that a source has the state.
+    """
     state = group.state
     labels = {group.switches[name].label for name in group.answering_voters}
     if not is_operators_switch(state):
@@ -232,8 +258,8 @@ def due_label(group: Group) -> str | None:
 def has_source(label: str, group: Group, prepared: Collection[str]) -> bool:
     """Return whether a serving or ``prepared`` voter has every command that a member has applied.
 
-    Any other voter with the new label may have rejected exactly the values that only it has. Such
-    a voter has no veto, though, or one full disk could block a release.
+    A voter whose preparation failed is no source, because its program may have rejected exactly the
+    values that only it has. It has no veto either, or one full disk could block a release.
     """
     if serving_voters(group) or any(name in prepared for name in group.holders(label)):
         return True
@@ -293,10 +319,11 @@ class Wait(enum.Enum):
 
     FAILED = enum.auto()
     NO_RELEASE = enum.auto()
-    """The group serves with a release of Raftyard that has no rollouts."""
+    """The group is serving, but its active Raftyard release does not support rollouts."""
     UPGRADES = enum.auto()
-    """Such a group has stopped serving, and some members have yet to start with a later release."""
+    """Nobody serves, and some members have yet to start with a Raftyard that has rollouts."""
     OBSTACLE = enum.auto()
+    """A serving voter's state may be wrong, or cannot be saved."""
     NEEDS_RESTORE = enum.auto()
     ABORTED = enum.auto()
     HANDOVER = enum.auto()
@@ -310,6 +337,7 @@ class Wait(enum.Enum):
     SILENT_VOTERS = enum.auto()
     OTHERS_PREPARING = enum.auto()
     LAST_SERVING = enum.auto()
+    """Only one voter still serves, and others must restart before it may stop."""
 
     @property
     def is_failure(self) -> bool:
@@ -321,7 +349,10 @@ _FAILURES: Final = (Wait.FAILED, Wait.NO_RELEASE, Wait.OBSTACLE, Wait.NEEDS_REST
 
 
 def why_not_ready(name: str, group: Group) -> Wait | None:
-    """Return why the next member must not stop, for a member that takes part (invariant 16)."""
+    """Return why a member in a rollout must not report that it is ready (invariant 16).
+
+    A supervisor stops the next member as soon as this one is ready, so that must be safe.
+    """
     return _own_wait(name, group) or _wait_for_others(group.switches[name].label, group)
 
 
@@ -378,10 +409,10 @@ def preparing_voters(group: Group) -> list[str]:
 
 
 def kept_voters(label: str, group: Group) -> list[str]:
-    """Return the voters that have kept a label, if the other voters can roll back to it.
+    """Return the voters that never left ``label``, if the others are enough to roll back to it.
 
-    They have missed the last rollout. A restart would not prepare them (invariant 11), so waiting
-    for them would force the operator to deploy the release that is being rolled back.
+    They missed the last rollout. A restart would not prepare them (invariant 11), so waiting for
+    them would force the operator to deploy the release that is being rolled back.
     """
     kept = [
         name
@@ -392,7 +423,10 @@ def kept_voters(label: str, group: Group) -> list[str]:
 
 
 def can_discard_migrations(label: str, group: Group) -> bool:
-    """Return whether a label can replace an open switch without any of the serving voters."""
+    """Return whether a majority for ``label`` can replace an unfinished switch.
+
+    That majority must exclude the serving voters, whose migrations are then discarded.
+    """
     others = {*group.voters} - {*serving_voters(group), *kept_voters(label, group)}
     return group.state.is_open and group.is_majority(others)
 
@@ -406,7 +440,7 @@ def idle_voters(label: str, group: Group) -> list[str]:
 def is_stranded(name: str, group: Group) -> bool:
     """Return whether others serve, and no switch or rollout leads to this member's label.
 
-    A rolling restart that went on with that program would stop all commands.
+    If a rolling restart continued with that program, nobody would be left to apply commands.
     """
     label, state = group.switches[name].label, group.state
     if group.rollouts[name].preparation or not takes_part(label, state):
@@ -430,13 +464,15 @@ def needs_restart(name: str, group: Group) -> bool:
 
 
 def ends_start(name: str, group: Group, *, is_repeated: bool, is_stuck: bool = False) -> bool:
-    """Return whether a member ends its process, so that its supervisor reports a failed start.
+    """Return whether a member should exit, so that its supervisor reports a failed startup.
 
-    The supervisor then starts it again and again, so the member stays while the others need its
-    vote. ``is_repeated`` says that an earlier run has ended with the same preparation. After an
-    Abort such a member stays too, because only a clean stop renews the preparation. ``is_stuck``
-    says that ``needs_restart`` has lasted. That also fails only once, because the group needs the
-    member's vote during the other restart.
+    The supervisor then restarts it repeatedly, so it keeps running if the others need its vote.
+
+    Args:
+        is_repeated: an earlier process has already exited during this preparation. After an Abort,
+            such a member keeps running, because only a clean shutdown renews the preparation.
+        is_stuck: ``needs_restart`` has been true for some time. This too causes only one exit,
+            because the group needs the member's vote while the other voter restarts.
     """
     if not group.rollouts[name].preparation:
         return is_stranded(name, group) and _can_spare(name, group)
@@ -449,7 +485,10 @@ def ends_start(name: str, group: Group, *, is_repeated: bool, is_stuck: bool = F
 
 
 def _can_spare(name: str, group: Group) -> bool:
-    """Return whether a quorum remains, even if all voters exit that have the same reason."""
+    """Return whether a quorum remains if this member exits, along with others that may fail too.
+
+    The answer is always no between Begin and Migrate.
+    """
     staying = [
         voter
         for voter in group.answering_voters

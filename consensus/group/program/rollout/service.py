@@ -1,4 +1,13 @@
-"""One member's part in a rollout: its preparation and its problem."""
+"""Tracks one member's preparation for a rollout, and reports it to the group.
+
+A member *takes part* in a rollout if it restarts with ``auto_switch`` and a label that is new both
+to it and to the group. Its *preparation* consists of the compatibility check and the *early trial*,
+a dry run of the migrations before the switch begins. The *host*, the object that runs the member,
+performs both. A ``PreparationNote`` on disk lets a preparation continue across restarts.
+
+Voters that still apply commands with the group's program are *serving*. A machine's *level* is its
+version and its number of applied SQL scripts.
+"""
 
 from __future__ import annotations
 
@@ -78,7 +87,7 @@ class RolloutService(Service):
         self._last_label: str | None = None
         self._note: PreparationNote | None = None
         self.is_repeated = False
-        """Whether an earlier run has begun this preparation."""
+        """Whether this preparation had already begun before the member's last restart."""
         self._outcome = Preparation.RUNNING
         self._started_s = time.monotonic()
 
@@ -124,12 +133,12 @@ class RolloutService(Service):
 
     @property
     def preparation(self) -> Preparation:
-        """What this member reports."""
+        """The state of the preparation that this member reports to the others."""
         return Preparation(self.reports.own.preparation)
 
     @property
     def shown_preparation(self) -> Preparation:
-        """What the status says. Unlike ``preparation``, it depends on the other members."""
+        """The state shown in the status. Unlike ``preparation``, it depends on other members."""
         wait = self.why_not_ready()
         if wait is Wait.ABORTED:
             return Preparation.ABORTED
@@ -137,11 +146,11 @@ class RolloutService(Service):
 
     @property
     def preparation_s(self) -> float:
-        """For how long this run of the member has taken part, or 0."""
+        """The time since this member's startup if it takes part in a rollout; otherwise 0."""
         return time.monotonic() - self._started_s if self.preparation else 0.0
 
     def note_trial(self, failure: str) -> None:
-        """Take the outcome of the check and of the early trial; "" if both have passed."""
+        """Record why the check or the early trial failed; "" if both have passed."""
         failure = failure or self._why_outdated()
         self._outcome = Preparation.FAILED if failure else Preparation.PREPARED
         self._gate.trials.reject(failure)
@@ -152,10 +161,11 @@ class RolloutService(Service):
         self._update()
 
     def _why_outdated(self) -> str:
-        """The check has seen only this member's data, which may be older than a migration.
+        """Return why this program is too old for the data of every serving voter, or "".
 
-        The serving voters would reject this program, so the status must not ask for their restart.
-        A new member never asks for that; see ``Wait.UNCHECKED``.
+        The compatibility check saw only this member's data, which may predate a migration. The
+        serving voters would reject the program, so the status must not ask to restart them with it.
+        A new member is exempt, because its status never asks for that.
         """
         if self.reports.own.is_new:
             return ""
@@ -169,13 +179,13 @@ class RolloutService(Service):
         return causes[0] if causes and all(causes) else ""
 
     def _check_again(self) -> None:
-        """The other members can finish a migration after this member has prepared."""
+        """Fail the preparation if the others have since run a migration that this program lacks."""
         is_prepared = self.is_running and self.preparation is Preparation.PREPARED
         if is_prepared and (failure := self._why_outdated()):
             self.note_trial(failure)
 
     def note_clean_stop(self) -> None:
-        """Let the next run prepare anew, because an operator has stopped this one."""
+        """Let the next startup count as a new preparation, which allows a Begin after an Abort."""
         outcome = self.preparation or self._outcome
         if (
             self.is_running
@@ -201,7 +211,11 @@ class RolloutService(Service):
         self._recorder.keep_preparation(note)
 
     async def _find_group(self) -> None:
-        """Learn the group's label, and date the preparation with the group's commit index."""
+        """Learn the group's label from the leader, and record when the preparation began.
+
+        That time is the group's commit index, so that it can be compared with the index of an
+        Abort.
+        """
         timeout_s = self._engine.scaled_timeout_s(ASK_TIMEOUT_S)
         while True:
             with contextlib.suppress(ConsensusError, TimeoutError):
@@ -234,6 +248,7 @@ class RolloutService(Service):
         raise ReadFailed(f"no leader has answered within {round(timeout_s, 2):g} s")
 
     def _update(self) -> None:
+        """Recompute this member's progress, and publish it if it has changed."""
         if not self.is_running:
             return
         gate = self._gate
@@ -265,7 +280,11 @@ class RolloutService(Service):
             gate.wake()
 
     def _needed_levels(self) -> Levels:
-        """Before Finish, a migration counts once it is saved. Until then it may still fail."""
+        """Return the levels that a program needs to use this member's data; empty if unknown.
+
+        During a switch, a migration counts only once its result is saved, because it may still
+        fail.
+        """
         gate = self._gate
         is_migrating = gate.state.value.awaits_finish and gate.is_current and not gate.is_blocked
         is_saved = is_migrating and self._switches.own.levels == gate.levels.current()
@@ -290,7 +309,7 @@ class RolloutService(Service):
         return self.knows_group and self._engine.status().leader is not None
 
     def problem(self) -> Problem | None:
-        """Return the rollout's explanation, or None if that of the switch says more."""
+        """Return the rollout's problem for the status, or None to use that of the switch."""
         gate = self._gate
         if not self.is_running:
             return None
@@ -306,7 +325,7 @@ class RolloutService(Service):
     # -- calls ---------------------------------------------------------------------------------
 
     def refusal(self) -> str:
-        """Return why the member's own proxies fail at once; "" if they work or wait."""
+        """Return why calls through this member's proxies fail immediately, or "" if they don't."""
         gate = self._gate
         if not (self._has_auto_switch and self.is_running) or gate.is_settled or gate.is_founding:
             return ""

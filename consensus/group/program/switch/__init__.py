@@ -19,7 +19,7 @@
 | ``kept_backup`` | keeps the state of Begin until the group takes commands again |
 | ``layouts`` | hashes the names that a program stores |
 | ``levels`` | reads how far the machines have been migrated |
-| ``messages`` | the texts of problems and refusals |
+| ``messages`` | the wording of problems and errors |
 
 A trial needs a second node, so it is in ``hosting.program.trial``.
 """

@@ -1,4 +1,9 @@
-"""Chooses what the status says about a member that is not settled. ``messages`` has the texts."""
+"""Chooses the problem that the status shows while a member does not accept commands.
+
+A member is *settled*, and accepts commands, if it has the group's label, is not blocked before a
+log entry, and no switch is under way. A switch ends with the log entry Finish. Its *trial* is a dry
+run of the migrations. ``messages`` has the wording.
+"""
 
 from __future__ import annotations
 
@@ -53,7 +58,6 @@ class SwitchAdvisor(Service):
         return problem or Problem(Code.SWITCH_OPEN, text)
 
     def trial_failure(self) -> Problem:
-        """Return the problem of a member whose trial has failed."""
         cause = self._gate.trials.rejection or self._gate.trials.cause
         return messages.trial_failed(cause, self._reports.members(), self._reports.answering())
 
@@ -76,7 +80,11 @@ class SwitchAdvisor(Service):
         return messages.problem(members, view)
 
     def _log_lacks_finish(self) -> bool:
-        """Return whether the member has received its whole log, and no Finish waits in it."""
+        """Return whether the rest of the log certainly has no Finish, so no command has run since.
+
+        The member's backup from before the switch then has every command. Without such a backup,
+        the answer is False.
+        """
         applier = self._parts.applier
         if not self._reports.own.backup_path:
             return False

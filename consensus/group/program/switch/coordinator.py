@@ -1,4 +1,10 @@
-"""The background work of a member that is not settled.
+"""Drives a switch forward on one member.
+
+A switch consists of log entries called *steps*. Begin pauses commands, Migrate gives the group the
+new label and starts the migrations, and Finish resumes commands. Adopt precedes the retry of a
+migration. A member is *current* if it has the group's label, and *blocked* if it may not apply its
+next entry. Its *trial* is a dry run of the migrations, and its *levels* say how far its machines
+have been migrated.
 
 | the member | does |
 |---|---|
@@ -8,7 +14,7 @@
 | has applied a migration after Migrate | saves its state |
 | leads, and voters with the next label take its state | keeps the leadership |
 | leads, and another voter is more suitable or has migrated further | transfers the leadership |
-| leads with the next label, like a majority, after its trial | proposes Migrate |
+| leads, has passed its trial, and a majority has its new label | proposes Migrate |
 | leads after Migrate, and may repeat a migration | proposes Adopt |
 | leads after Migrate | proposes the migrations, and Finish once a majority has saved them |
 
@@ -45,14 +51,14 @@ log = get_logger("consensus.group.switch.coordinator")
 
 POLL_S: Final = 0.05
 URGENT_POLL_S: Final = 0.015
-"""Applies while commands wait only for the members, and not for an operator."""
+"""The polling interval while commands wait only for the members, and not for an operator."""
 EXCHANGE_S: Final = 0.25
 REPORT_AGE_MAX_S: Final = 2 * EXCHANGE_S
 """Migrate counts a voter only for this long after its last report."""
 TRANSFER_TIMEOUT_S: Final = 2.0
 CATCH_UP_TIMEOUT_S: Final = 2.0
 STALL_S: Final = 3.0
-"""A voter that lags for so long probably needs a snapshot."""
+"""A voter that lags for this long probably needs a snapshot."""
 
 
 class Coordinator(Service):
@@ -107,14 +113,14 @@ class Coordinator(Service):
             self._gate.wake()
 
     def founding_entries(self, release: tuple[int, int]) -> list[bytes]:
-        """Return the entries with which the leader of a new or restored group begins its log."""
+        """Return the Adopt step that gives a new or restored group its label, if it needs one."""
         if self._gate.is_settled:
             return []
         step = SwitchStep(Action.ADOPT, self._gate.label, self._parts.applier.applied.index)
         return [encode_step(step, release)]
 
     async def propose_step(self, action: Action, label: str, *, is_automatic: bool = False) -> None:
-        """Propose the step after the applied one, and return when this member has applied it."""
+        """Propose the next step of the switch, and return when this member has applied it."""
         state = self._gate.state.value
         layout = self._gate.stored_layout() if action is Action.MIGRATE else ""
         levels = rules.named_levels(action, state, self._gate.levels.current())
@@ -126,7 +132,10 @@ class Coordinator(Service):
         await self._propose(encode_step(step))
 
     def with_remedies(self, problems: Iterable[str]) -> list[str]:
-        """Return a member's problems. After Migrate, a failed migration has other remedies."""
+        """Return ``problems`` with their remedies adapted to the state of the switch.
+
+        For example, a migration that fails after Migrate can no longer be answered with an Abort.
+        """
         state = self._gate.state.value
         if not state.is_open:
             return [*map(self._with_way_to_deploy, problems)]
@@ -165,6 +174,7 @@ class Coordinator(Service):
         return self._with_way_to_deploy(problem)
 
     def _further_voters(self) -> list[str]:
+        """Return the voters on which a migration has succeeded that has failed on this member."""
         gate = self._gate
         state = gate.state.value
         if not (state.awaits_finish and gate.is_current and self._parts.state.is_running):
@@ -176,7 +186,11 @@ class Coordinator(Service):
         )
 
     def _has_skipped_migration(self) -> bool:
-        """After Migrate, the only entries that an operator has a reason to skip are migrations."""
+        """Return whether a migration is still pending because an operator has skipped it.
+
+        Any skipped entry after Migrate counts, because there is no reason to skip anything else
+        there.
+        """
         # The last step may be the Abort of a further Begin.
         first_index = self._migrate_index() or self._gate.state.value.step_index
         indexes = range(first_index, self._parts.applier.applied.index + 1)
@@ -213,7 +227,7 @@ class Coordinator(Service):
                 await gate.wait_changed(urgent_s if is_urgent else POLL_S)
 
     def _follow(self) -> None:
-        """Begin the work that does not depend on the member's role."""
+        """Start the work of any member, leader or not: request the state, save it, and report."""
         progress = self._reports.own
         further = self._further_voters()
         lacks_leaders_migration = bool(further) and self._engine.status().leader in further
@@ -230,7 +244,7 @@ class Coordinator(Service):
             self._tasks.run_once("save the state of Begin", partial(self._save, progress.state))
 
     def _compare_tables(self) -> None:
-        """Fail the trial if another member's row migrations differ (invariant 17)."""
+        """Fail the trial if another member's row migration gave different rows (invariant 17)."""
         gate = self._gate
         if gate.trial not in (Trial.PASSED, Trial.OMITTED):
             return
@@ -247,7 +261,11 @@ class Coordinator(Service):
         return rules.have_equal_tables(name, {each: members[each] for each in (name, *with_begin)})
 
     def _check_source(self) -> None:
-        """Run the migrations despite a failed trial, if no other member can supply their state."""
+        """Stop waiting for another member's migrated state if nobody has offered it for a while.
+
+        A member whose trial has failed prefers that state to running the migrations itself. Without
+        a source, running them is the only way to continue.
+        """
         gate = self._gate
         now_s = time.monotonic()
         waits = gate.trials.avoids_migrations and gate.is_blocked and gate.is_current
@@ -260,9 +278,10 @@ class Coordinator(Service):
             gate.trials.avoids_migrations = False
 
     def _check_log(self) -> None:
-        """Block a member that needs a snapshot, which a blocked leader cannot send (invariant 3).
+        """Mark this member as blocked if it has another label and has long been behind the leader.
 
-        No entry arrives that would block it, so the others would wait for it to become the source.
+        It probably needs a snapshot, which a blocked leader cannot send (invariant 3). No entry
+        then arrives that would block it, so the others would keep waiting for it to catch up.
         """
         gate, applier = self._gate, self._parts.applier
         now_s = time.monotonic()
@@ -275,7 +294,11 @@ class Coordinator(Service):
             gate.block_behind_log()
 
     def _check_voters(self) -> bool:
-        """Return False for a leader that needs lagging voters, and may not send them its state."""
+        """Return False if this leader cannot commit until lagging voters catch up.
+
+        This concerns only a leader that is not current, because it may not send them a snapshot
+        (invariant 3). If it lasts, ``stall`` reports it in the status.
+        """
         gate = self._gate
         name = self._engine.node_id
         may_stall = not (gate.is_current or gate.is_blocked)
@@ -291,6 +314,7 @@ class Coordinator(Service):
         return not lagging
 
     async def _save(self, begun: SwitchState) -> None:
+        """Save the state as of Begin, and report the success or the error to the group."""
         try:
             await self._parts.applier.wait_applied(begun.step_index)
             await self._save_state(begun.step_index)
@@ -320,6 +344,7 @@ class Coordinator(Service):
             self._reports.note_levels(levels, index)
 
     async def _lead(self, *, can_commit: bool) -> None:
+        """Take the leader's next action: transfer leadership, propose Migrate, or migrate."""
         if self._handover.keeps_leadership():
             return
         name = self._engine.node_id
@@ -346,9 +371,10 @@ class Coordinator(Service):
         await self._engine.transfer_automatically(target, timeout_s)
 
     async def _migrate(self, state: SwitchState, *, has_reports: bool) -> None:
-        """Propose the migrations until one has failed or has no effect; after the last, Finish.
+        """Propose the migrations in turn, and then Finish. Stop if one fails or has no effect.
 
-        ``has_reports`` says that no member which answers can have migrated further unnoticed.
+        ``has_reports`` says that every reachable member has reported. A retry needs that, because
+        the earlier attempt may have succeeded on one of them.
         """
         # The log may have a migration of an earlier leader, and the decision to skip it.
         await self._parts.reads.wait(self._engine.scaled_timeout_s(CATCH_UP_TIMEOUT_S))
@@ -394,5 +420,8 @@ class Coordinator(Service):
 
 
 def _urgent_poll_s(step_age_s: float) -> float:
-    """Frequent polls would take the CPU time of the leader that saves or sends a large state."""
+    """Return the polling interval, which grows with the time since the last step.
+
+    Frequent polls would take CPU time from a leader that is saving or sending a large state.
+    """
     return min(max(URGENT_POLL_S, step_age_s / 10), POLL_S)

@@ -1,7 +1,12 @@
-"""Lets a Begin drop the commands that no member has applied (invariant 8).
+"""Lets a switch drop logged commands that no member has applied (invariant 8).
 
-Clean stops can leave such commands after every saved state. Only the old program could run them.
-``docs/project/DEPLOYMENT_PROTOCOL.md`` explains the exchange of promises.
+If all members shut down together, the log can end with commands that are in nobody's saved state.
+Only the old program could run them, so members with the new program are *blocked* before them. No
+caller has seen their results, so the Begin step of the switch may drop them.
+
+A member could still restart with the old program and apply them first. So each member stores a
+*promise* to apply nothing further until the log has a decision: either that Begin, or the step
+Keep, which a member with the old program proposes. See ``docs/project/DEPLOYMENT_PROTOCOL.md``.
 """
 
 from __future__ import annotations
@@ -28,7 +33,10 @@ log = get_logger("consensus.group.switch.drops")
 
 
 class Drops(Service):
-    """One member's part. ``resolver`` holds a blocked member, and knows what it has applied."""
+    """Makes this member's promises, and proposes the deciding step.
+
+    ``resolver`` pauses a blocked member, and knows the last command that it may have applied.
+    """
 
     def __init__(
         self,
@@ -54,7 +62,8 @@ class Drops(Service):
     def members(self) -> Members:
         """Return the progress of all members that may have applied the end of the log.
 
-        A member that was removed since the newest state counts, and has an empty progress.
+        This includes members that were removed after the newest state. A member that has not
+        reported gets an empty progress, which forbids dropping.
         """
         known = self._reports.members()
         indexes = [progress.state_index for progress in known.values()]
@@ -63,7 +72,10 @@ class Drops(Service):
         return {name: known.get(name, SwitchProgress()) for name in names}
 
     def begin(self, label: str, after: int) -> None:
-        """Take the next step towards an automatic Begin, if that Begin can drop the commands."""
+        """Promise, and propose a Begin that drops commands once all members have promised.
+
+        It does nothing unless the reports allow the drop, and the last step is at index ``after``.
+        """
         members = self.members()
         index = rules.droppable_after(label, members, self._reports.voters())
         state = rules.latest_state(members)
@@ -77,6 +89,7 @@ class Drops(Service):
             )
 
     def _follow(self) -> None:
+        """React to new reports: join a promise, propose Keep, or continue after the decision."""
         gate = self._gate
         members = self._reports.members()
         step_index = rules.latest_state(members).step_index
@@ -94,7 +107,11 @@ class Drops(Service):
             self._tasks.run_once("continue", self._continue)
 
     def _applied_max(self) -> int | None:
-        """A member without any state may have lost the disk on which it has applied commands."""
+        """Return the last command that this blocked member may ever have applied; None if unknown.
+
+        It is unknown for a member without a state, which may have lost its disk after applying
+        commands.
+        """
         applied_index = self._parts.applier.applied.index
         if not applied_index:
             return None

@@ -1,4 +1,6 @@
-"""The formats of a switch, which a group uses after it has activated release 0.5.
+"""The formats of a switch in the log and in snapshots, used from the activation of release 0.5.
+
+A *step* is a log entry that advances a switch, such as Begin. The *label* is a program's build ID.
 
 - A step is ``STEP_PREFIX`` and its fields as JSON. The header that activates 0.5 precedes it.
   Release 0.5.0 ignores the field ``layout``, and releases before 0.7 ignore ``levels``.
@@ -84,7 +86,10 @@ def encode_migration(label: str, command: bytes) -> bytes:
 
 
 def encode_step(step: SwitchStep, release: Release = SWITCHES.since) -> bytes:
-    """Return a step as it is logged. It activates ``release``, and the release that it needs."""
+    """Serialize a step, with a header that activates a Raftyard release.
+
+    That is ``release``, or the oldest release that understands the step if that one is later.
+    """
     fields = step._asdict()
     for optional in SwitchStep._field_defaults:
         if not fields[optional]:
@@ -95,7 +100,7 @@ def encode_step(step: SwitchStep, release: Release = SWITCHES.since) -> bytes:
 
 
 def read_entry(logged: bytes) -> SwitchStep | LabelledCommand:
-    """Return the content of any entry of a group's log."""
+    """Parse a log entry into a step, or into a command with its kind and its label's digest."""
     _, command = activation.split_header(logged)
     if command.startswith(STEP_PREFIX):
         fields = json.loads(command.removeprefix(STEP_PREFIX))
@@ -113,7 +118,6 @@ def read_entry(logged: bytes) -> SwitchStep | LabelledCommand:
 
 
 def has_step(commands: Iterable[bytes]) -> bool:
-    """Return whether one of these logged commands is a step."""
     return any(map(bytes.startswith, commands, repeat(LOGGED_STEPS)))
 
 
@@ -126,7 +130,10 @@ def steps_in(runs: Iterable[Committed]) -> Iterator[tuple[int, SwitchStep]]:
 
 
 def _sets_clock(command: bytes) -> bool:
-    """The service of the time also logs the runs of timers, which are commands of the program."""
+    """Return whether a command is a clock entry of the time service, rather than a timer's run.
+
+    The difference matters because a timer runs the program's code, and a clock entry does not.
+    """
     if not command.startswith(_TIME_PREFIX):
         return False
     try:
@@ -142,12 +149,11 @@ def without_program_headers(logged: bytes) -> bytes:
 
 
 def read_section(chunks: Iterable[bytes]) -> SwitchState:
-    """Return the state in the section ``$switch``."""
     return SwitchState(*json.loads(b"".join(chunks)))
 
 
 def peek_section(chunks: Iterable[bytes]) -> tuple[SwitchState, Iterable[bytes]]:
-    """Return the state of the switch in a snapshot, and all chunks. That section comes first."""
+    """Return the switch state at the start of a snapshot, and the snapshot's complete chunks."""
     rest = iter(chunks)
     seen = []
 
@@ -162,7 +168,7 @@ def peek_section(chunks: Iterable[bytes]) -> tuple[SwitchState, Iterable[bytes]]
 
 
 class SwitchSection:
-    """The section ``$switch``."""
+    """The replicated ``SwitchState``, as the section ``$switch`` of a snapshot."""
 
     def __init__(self) -> None:
         self.value = SwitchState()

@@ -1,8 +1,15 @@
-"""Applies the ``rules`` to one member: which entries it passes, and which calls it takes.
+"""Decides which log entries one member may apply, and whether it accepts calls.
 
-An entry passes the gate twice. ``passable`` looks ahead, so that the member pauses before an entry
-of another program, between two commands. ``take`` then changes the state as the entries are
-applied. ``reports`` tells the other members the result, and ``advisor`` explains it to operators.
+A member runs commands only while its program's *label* (build ID) equals the group's. It is then
+*current*. The group's label changes in a *switch*, whose log entries are called *steps*: Begin
+pauses commands, Migrate changes the label, and Finish resumes commands. To *pass* an entry is to
+apply or drop it. A member that may do neither is *blocked*. One that is current, not blocked and
+not in a switch is *settled*.
+
+The gate sees each entry twice. ``passable`` looks ahead, so that the member pauses between two
+commands, before an entry of another program. ``take`` and ``apply`` then handle the entries as they
+are applied. ``rules`` has the decisions, ``reports`` tells the other members the result, and
+``advisor`` explains it to operators.
 """
 
 from __future__ import annotations
@@ -96,7 +103,7 @@ class ProgramGate(Service):
         self.levels = MachineLevels(router)
         self.state = self.new_state()
         self.loaded = SwitchState()
-        """The state in the snapshot that was loaded last."""
+        """The switch state in the snapshot that was loaded last."""
         self.migrate_index = 0
         """The index of the last Migrate or Adopt since that snapshot, or 0."""
         self.trials = LastTrial(self._update)
@@ -104,15 +111,15 @@ class ProgramGate(Service):
         self.label = ""
         """The program's label if it is enforced. It and ``_header`` are set by ``open``."""
         self._header = b""
-        """Precedes each command of this label in the log."""
+        """The header that marks a logged command with this member's label."""
         self.has_auto_switch = False
         """Whether restarts deploy the program. The gate itself does not depend on it."""
         self.release_name = ""
         """The program's distribution and version, if it is installed and has a label."""
         self.is_enforced = False
-        """False for a plain machine, another engine and a replay, which ignore their labels."""
+        """Whether labels apply. Plain machines, non-native engines and replays ignore them."""
         self.is_current = True
-        """Whether the member's state belongs to its program."""
+        """Whether the member has loaded its machines, and their state has its program's label."""
         self.is_settled = True
         """Whether the member is current and no switch is open, so that it takes commands."""
         self.listeners: list[Callable[[], None]] = []
@@ -165,12 +172,12 @@ class ProgramGate(Service):
 
     @property
     def supports_rollouts(self) -> bool:
-        """Whether the member has applied the activation that the steps of a rollout need."""
+        """Whether the active Raftyard release, as applied by this member, supports rollouts."""
         return ROLLOUTS.applies_in(self._time.release)
 
     @property
     def is_switching(self) -> bool:
-        """Whether the member is in a switch, or has missed one."""
+        """Whether a switch is under way, or the member is blocked because it missed one."""
         return self.state.value.is_open or self.is_blocked
 
     async def wait_changed(self, timeout_s: float | None = None) -> None:
@@ -190,12 +197,12 @@ class ProgramGate(Service):
         return self.is_blocked and self._has_machines
 
     def stored_layout(self) -> str:
-        """Return the hash of the layout of the state that the member has loaded."""
+        """Return a hash of the attribute and field names of the program that wrote the snapshot."""
         return layout_digest(self._router.restored_program)
 
     @property
     def trial(self) -> Trial:
-        """This member's trial for the open Begin."""
+        """The status of this member's dry run of the migrations, for the switch that has begun."""
         state = self.state.value
         if self.is_blocked:
             return Trial.FAILED if self.trials.outcome_for(state) is Trial.FAILED else Trial.NONE
@@ -206,7 +213,10 @@ class ProgramGate(Service):
 
     @property
     def is_founding(self) -> bool:
-        """Whether the member has applied nothing of its group, which may still take its label."""
+        """Whether the member has applied nothing of its group, which may be new or restored.
+
+        Such a group takes the label of its first leader, so a different label is no problem yet.
+        """
         applied = self._parts.applier.applied
         is_new = not applied.index or applied.term < self._parts.engine.forced_term
         return is_new and not self.is_blocked
@@ -214,9 +224,10 @@ class ProgramGate(Service):
     # -- calls ---------------------------------------------------------------------------------
 
     def header(self) -> bytes:
-        """Return the header for the commands that are proposed now.
+        """Return the label header for new commands.
 
-        Before the activation, a member with a label is not current and proposes no commands.
+        It is empty until the group has activated a Raftyard release with switches. Until then, a
+        member with a label is not current and proposes no commands.
         """
         return self._header if self._header and SWITCHES.applies_in(self._time.release) else b""
 
@@ -231,19 +242,21 @@ class ProgramGate(Service):
         return (self.is_current and not state.is_migrating) or not self._needs_migration()
 
     async def wait_readable(self, timeout_s: float) -> None:
-        """Wait for the migrations of a current member. Other members let the caller move on."""
+        """Wait until a current member has run its migrations, or until ``timeout_s``.
+
+        Other members return immediately, so that the caller can try another member.
+        """
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
                 while self._parts.state.is_running and self.is_current and not self.can_read:
                     await self.wait_changed()
 
     def check_readable(self) -> None:
-        """Raise ``ReadFailed`` unless the member ``can_read``."""
         if not self.can_read:
             raise ReadFailed(self.problem().text)
 
     def check_can_catch_up(self) -> None:
-        """Raise ``ReadFailed`` if the member needs another program, so that the caller moves on."""
+        """Raise ``ReadFailed`` if the member needs another program; callers then try elsewhere."""
         if self.is_blocked and self._parts.state.is_running:
             problem = self.problem()
             if problem.code is not Code.SWITCH_OPEN:
@@ -258,9 +271,10 @@ class ProgramGate(Service):
             raise StateUnavailable("this member saves no state while a switch may drop commands")
 
     def _certain_to_run(self) -> Sequence[Committed]:
-        """Return the commands that wait to be applied, or none if a switch may drop some.
+        """Return the committed but unapplied commands, or none if a switch may drop some.
 
-        The holder of a lock counts a renewal once that is reported as committed.
+        Callers can be told that these are committed before they run. A lock's holder, for example,
+        counts a renewal from then on, so such a command must never be dropped.
         """
         waiting = self._parts.applier.unapplied()
         has_step = any(formats.has_step(run.commands) for run in waiting)
@@ -288,7 +302,7 @@ class ProgramGate(Service):
         return passage.entry_count
 
     def block_behind_log(self) -> None:
-        """Block a member that cannot receive its next entry. That entry or a snapshot ends this."""
+        """Block a member that cannot receive its next entry, until it or a snapshot arrives."""
         self.obstacle = Passage(0, self.state.value.label)
         self._update()
 
@@ -302,16 +316,17 @@ class ProgramGate(Service):
         return self._lookahead.passage(self.label, self.state.value, [entry]).entry_count > 0
 
     def needs_take(self, entries: Sequence[Entry]) -> bool:
-        """Return False if no entry has the header of a label or an activation, and all run."""
+        """Return False if the machines can apply the entries as they are, without ``take``."""
         state = self.state.value
         if state.label or state.is_open or self.promises.dropped:
             return True
         return any(map(bytes.startswith, map(_command_of, entries), _HEADER_KINDS))
 
     def take(self, entries: Sequence[Entry]) -> list[Entry]:
-        """Return the first entries that the machines apply, without the header of the label.
+        """Return the leading entries that the machines should apply, without their label headers.
 
-        If there are none, the first entry goes to ``apply``.
+        It stops before a step or a dropped command. If that is the first entry, the result is
+        empty, and the caller must give that entry to ``apply``.
         """
         state = self.state.value
         header = formats.command_header(state.label)
@@ -334,7 +349,7 @@ class ProgramGate(Service):
         return taken
 
     def apply(self, entry: Entry) -> Any:
-        """Apply a step, or drop a command without a record of its call."""
+        """Apply a step, or drop a command. That leaves no deduplication record, so a retry runs."""
         step = formats.read_entry(entry.command)
         if not isinstance(step, SwitchStep) or self.promises.drops(entry.index):
             if self.is_enforced:
@@ -355,7 +370,11 @@ class ProgramGate(Service):
         return None
 
     def _check_replayed(self, step: SwitchStep, index: int) -> None:
-        """End a replay whose migration has failed, unlike the group's. It may have skipped one."""
+        """Stop an offline replay at a step if a migration failed here, but not in the group.
+
+        A failed migration alone is no error, because the group may have skipped it. The step names
+        the migrations that the group had.
+        """
         if not (self.is_enforced or self.levels.allow(step, index)) and self._has_failed():
             raise StorageError(messages.failed_in_replay(index))
 
@@ -368,7 +387,7 @@ class ProgramGate(Service):
         self._continue_with(state.value, has_machines=True)
 
     def skip_snapshot(self, state: SwitchState) -> None:
-        """Block the member, because the log continues after a snapshot that was not loaded."""
+        """Block the member after it has stored another program's snapshot without loading it."""
         self._continue_with(state, has_machines=False)
 
     def _continue_with(self, state: SwitchState, *, has_machines: bool) -> None:

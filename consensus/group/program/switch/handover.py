@@ -1,10 +1,14 @@
 """Moves the leader's state to a member that cannot apply the log.
 
+A member that restarts with a new label is *blocked*: it may not apply the old program's commands.
+After the log entry Begin has paused commands, the leader saves its state and, as the *source*,
+sends it to these *receivers*. That is the *handover*. The same transfer serves two other cases:
+
 | the member | takes the leader's snapshot, and |
 |---|---|
 | has the group's label, and is blocked or lacks a migration | loads it |
-| is a blocked voter, and Begin names its label | checks it as a start does, and loads it |
-| is blocked, and has another label and a long log | stores it unopened, and compacts the log |
+| is a blocked voter, and Begin names its label | checks compatibility, and loads it |
+| is blocked, with another label and a long log | stores it unread, and compacts the log |
 
 The engine stores each snapshot before the member reads it. A member with another label writes no
 state itself, so the old program finds the leader's bytes after an Abort (invariant 3).
@@ -37,10 +41,14 @@ from consensus.statemachine import Steps
 log = get_logger("consensus.group.switch.handover")
 
 STALL_S: Final = 120.0
-"""A receiver that makes no progress for so long is given up."""
+"""The leader stops waiting for a receiver that makes no progress for this long."""
 
 FRESH_TIMEOUTS: Final = 2
-"""For so many election timeouts after a report, a leader that needs its log trusts the label."""
+"""Election timeouts for which a leader with ``needs_log`` trusts a receiver's reported label.
+
+A receiver may just have restarted with another program, and must not get a snapshot that is missing
+data then.
+"""
 
 _TAKE_STATE: Final = "take the state of the leader"
 
@@ -49,7 +57,7 @@ ReadSnapshot = Callable[[Iterable[bytes], Mapping[str, ServiceState]], Steps[Rep
 
 
 class _Advance(NamedTuple):
-    """The most ``handover_bytes`` that a receiver has reported for a Begin, and when."""
+    """A receiver's furthest progress in the handover for one Begin, and when it was first seen."""
 
     begin_index: int
     handover_bytes: int
@@ -85,7 +93,7 @@ class Handover(Service):
         self._tasks = tasks
         self._needs_log = needs_log
         self._has_started = False
-        """False while the member loads the snapshot of its start, which may have any label."""
+        """False while the member loads its own snapshot at startup, which may have any label."""
         self._requested: SwitchState | None = None
         """The last Begin whose state this member has requested."""
         self._received_bytes = 0
@@ -104,7 +112,7 @@ class Handover(Service):
     # -- as the source -------------------------------------------------------------------------
 
     def _report(self) -> None:
-        """Update this member's report. A leader does so before it answers another report."""
+        """Publish whether this member's snapshot would lose data, and which members answer it."""
         self._reports.note_source(needs_log=self._gate.is_current and self._needs_log())
 
     def _may_send(self, receiver: str) -> bool:
@@ -115,7 +123,10 @@ class Handover(Service):
         return rules.may_send(own, self._exchange.table.told_label(receiver, age_max_s))
 
     def _sufficient_index(self, receiver: str) -> int | None:
-        """Return the index of Begin for a receiver of its state. No later command has run."""
+        """Return Begin's index if the snapshot saved there is recent enough for ``receiver``.
+
+        No command runs after Begin, so the leader need not serialize its state again.
+        """
         own = self._reports.own
         label = self._exchange.table.told_label(receiver, math.inf)
         is_receiver = label is not None and label == own.state.next_label
@@ -127,7 +138,7 @@ class Handover(Service):
         return bool(rules.awaited_receivers(name, self._reports.answering(), self._active_voters()))
 
     def needed_sources(self) -> list[str]:
-        """Return the voters that can be the source instead of this leader."""
+        """Return the voters that should lead instead, because this leader cannot be the source."""
         name = self._engine.node_id
         return rules.needed_sources(name, self._reports.answering(), self._active_voters())
 
@@ -135,9 +146,10 @@ class Handover(Service):
         return set(self._reports.voters()).difference(self.stalled_receivers())
 
     def stalled_receivers(self) -> list[str]:
-        """Return the voters that lack the state of Begin, and have long made no progress.
+        """Return the voters that still need the state of Begin, and have stopped making progress.
 
-        A receiver that is down counts, and one that starts again must first get further.
+        That includes a receiver that is down. After a restart, it must get further than before, so
+        that repeated crashes cannot delay an Abort forever.
         """
         members = self._reports.members()
         state = rules.latest_state(members)
@@ -158,7 +170,7 @@ class Handover(Service):
     # -- as a receiver -------------------------------------------------------------------------
 
     def follow(self, *, lacks_migration: bool) -> None:
-        """Request the leader's state while the member needs it, and withdraw the request then."""
+        """Request the leader's state if this member needs it, and otherwise cancel the request."""
         members = self._reports.members()
         state = rules.latest_state(members)
         name = self._engine.node_id
@@ -176,7 +188,7 @@ class Handover(Service):
             self._tasks.cancel(_TAKE_STATE)
 
     def awaits_source(self) -> bool:
-        """Return whether this member can request the state as soon as the leader has saved it."""
+        """Return whether this receiver is waiting only for the leader to save its state."""
         members = self._reports.members()
         own = self._reports.own
         leader = members.get(self._engine.status().leader or "", own)
@@ -204,10 +216,11 @@ class Handover(Service):
     def read_steps(
         self, chunks: Iterable[bytes], index: int, read: ReadSnapshot
     ) -> Steps[ReplaceState]:
-        """Return the function with which the member continues after the snapshot at ``index``.
+        """Read the snapshot at ``index``, and return the function that installs the result.
 
-        A running member leaves the snapshots of another program unopened, unless it has requested
-        the state of that Begin. Its program may be unable to read them, and must not halt then.
+        A running member does not decode another program's snapshot, unless it requested it for a
+        handover. Its program might be unable to read it, which must not halt the member. The
+        returned function then blocks the member instead.
         """
         gate = self._gate
         if not self._has_started:

@@ -1,8 +1,12 @@
-"""Keeps the backup that a member writes before a trial, until the group takes commands again.
+"""Keeps the backup that a member writes during a switch, until commands resume.
 
-The status calls that backup a way back without loss, so it must never outlast a command. A note
-names the last step up to which the member has seen the switch stay open. A snapshot of a later step
-may hide a Finish, so it ends the backup as a Finish does.
+The member writes it before the *trial* (the dry run of the migrations), while commands are paused.
+If a migration later fails, the status offers this backup as a way back without loss. That is true
+only until the next command runs, so the backup must be deleted when the switch ends.
+
+A note on disk names the last *step* (log entry of the switch) up to which the member has seen
+commands stay paused. If the member loads a snapshot from after a later step, commands may have run
+in between, so the backup is deleted then too.
 """
 
 from __future__ import annotations
@@ -33,7 +37,7 @@ class BackupNote(NamedTuple):
         label: the label of the program whose state it has.
         step_index: the switch has been open from the backup to this step.
         needs_restore: after Migrate, a switch back to ``label`` could lose stored values.
-        migrate_index: of the last Migrate, or 0. The snapshot of a later Begin lacks that index.
+        migrate_index: the index of the last Migrate, or 0. Snapshots do not store it.
     """
 
     label: str
@@ -43,7 +47,7 @@ class BackupNote(NamedTuple):
 
 
 class KeptBackup(Service):
-    """The kept backup in a member's data ``directory``. The thread ``files`` deletes it."""
+    """The backup in a member's data ``directory``. The thread pool ``files`` deletes it."""
 
     def __init__(
         self, directory: Path | None, gate: ProgramGate, reports: SwitchReports, files: ThreadPool
@@ -64,7 +68,11 @@ class KeptBackup(Service):
         self._gate.listeners.append(self._follow)
 
     def _name_way_back(self, note: BackupNote) -> None:
-        """Log the way back now, because the migration may end this run before any status."""
+        """Log how to restore the backup, if the last process died during a migration.
+
+        This happens at startup, because the migration may crash again before anyone sees the
+        status.
+        """
         applying = read_applying(self._directory)
         if applying and 0 < note.migrate_index < applying[-1]:
             log.warning(messages.migration_ends_members(note.label, str(self.path)))
@@ -83,7 +91,7 @@ class KeptBackup(Service):
         self._announce(note)
 
     def migrate_index(self) -> int:
-        """Return the index of the last Migrate, also after a restart; 0 if it is not known."""
+        """Return the index of the last Migrate step, even after a restart; 0 if it is unknown."""
         return self._gate.migrate_index or (self.note.migrate_index if self.note else 0)
 
     def _follow(self) -> None:

@@ -1,7 +1,8 @@
 """Keeps a learner from being the only member that has applied a command (invariant 10).
 
-A learner never leads, so it cannot send its state, and Begin cannot drop a command that it has
-applied. The voters could then continue only with the old program.
+A switch needs a voter with every applied command, to hand its state to the new program. A learner
+never leads, so it cannot send its state, and a command that it has applied cannot be dropped. The
+voters could then continue only with the old program.
 
 A voter's commands need no filter: a voter proposes only while it serves, and a clean shutdown waits
 for its proposals. So a leader that stops, or has a new program, does not interrupt other voters.
@@ -28,7 +29,7 @@ from consensus.types import Committed
 DRAIN_S: Final = 1.0
 
 _ENDS_PAUSE: Final = (VOTE_PREFIX, *LOGGED_STEPS)
-"""A leader that applies no commands may be waiting for exactly these entries."""
+"""Failure votes and steps of a switch. A paused leader accepts them, as they can end its pause."""
 
 
 class LearnerCommands(Service):
@@ -45,6 +46,7 @@ class LearnerCommands(Service):
             self._engine.transfer_control.control_learners(self._accepts)
 
     def _accepts(self, commands: Iterable[bytes]) -> bool:
+        """Return whether this leader may append the commands that a learner has forwarded."""
         is_stopping = not self._parts.state.is_running
         if rules.accepts_learner_commands(self._reports.own, is_stopping=is_stopping):
             return True
@@ -53,7 +55,7 @@ class LearnerCommands(Service):
     def must_apply(self, run: Committed) -> bool:
         """Return whether a stopping voter must apply commands because a learner proposed them.
 
-        A proposer that is no member any more may have been a learner.
+        A proposer that is no longer a member may have been a learner.
         """
         if not self._gate.is_enforced:
             return False

@@ -1,4 +1,9 @@
-"""Reads how far a member's machines have been migrated, and compares that with a step."""
+"""Reads how far a member's machines have been migrated, and compares that with the leader.
+
+A machine's *level* is its active version and its number of applied SQL scripts. A migration can
+fail on some hosts only, so the *steps* (log entries) of a switch carry the leader's levels. A
+member whose levels do not match may not pass such a step, and takes the leader's state instead.
+"""
 
 from __future__ import annotations
 
@@ -15,8 +20,6 @@ from consensus.machines.source.scripts import scripts_of
 
 
 class MachineLevels:
-    """The levels of the machines in ``router``."""
-
     def __init__(self, router: Router) -> None:
         self._router = router
 
@@ -41,7 +44,10 @@ class MachineLevels:
 
     @cached_property
     def _converting_scripts(self) -> dict[str, list[int]]:
-        """The numbers of the SQL scripts that even a rollback must keep, for each machine."""
+        """For each machine, the numbers of the SQL scripts that do more than add to the schema.
+
+        A program must have these scripts to use the database, even in a rollback.
+        """
         numbers: dict[str, list[int]] = {name: [] for name in self._router.adapters}
         for name, adapter in self._router.adapters.items():
             if scripts := scripts_of(adapter):
@@ -65,12 +71,15 @@ class MachineLevels:
         return ""
 
     def with_own_names(self, levels: Iterable[Sequence[Any]]) -> Levels:
-        """Return the levels of another member, which may call a machine by another name."""
+        """Translate the machine names in another member's levels, in case of a rename."""
         own_name = self._router.current_name
         return tuple(MigrationLevel(own_name(name), *numbers[:2]) for name, *numbers in levels)
 
     def allow(self, step: SwitchStep, index: int) -> bool:
-        """Return whether the machines, which have applied all before ``index``, may pass a step."""
+        """Return whether the machines' levels let the member pass the step at ``index``.
+
+        All earlier entries must have been applied.
+        """
         on_disk = self._router.on_disk.items()
         # In a replay, a store has passed the step already, and may have later scripts.
         passed = {name for name, adapter in on_disk if adapter.position().index > index}

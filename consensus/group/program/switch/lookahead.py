@@ -1,4 +1,9 @@
-"""Finds the first of a member's next entries that the ``rules`` do not let it pass."""
+"""Finds the first of a member's next log entries that it may not pass.
+
+To *pass* an entry is to apply or drop it. A member must stop before a command of a program with
+another label, before a step of a switch for which its label or data do not qualify, and where it
+has promised to wait for a decision on dropping commands. Looking ahead changes no machine.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +33,7 @@ class Passage(NamedTuple):
 
 
 class Lookahead(NamedTuple):
-    """What decides about a member's entries, apart from its label; see ``ProgramGate``."""
+    """The facts about a member, besides its label, that decide which entries it may pass."""
 
     promises: Promises
     trials: LastTrial
@@ -36,7 +41,7 @@ class Lookahead(NamedTuple):
     stored_layout: Callable[[], str]
 
     def passage(self, label: str, state: SwitchState, entries: Sequence[Entry]) -> Passage:
-        """Look at the entries that follow ``state``, for a member with this label."""
+        """Return how many ``entries`` a member with ``label`` can pass, starting from ``state``."""
         promises = self.promises.undecided(state)
         for count, entry in enumerate(entries):
             content = read_entry(entry.command)

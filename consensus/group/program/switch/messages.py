@@ -1,4 +1,10 @@
-"""What a member says during a switch, or if its program has another label than its group."""
+"""The problems and errors that a member reports during a switch, or if its label is wrong.
+
+A switch changes the group's *label* (the build ID of its program) in three log entries. Begin
+pauses commands, Migrate starts the migrations and cannot be undone, and Finish resumes commands. A
+*trial* is a dry run of the migrations. A *blocked* member may not apply its next entry, usually
+because that needs another program. A member is *answering* if it responds to the leader.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +31,7 @@ _USE_SWITCH: Final = "To deploy, use `raftyard switch --machine`"
 
 
 class Standpoint(NamedTuple):
-    """What the member that speaks knows besides the members' progress.
+    """What the reporting member knows, in addition to the members' progress reports.
 
     Args:
         answering: the members that answer the leader. It is empty if the member does not know them.
@@ -46,25 +52,25 @@ class Standpoint(NamedTuple):
 
 
 def program(label: str) -> str:
-    """Return the words for the program with this label."""
+    """Return how messages refer to the program with this label."""
     if name := RELEASE_NAMES.get(label):
         return f"the program {label!r} ({name})"
     return f"the program {label!r}" if label else "the program without a label"
 
 
 def outdated(label: str) -> str:
-    """Return the words for a program that the group ran earlier."""
+    """Return how messages refer to a program that the group no longer runs."""
     return f"{program(label)}, which the group no longer runs"
 
 
 def outage(cause: str, subjects: Collection[str] = (), *, remedy: str) -> Problem:
-    """Return ``switch-open`` as an error, because commands wait until an operator acts."""
+    """Return a ``switch-open`` problem with error severity: commands wait for an operator."""
     problem = advised(Code.SWITCH_OPEN, cause, subjects, remedy=remedy)
     return Problem.from_json(problem.to_json() | {"severity": Severity.ERROR})
 
 
 def with_switch_command(text: str) -> str:
-    """Complete a remedy that deploys a release, for a program without ``auto_switch``."""
+    """Add the ``raftyard switch`` command to a problem whose remedy is to deploy a release."""
     found = Problem.of(text)
     if found.code not in NEEDS_RELEASE_CODES or remedy_of(found.code) != found.code.remedy:
         return text
@@ -75,16 +81,17 @@ def with_switch_command(text: str) -> str:
 
 
 def needed_label(members: Members, answering: Collection[str]) -> str | None:
-    """Return the label without which none of the ``answering`` voters can continue its log."""
+    """Return the label that a voter must restart with, if no ``answering`` voter can continue."""
     name = _first_to_start(members, answering)
     return None if name is None or members[name].has_other_levels else members[name].needed_label
 
 
 def _first_to_start(members: Members, answering: Collection[str]) -> str | None:
-    """Return the voter with the newest state, if none of the ``answering`` voters can continue.
+    """Return the voter to restart with the program that it needs, if all ``answering`` are stuck.
 
-    Other voters may need even earlier programs. A voter that has not reported may be able to
-    continue. A learner's state does not help, because only a leader sends its state.
+    That is the voter with the newest state, because the others may need even older programs.
+    Returns None if a voter can continue, or has not reported and so might. Pass only voters: a
+    learner's state does not help, because only a leader sends its state.
     """
     if not answering or not members.keys() >= {*answering}:
         return None
@@ -125,7 +132,10 @@ def problem(members: Members, view: Standpoint) -> Problem | None:
 
 
 def _migrating(state: SwitchState, members: Members, view: Standpoint) -> Problem:
-    """Return the problem before Finish. A voter that counted for Migrate may have failed since."""
+    """Return the problem while commands wait between Migrate and Finish.
+
+    It asks for restarts if the new program has lost its majority since Migrate.
+    """
     text = f"commands wait until a majority has the migrations of {program(state.label)}"
     others = {name for name, progress in members.items() if progress.label != state.label}
     missing = sorted(name for name in view.voters if name in others or name not in view.answering)
@@ -148,7 +158,11 @@ def _label_differs(own_label: str, state: SwitchState, view: Standpoint) -> Prob
 
 
 def _no_state(name: str, members: Members, view: Standpoint, down: str | None) -> Problem:
-    """Return the problem of a group that needs ``name``, or the voters that are ``down``."""
+    """Return the problem of a group in which no answering voter can apply the rest of the log.
+
+    The remedy is to restart ``name`` with the program that it needs, or the voters that are
+    ``down``.
+    """
     progress = members[name]
     way_back = _way_back(members, view.answering) if view.lacks_finish else ""
     if progress.has_other_levels:
@@ -166,7 +180,7 @@ def _no_state(name: str, members: Members, view: Standpoint, down: str | None) -
 
 
 def without_program(blocked: SwitchProgress) -> str:
-    """Return a further sentence for a blocked member whose old program may be unavailable."""
+    """Return advice to append for an operator who no longer has the program that is needed."""
     if blocked.needed_label == blocked.state.next_label:  # only that program has the migrations
         return ""
     is_known = blocked.state_index or not blocked.state.step_index
@@ -176,7 +190,7 @@ def without_program(blocked: SwitchProgress) -> str:
 
 
 def _needs_migrated_state(down: str, way_back: str) -> Problem:
-    """Return the problem of a group whose log continues from the migrations of other members."""
+    """Return the problem of a group in which no answering member has the migrated state."""
     restart = "the cause of the failed migration, and restart the member on which it has failed"
     remedy = f"Start {down}, or remove {restart}" if down else f"Remove {restart}"
     last_resort = ". As a last resort, restore a backup, which loses later commands"
@@ -187,7 +201,10 @@ def _needs_migrated_state(down: str, way_back: str) -> Problem:
 
 
 def _hands_over(name: str, own: SwitchProgress) -> Problem:
-    """Return the problem of a blocked leader. A member that needs a snapshot cannot take over."""
+    """Return the problem of a blocked leader, which is trying to transfer its leadership.
+
+    The transfer fails if its successor needs a snapshot, so the remedy also covers that case.
+    """
     cause = (
         "this member has won an election, and is transferring leadership to a member with the state"
     )
@@ -226,13 +243,19 @@ def _begun(state: SwitchState, members: Members, view: Standpoint) -> Problem:
 
 
 def _abort(state: SwitchState) -> str:
-    """Return the way back from a Begin. The group aborts its own Begin after these restarts."""
+    """Return the advice for cancelling a switch before Migrate.
+
+    The group aborts an automatic switch itself once the members run the old program again.
+    """
     start = f"start them with {program(state.label)}"
     return start if state.is_automatic else f"run `raftyard switch --abort` and {start}"
 
 
 def stalled(leader: str, label: str, lagging: Collection[str], absent: Collection[str]) -> Problem:
-    """Return the problem of a leader that needs voters to which it cannot send its state."""
+    """Return the problem of a leader that cannot commit, because lagging voters need a snapshot.
+
+    Only a leader with the group's ``label`` may send one.
+    """
     start_absent = f"{', '.join(absent)}, or start " if absent else ""
     return outage(
         f"commands wait, because only {program(label)} can send the state to {', '.join(lagging)}",
@@ -252,12 +275,12 @@ def trial_failed(cause: str, members: Members, answering: Collection[str]) -> Pr
 
 
 def lacks_resources(cause: str) -> str:
-    """Return the cause of a failed trial whose migration may be correct."""
+    """Add advice on skipping the trial, for a failure that need not be the migration's fault."""
     return f"{cause}. --trial-timeout 0 (trial_timeout_s=0) omits the trial"
 
 
 def table_differs(member: str, table: str) -> str:
-    """Return the cause of a trial whose row migration has another result on another member."""
+    """Return the message for a trial whose row migration gave other rows on another member."""
     return (
         f"the row migration of {table} gives different rows here and on {member}. Its result must "
         "depend only on the key and the row"
@@ -272,14 +295,17 @@ def trial_omitted(cause: str) -> Problem:
 def migration_failed(
     cause: str, members: Members, answering: Collection[str], *, on_all_voters: bool
 ) -> Problem:
-    """Return the problem of a migration that has failed after Migrate, and has not succeeded."""
+    """Return the problem of a migration that failed after Migrate, with no known success."""
     condition = "" if on_all_voters else "If it fails on all voters: "
     remedy = condition + after_migrate(members, answering)
     return advised(Code.MIGRATION_FAILED, cause, remedy=remedy)
 
 
 def migration_failed_here(cause: str, sources: Collection[str], down: Collection[str]) -> Problem:
-    """Return the problem of a migration that the group has. ``sources`` have its state."""
+    """Return the problem of a migration that failed here, but succeeded on other members.
+
+    ``sources`` are the members that can supply the migrated state.
+    """
     remedy = "The group has run it before. Fix the cause on this host, and restart the member"
     if sources:
         remedy = f"It has succeeded on {', '.join(sources)}, so this member takes that state. "
@@ -288,7 +314,7 @@ def migration_failed_here(cause: str, sources: Collection[str], down: Collection
 
 
 def failed_in_replay(index: int) -> str:
-    """Return why a replay cannot pass a step."""
+    """Return the error for a migration that failed in an offline replay, but not in the group."""
     return (
         f"a migration before index {index} has failed in this replay, but not in the group. It may "
         "need a setting or a file of the members' hosts"
@@ -296,7 +322,7 @@ def failed_in_replay(index: int) -> str:
 
 
 def migration_ends_members(label: str, path: str) -> str:
-    """Return the advice of a member whose last run has ended in a migration after Migrate."""
+    """Return the advice to log at startup if the last process died during a migration."""
     return (
         "the last run has ended in a migration. If that happens on all members, the group has run "
         f"no command since {path} was saved. To return to {program(label)}, copy that backup, "
@@ -312,12 +338,15 @@ def has_migrated(members: Members, answering: Collection[str]) -> Problem:
 
 
 def after_migrate(members: Members, answering: Collection[str]) -> str:
-    """Return the remedy for a program that the group has taken, and that cannot finish."""
+    """Return the remedy for a switch that has passed Migrate, but cannot finish."""
     return _CORRECT + _way_back(members, answering)
 
 
 def _way_back(members: Members, answering: Collection[str]) -> str:
-    """Return a further sentence if a member has kept a backup. A silent one may have lost it."""
+    """Return advice to append on restoring the backup from before the switch, or "".
+
+    Only answering members count, because a silent one may no longer have its backup.
+    """
     holders = [name for name in backup_holders(members) if name in answering]
     if not holders:
         return ""
@@ -329,7 +358,7 @@ def _way_back(members: Members, answering: Collection[str]) -> str:
 
 
 def has_label(state: SwitchState) -> str:
-    """Return why no switch to the group's own label begins."""
+    """Return the error for a request to switch to the label that the group already has."""
     text = f"the group has {program(state.label)} already"
     if state.next_label is not None:
         return f"{text}. To keep it, run `raftyard switch --abort`"
@@ -339,7 +368,7 @@ def has_label(state: SwitchState) -> str:
 
 
 def not_saved(voters: Collection[str], timeout_s: float) -> str:
-    """Return why Begin has not succeeded in time."""
+    """Return the error for ``voters`` that did not save their state in time after Begin."""
     return (
         f"{', '.join(voters)} did not save the state within {round(timeout_s, 1):g} s. Start a "
         "member that is down, or allow more time for a large state with --timeout"

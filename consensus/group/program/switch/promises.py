@@ -1,7 +1,11 @@
-"""``promises.json``: where a member waits to learn whether a Begin drops commands (invariant 8).
+"""Stores a member's promises not to apply commands that a switch may drop (invariant 8).
 
-A start may apply the log again, and may not know at first that the deciding step is committed. So
-a promise stays on disk until the member's stored state has passed that step.
+The Begin step of a switch can drop commands at the end of the log if no member has applied them.
+Each member first *promises* to apply none of them until the log has the *decision*: that Begin, or
+the step Keep. ``drops`` runs this protocol.
+
+After a restart, the member may replay its log before it knows that the decision is committed. So a
+promise stays in ``promises.json`` until the member's saved state is past the decision.
 """
 
 from __future__ import annotations
@@ -23,10 +27,10 @@ FILE: Final = JsonFile(
 
 
 class Promise(NamedTuple):
-    """The member passes no entry after ``applied_max`` before the decision.
+    """A promise to pass no entry after ``applied_max`` until the log has the decision.
 
     Args:
-        step_index: the step that the deciding step names.
+        step_index: the index of the last step before the promise. The deciding step refers to it.
         label: the group's label after that step.
     """
 
@@ -44,7 +48,7 @@ class Promises:
         self._stored: list[Promise] = []
         self._decided: set[Promise] = set()
         self.dropped: list[range] = []
-        """The indexes of the entries that a Begin drops. A replay assigns them."""
+        """The ranges of indexes that a Begin drops. An offline replay sets them directly."""
 
     def load(self, directory: Path | None) -> None:
         """Read the file; raise ``StorageError`` if it is damaged."""
@@ -52,7 +56,7 @@ class Promises:
         self._stored = FILE.read(directory, _parse) or []
 
     def add(self, promise: Promise, stored: SwitchState) -> None:
-        """Store a promise, and forget those that the ``stored`` state has passed.
+        """Store a promise, and forget those that the member's saved state (``stored``) is past.
 
         It blocks, and raises ``OSError`` if the disk fails.
         """
@@ -64,8 +68,8 @@ class Promises:
     def undecided(self, applied: SwitchState) -> list[Promise]:
         """Look for decisions in the log, and return the promises that still bind the member.
 
-        A member that has applied a later step has passed the decision. It must not look further,
-        because it could find a repetition of the Begin, which has no effect.
+        A member that has applied a later step is past the decision. It must not search further,
+        because it could mistake a duplicate Begin, which has no effect, for the decision.
         """
         ahead = [each for each in self._stored if each.step_index >= applied.step_index]
         return [each for each in ahead if not self._is_decided(each)]
@@ -86,7 +90,7 @@ class Promises:
         return any(index in indexes for indexes in self.dropped)
 
     def drops_entry(self, index: int, content: SwitchStep | LabelledCommand) -> bool:
-        """Like ``drops``, for any entry. Votes and corrections of the clock keep their effect."""
+        """Like ``drops``, except that failure votes and clock corrections are never dropped."""
         is_framework = isinstance(content, LabelledCommand) and content.kind is Kind.FRAMEWORK
         return not is_framework and self.drops(index)
 

@@ -1,4 +1,10 @@
-"""Puts a member's ``SwitchProgress`` into its report, and reads that of the others."""
+"""Puts a member's ``SwitchProgress`` into its report, and reads that of the others.
+
+Members exchange reports through the leader, outside the log, so a report can be out of date. The
+leader derives each *step* (log entry) of a switch from them. ``SwitchProgress`` explains the
+fields. *Levels* say how far the machines have been migrated, and a member is *answering* if it has
+recently responded to the leader.
+"""
 
 from __future__ import annotations
 
@@ -76,37 +82,46 @@ class SwitchReports:
         self._note(self._noted._replace(needs_log=needs_log, answering=answering))
 
     def note_handover(self, handover_bytes: int) -> None:
-        """Publish how much the member has received and read of the state of Begin."""
+        """Publish how many bytes of the leader's state the member has received and read."""
         self._note(self._noted._replace(handover_bytes=handover_bytes))
 
     def note_backup(self, path: str = "", label: str = "", *, needs_restore: bool = False) -> None:
-        """Publish the kept backup. The defaults say that there is none."""
+        """Publish the backup that the member keeps from before the switch; by default, none."""
         self._note(
             self._noted._replace(backup_path=path, backup_label=label, needs_restore=needs_restore)
         )
 
     def note_promise(self, applied_max: int | None, promise: int | None) -> bool:
-        """Publish what a Begin may drop, and return whether that has changed."""
+        """Publish the last command that may have been applied here, and the promise to stop there.
+
+        Returns whether either has changed.
+        """
         return self._note(self._noted._replace(applied_max=applied_max, promise=promise))
 
     def note_tried(self, index: int) -> bool:
-        """Publish that the saved levels are final up to ``index``; return whether that is new."""
+        """Publish that the reported levels reflect every migration attempt up to ``index``.
+
+        Returns whether that changes the report.
+        """
         return self._note(self._noted._replace(tried_index=index))
 
     def note_levels(self, levels: Levels, index: int) -> None:
-        """Publish that the state on disk has the levels that it had at ``index``."""
+        """Publish the levels that the member had at ``index``, and has now saved to disk."""
         self._noted = self._noted._replace(levels=levels, levels_index=index)
         self._gate.notify()
 
     def note_saved(self, begun: SwitchState, error: str = "") -> None:
-        """Publish the outcome of the attempt to save the state of a Begin."""
+        """Publish whether the member saved its state after the Begin step, or else the error."""
         if begun == self._gate.state.value:
             self._saved_begin = 0 if error else begun.step_index
             self._save_error = error
             self._gate.notify()
 
     def note_time(self) -> None:
-        """Date a switch that was open in a snapshot, once the member has that snapshot's time."""
+        """Set the start time of a switch that was already open in the loaded snapshot.
+
+        The snapshot does not record it, so the time of the last applied entry is used.
+        """
         applier = self._parts.applier
         if self._gate.state.value.is_open and not (self._noted.opened_ms or applier.is_restoring):
             self._noted = self._noted._replace(opened_ms=applier.applied.clock_ms)
@@ -129,7 +144,10 @@ class SwitchReports:
         self._save_error = ""
 
     def _note(self, noted: SwitchProgress) -> bool:
-        """Publish a change without calling the gate's listeners, which may have caused it."""
+        """Publish new progress, and return whether it has changed.
+
+        This does not call the gate's listeners, because one of them may be the caller.
+        """
         if has_changed := noted != self._noted:
             self._noted = noted
             self._publish()
@@ -178,11 +196,9 @@ class SwitchReports:
         return members[leader].answering if leader in members else ()
 
     def voters(self) -> list[str]:
-        """Return the names of the voters."""
         return [member.id for member in self._engine.status().members if not member.learner]
 
     def latest_state(self) -> SwitchState:
-        """Return the newest state that any member has reported."""
         return rules.latest_state(self.members())
 
     def earlier_labels(self) -> set[str]:

@@ -1,4 +1,10 @@
-"""Requests for Begin and Abort. Any member takes them, also a blocked one; the leader decides."""
+"""Handles the requests to begin or abort a switch.
+
+Any member accepts a request, even a blocked one, and forwards it to the leader. The leader logs the
+*step* Begin, which pauses commands, or Abort, which cancels a Begin. After the step Migrate, the
+group has the new label, and can no longer abort. Requests come from an operator, or are *automatic*
+in a rollout.
+"""
 
 from __future__ import annotations
 
@@ -33,7 +39,8 @@ POLL_S: Final = 0.02
 class SwitchRequests(Service):
     """Sends the requests of this member's operator, and answers all requests while it leads.
 
-    Each request can be repeated. Differing states forbid none: only a switch ends their cause.
+    Every request is safe to retry. Requests are allowed even if the members' states have diverged,
+    because the fix for that is deployed with a switch.
     """
 
     request = REQUEST
@@ -54,7 +61,7 @@ class SwitchRequests(Service):
         self._drops = drops
 
     async def begin(self, label: str, timeout_s: float) -> int:
-        """See ``Operations.begin_switch``."""
+        """Begin a switch, wait for the voters to save their state, and return Begin's index."""
         check_label(label)
         ends_s = time.monotonic() + timeout_s
         await self._ask("check", label, ends_s)
@@ -82,7 +89,7 @@ class SwitchRequests(Service):
         raise SwitchRefused(f"the switch was aborted: {cause}") from None
 
     async def abort(self, timeout_s: float) -> str:
-        """See ``Operations.abort_switch``."""
+        """Abort the open switch, if there is one, and return the group's label."""
         return str(await self._ask("abort", "", time.monotonic() + timeout_s))
 
     async def begin_automatically(self, label: str, after: int) -> None:
@@ -100,7 +107,7 @@ class SwitchRequests(Service):
         await self._ask("abort automatically", begun.next_label or "", 0, begun.step_index)
 
     async def _ask(self, action: str, label: str, ends_s: float, *after: int) -> Any:
-        """Return the leader's result. Ask at least once, and again until ``ends_s``."""
+        """Send a request to the leader, and return its result. Retry until ``ends_s``."""
         if not self._gate.is_enforced:
             raise Unsupported("a switch needs the native engine, and a MethodMachine or a set")
         timeout_s = self._engine.scaled_timeout_s(ASK_TIMEOUT_S)
@@ -171,11 +178,12 @@ class SwitchRequests(Service):
         return self._gate.state.value.step_index
 
     def _is_rollback(self, label: str) -> bool:
-        """Before Migrate, a switch to the old label is an Abort."""
+        """Return whether a switch to ``label`` just cancels the open Begin, and so is an Abort."""
         state = self._gate.state.value
         return label == state.label and state.is_open and not state.is_migrating
 
     def _check_way_back(self, label: str) -> None:
+        """Reject a switch back to the old label if the open switch may have migrated data."""
         members = self._reports.members()
         if not self._gate.state.value.is_migrating:
             return

@@ -1,6 +1,15 @@
 """The rules of a switch, as pure functions.
 
-``docs/project/DEPLOYMENT_PROTOCOL.md`` explains the terms and the numbered invariants.
+A *switch* changes the group's *label*, the build ID of its program, through log entries called
+*steps*. Begin pauses commands. The *handover* then sends the old program's state from a *source* to
+the members with the new label, which run a *trial* (dry run) of the migrations. Migrate changes the
+label for good, the migrations run, and Finish resumes commands. Abort cancels a Begin.
+
+To *pass* an entry is to apply or drop it, and a member that may do neither is *blocked*. A member
+is *answering* if it has recently responded to the leader. Its *levels* say how far its machines
+have been migrated.
+
+``docs/project/DEPLOYMENT_PROTOCOL.md`` explains the protocol and the numbered invariants.
 
 The functions of states and steps keep the members' states equal, so they must give the same result
 on each member and in each release. The functions of the members' progress decide when a step is
@@ -24,10 +33,13 @@ class Action(enum.StrEnum):
     MIGRATE = "migrate"
     FINISH = "finish"
     ADOPT = "adopt"
-    """A new or restored group takes the label of its program, as with Begin and Migrate. After
-    Migrate, the group takes the leader's levels: no entry can come between them and this step."""
+    """Gives a new or restored group its leader's label, like Begin and Migrate in one step.
+
+    Before the retry of a migration, it announces the leader's levels instead. It takes effect only
+    directly after the entry that it names, so that those levels are still accurate.
+    """
     KEEP = "keep"
-    """Ends the promises of invariant 8 without dropping a command. It needs release 0.8."""
+    """Decides against dropping unapplied commands (invariant 8). It needs release 0.8."""
 
 
 class MigrationLevel(NamedTuple):
@@ -39,7 +51,7 @@ class MigrationLevel(NamedTuple):
 
     @property
     def is_initial(self) -> bool:
-        """Whether every state of the machine has this level."""
+        """Whether this is the lowest level: version 1, without SQL scripts."""
         return (self.version, self.scripts) == (1, 0)
 
 
@@ -64,7 +76,7 @@ class SwitchStep(NamedTuple):
         levels: the leader's, for invariant 6. A leader before release 0.7 logs none.
         is_automatic: for ``BEGIN``, no operator has asked for it.
         drops_after: for ``BEGIN``, the commands and steps after this index have no effect; or 0.
-        is_recorded: for ``ABORT``, the state keeps its index.
+        is_recorded: for ``ABORT``, store its index as ``SwitchState.abort_index``.
 
     The last three fields are set only after the group has activated release 0.8.
     """
@@ -79,7 +91,11 @@ class SwitchStep(NamedTuple):
     is_recorded: bool = False
 
     def decides(self, promise: int) -> bool:
-        """Return whether this step ends the promises that name the step at index ``promise``."""
+        """Return whether this step decides if unapplied commands are dropped (invariant 8).
+
+        ``promise`` is the index of the step after which the members promised to wait for that
+        decision.
+        """
         return self.after == promise and (self.action is Action.KEEP or self.drops_after > 0)
 
 
@@ -91,11 +107,11 @@ class Kind(enum.Enum):
     MIGRATION = enum.auto()
     """A script or a migration that the leader has proposed after Migrate."""
     FRAMEWORK = enum.auto()
-    """A vote or a correction of the clock. It runs no code of the program."""
+    """A failure vote or a clock correction. It runs no code of the program."""
 
 
 class SwitchState(NamedTuple):
-    """The replicated state.
+    """The group's label and the progress of its switch, as replicated state.
 
     Args:
         label: the label of the program that may use the machines' states.
@@ -121,7 +137,7 @@ class SwitchState(NamedTuple):
 
     @property
     def is_open(self) -> bool:
-        """Whether commands wait."""
+        """Whether a switch is under way, so that commands are paused."""
         return self.next_label is not None or self.is_migrating
 
     @property
@@ -135,7 +151,11 @@ class SwitchState(NamedTuple):
         return self.label if self.awaits_finish else self.next_label
 
     def after(self, step: SwitchStep, index: int) -> SwitchState:
-        """Return the state after a step at ``index``."""
+        """Return the state after applying ``step`` at ``index``.
+
+        A step that does not name its actual predecessor has no effect, so a delayed or duplicate
+        step is harmless (invariant 5).
+        """
         expected = index - 1 if step.action is Action.ADOPT else self.step_index
         if step.after != expected:
             return self
@@ -156,7 +176,10 @@ class SwitchState(NamedTuple):
         return self
 
     def drops(self, kind: Kind, *, has_label: bool) -> bool:
-        """Return whether an entry has no effect. ``has_label``: its proposer had ``label``."""
+        """Return whether an entry is dropped instead of applied in this state (invariant 2).
+
+        ``has_label`` says that its proposer had the group's label.
+        """
         if kind is Kind.FRAMEWORK:
             return False
         if not has_label or self.next_label is not None:
@@ -181,15 +204,18 @@ def may_pass_step(own_label: str, before: SwitchState, after: SwitchState) -> bo
 
 
 def has_leaders_layout(own_layout: str, step: SwitchStep) -> bool:
-    """Return whether a member has loaded the same values as a step's proposer (invariant 4)."""
+    """Return whether a member's state has the same attributes and fields as the leader's.
+
+    Otherwise the new program would load different values on the two members (invariant 4).
+    """
     return step.layout in ("", own_layout)
 
 
 def named_levels(action: Action, state: SwitchState, own: Levels) -> Levels:
-    """Return the levels that a leader names in the step after ``state`` (invariant 6).
+    """Return the levels that a leader puts into its next step, for others to match (invariant 6).
 
-    The first Migrate names none. If levels differ there, commands have run on both states, and only
-    an operator knows which state is right.
+    The first Migrate of a switch has none. If levels differ at that point, commands have run on
+    both states, and only an operator knows which state is right.
     """
     if action is Action.FINISH:
         return tuple(level for level in own if not level.is_initial)
@@ -197,9 +223,10 @@ def named_levels(action: Action, state: SwitchState, own: Levels) -> Levels:
 
 
 def has_leaders_levels(own: Levels, step: SwitchStep) -> bool:
-    """Return whether a member's migrations fit those of a step's proposer (invariant 6).
+    """Return whether a member's levels fit those that the leader put into a step (invariant 6).
 
-    The step decides, and not the member's program, which may have gained migrations since.
+    Finish allows a member to be ahead, and Adopt allows it to be behind. The comparison uses the
+    step rather than the member's program, which may have gained migrations since.
     """
     is_further = step.action is not Action.FINISH and lacks_migration(step.levels, own)
     is_behind = step.action is not Action.ADOPT and lacks_migration(own, step.levels)
@@ -214,7 +241,7 @@ class Trial(enum.StrEnum):
     RUNNING = "running"
     PASSED = "passed"
     FAILED = "failed"
-    """Also for a blocked member whose program has refused the state of Begin."""
+    """Also reported by a blocked member whose program has rejected the handed-over state."""
     OMITTED = "omitted"
 
 
@@ -295,7 +322,7 @@ class SwitchProgress(NamedTuple):
 
     @property
     def awaits_trial(self) -> bool:
-        """Whether its trial is running or has failed."""
+        """Whether the member's trial rules out Migrate, because it is running or has failed."""
         return self.trial in (Trial.RUNNING, Trial.FAILED)
 
     @property
@@ -306,22 +333,22 @@ class SwitchProgress(NamedTuple):
 
     @property
     def must_save(self) -> bool:
-        """Whether the member has yet to save the state of Begin.
+        """Whether the member has yet to save its state after Begin.
 
-        That includes a member that is blocked at Migrate: all other copies may have been lost.
+        Even a member that is blocked at Migrate must, because all other copies may have been lost.
         """
         return self.state.next_label is not None and not (self.is_saved or self.error)
 
     def has_reached(self, state: SwitchState) -> bool:
-        """Return whether the member has the machines' states that belong to ``state``."""
+        """Return whether the member has applied the log up to ``state``, and is not blocked."""
         return self.state == state and not self.is_blocked
 
     def has_refused(self, begun: SwitchState) -> bool:
-        """Return whether the member's program cannot load the state of a Begin."""
+        """Return whether the member's program has rejected the state from the handover."""
         return self.state == begun and self.is_blocked and self.trial == Trial.FAILED
 
     def is_source(self, state: SwitchState) -> bool:
-        """Return whether members with another label may take this member's copy of ``state``."""
+        """Return whether the member can send its data at ``state`` to one with another label."""
         is_intact = self.label == state.label and self.has_reached(state) and not self.needs_log
         return is_intact and (state.next_label is None or self.is_saved)
 
@@ -336,7 +363,7 @@ def latest_state(members: Members) -> SwitchState:
 
 
 def state_holders(members: Members) -> list[str]:
-    """Return the members that have the machines' states of the latest step."""
+    """Return the members that have applied the latest step, and are not blocked."""
     state = latest_state(members)
     return sorted(name for name, progress in members.items() if progress.has_reached(state))
 
@@ -418,7 +445,10 @@ def _migrating_voters(state: SwitchState, members: Members, voters: Collection[s
 def may_finish(
     state: SwitchState, levels: Levels, members: Members, voters: Collection[str]
 ) -> bool:
-    """Return whether a majority has saved ``levels`` (invariant 7). Earlier releases count."""
+    """Return whether a majority has saved its migrations up to ``levels`` (invariant 7).
+
+    A voter with a Raftyard release that reports no levels counts as having saved them.
+    """
     holders = [
         name
         for name, progress in _migrating_voters(state, members, voters).items()
@@ -430,10 +460,11 @@ def may_finish(
 def may_adopt(
     name: str, state: SwitchState, index: int, answering: Members, voters: Collection[str]
 ) -> bool:
-    """Return whether the other voters have told the outcome of their migrations up to ``index``.
+    """Return whether the leader may retry a failed migration, which it announces with Adopt.
 
-    After a restart, a voter may still have to repeat the only migration that has succeeded. While
-    the leadership moves, nobody seems to answer, so the leader must also hear a majority.
+    The other voters must first report the outcome of their attempts up to ``index``: after a
+    restart, one may still have to replay the only attempt that succeeded. The leader must also hear
+    from a majority, because nobody seems to answer while the leadership moves.
     """
     heard = [answering[voter] for voter in voters if voter != name and voter in answering]
     has_majority = is_quorum(len(heard) + (name in voters), len(voters))
@@ -449,8 +480,9 @@ def further_voters(
 ) -> list[str]:
     """Return the voters on which a migration has succeeded that has failed on this member.
 
-    They have all its migrations too, so a state or the leadership never moves in a circle. The
-    indexes show the failure, which the member itself forgets at a restart.
+    They must have all of this member's migrations too, so that a state or the leadership never
+    moves in a circle. A member forgets a failure when it restarts, so the failure is inferred: it
+    has applied the index at which they had the migration, but does not have it.
     """
     return sorted(
         name
@@ -470,7 +502,7 @@ def better_leaders(
     *,
     has_joiner: bool = False,
 ) -> list[str]:
-    """Return the voters to which a leader hands over, the best first.
+    """Return the voters that are better suited to lead the switch than ``leader``, the best first.
 
     ``has_joiner`` says that a member has received nothing yet. A rolling update waits for that
     member, so the leader must be able to send its state (invariant 3) until Migrate is due.
@@ -503,7 +535,7 @@ def can_succeed(progress: SwitchProgress, state: SwitchState) -> bool:
 
 
 def backup_holders(members: Members) -> list[str]:
-    """Return the members whose kept backup has every command that the group has run."""
+    """Return the members whose backup from before the switch has every command that has run."""
     state = latest_state(members)
     current = [name for name, progress in members.items() if progress.state == state]
     if state.awaits_finish and any(members[name].has_other_levels for name in current):
@@ -512,7 +544,10 @@ def backup_holders(members: Members) -> list[str]:
 
 
 def lagging_voters(leader: str, matches: Mapping[str, int], voters: Collection[str]) -> list[str]:
-    """Return the voters that must catch up before a leader can commit; see ``match_indexes``."""
+    """Return the voters that must catch up before a leader can commit, if any.
+
+    ``matches`` has the highest replicated index of each reachable member.
+    """
     available = [name for name in voters if name in matches]
     lagging = [name for name in available if matches[name] < matches.get(leader, 0)]
     has_majority = is_quorum(len(available) - len(lagging), len(voters))
@@ -520,7 +555,10 @@ def lagging_voters(leader: str, matches: Mapping[str, int], voters: Collection[s
 
 
 def takes_state(own: SwitchProgress, members: Members, voters: Collection[str]) -> bool:
-    """Return whether a member requests the leader's state, which then has the member's label."""
+    """Return whether a blocked member with the group's label should request the leader's state.
+
+    It does so only if a voter with that label has the latest state.
+    """
     sources = [members[name].label for name in state_holders(members) if name in voters]
     return own.is_blocked and latest_state(members).label == own.label and own.label in sources
 
@@ -535,7 +573,7 @@ def accepts_learner_commands(leader: SwitchProgress, *, is_stopping: bool) -> bo
 
 
 def takes_handover(name: str, leader: str, members: Members, voters: Collection[str]) -> bool:
-    """Return whether a member requests the state of a Begin that leads to its label."""
+    """Return whether a member with the new label should request the leader's state now."""
     state = latest_state(members)
     own = members[name]
     is_receiver = name in voters and own.is_blocked and own.label == state.next_label
@@ -544,7 +582,7 @@ def takes_handover(name: str, leader: str, members: Members, voters: Collection[
 
 
 def awaited_receivers(leader: str, answering: Members, voters: Collection[str]) -> list[str]:
-    """Return the voters for whose handover a leader keeps the leadership."""
+    """Return the voters still waiting for this leader's handover. It stays leader until then."""
     state = latest_state(answering)
     own = answering[leader]
     if own.label != state.label or not own.has_reached(state) or own.error or own.needs_log:
@@ -558,7 +596,10 @@ def awaited_receivers(leader: str, answering: Members, voters: Collection[str]) 
 
 
 def needed_sources(leader: str, answering: Members, voters: Collection[str]) -> list[str]:
-    """Return the sources to which a leader hands over if it can neither migrate nor be a source."""
+    """Return the sources that should take over from a leader that cannot continue the switch.
+
+    That is a leader whose trial has failed, or whose state cannot be saved completely.
+    """
     state = latest_state(answering)
     own = answering[leader]
     has_failed = own.trial == Trial.FAILED or bool(own.error) or own.needs_log
@@ -579,10 +620,11 @@ def may_store_unopened(name: str, leader: str, members: Members) -> bool:
 
 
 def may_send(own: SwitchProgress, receiver_label: str | None) -> bool:
-    """Return whether a leader sends its state. ``receiver_label`` is None if it is not known.
+    """Return whether a leader may send a snapshot. ``receiver_label`` is None if it is unknown.
 
-    A member with another label cannot replay the log, so a loss in the snapshot would be final.
-    That includes a snapshot that it stores unopened, because its next start loads that snapshot.
+    A member with another label cannot replay the log, so any data missing from the snapshot would
+    be lost for good. That holds even if it only stores the snapshot, because it loads it at its
+    next startup.
     """
     if receiver_label == own.label:
         return True
@@ -592,10 +634,11 @@ def may_send(own: SwitchProgress, receiver_label: str | None) -> bool:
 
 
 def droppable_after(label: str, members: Members, sources: Collection[str]) -> int:
-    """Return the index after which a Begin for ``label`` can drop all commands, or 0.
+    """Return the index after which a Begin for ``label`` may drop all commands, or 0.
 
-    ``members`` must have all members, with ``SwitchProgress()`` for each that has not reported.
-    ``sources`` are the voters with whose state the group may continue.
+    That is the index of the newest state among the ``sources`` with that label, provided that no
+    member has ever applied a later command (invariant 8). ``members`` must have all members, with
+    ``SwitchProgress()`` for each that has not reported.
     """
     state = latest_state(members)
     indexes = [
@@ -614,7 +657,7 @@ def has_never_applied_after(index: int, members: Members) -> bool:
 
 
 def have_promised(members: Members) -> bool:
-    """Return whether all members wait for the decision about the latest state (invariant 8)."""
+    """Return whether all members have promised not to apply the commands that Begin may drop."""
     step_index = latest_state(members).step_index
     return all(progress.promise == step_index for progress in members.values())
 
@@ -622,7 +665,7 @@ def have_promised(members: Members) -> bool:
 def unsaved_voters(
     begun: SwitchState, members: Members, voters: Collection[str], reachable: Collection[str]
 ) -> list[str]:
-    """Return the voters for which Begin waits. If there are none, the members can restart.
+    """Return the voters that must still save their state after Begin, before members may restart.
 
     A member with another label cannot save the state, and need not: it takes the leader's later.
     """

@@ -1,4 +1,9 @@
-"""What a member knows about its trials. ``hosting.program.trial`` runs them."""
+"""What a member knows about its trials. ``hosting.program.trial`` runs them.
+
+A *trial* is a dry run of a new program's migrations on a copy of the data. It runs after Begin, the
+log entry that pauses commands, so that a bad release fails before the irreversible Migrate. In a
+rollout, an earlier trial and the compatibility check also form the member's *preparation*.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +15,7 @@ from consensus.group.program.switch.rules import SwitchState, TableDigests, Tria
 from consensus.storage.json_file import JsonFile
 
 NOTE: Final = JsonFile("trial.json")
-"""Exists while a trial runs, and after a trial has ended the process."""
+"""Exists while a trial runs. If it exists at startup, the last process died during a trial."""
 
 
 class LastTrial:
@@ -19,7 +24,7 @@ class LastTrial:
     def __init__(self, on_change: Callable[[], None]) -> None:
         self._on_change = on_change
         self.are_expected = False
-        """Whether the member's host tries migrations. Without that, no trial delays Migrate."""
+        """Whether this process runs trials at all. If not, Migrate does not wait for one."""
         self._begun = SwitchState()
         """The Begin of the last trial, whose outcome counts for no other Begin."""
         self._outcome = Trial.NONE
@@ -29,15 +34,17 @@ class LastTrial:
         self.rejection = ""
         """Why the member's check or preparation has failed; see ``rules.fails_trial``."""
         self.avoids_migrations = False
-        """Whether the member takes the migrated state of another member, because its last trial
-        has failed. The migration could end its process, also at each later start."""
+        """Whether the member waits for another member's migrated state instead of migrating.
+
+        It does so after a failed trial, because the migration could crash it at every startup.
+        """
 
     def load(self, directory: Path | None) -> None:
-        """Note whether the member's last run has ended in a trial."""
+        """Find out from the data directory whether the last process died during a trial."""
         self.avoids_migrations = directory is not None and (directory / NOTE.name).exists()
 
     def expect(self, rejection: str) -> None:
-        """Wait for ``note`` after each Begin. The host calls this before the node starts.
+        """Announce that this process runs a trial after each Begin. Call it before the node starts.
 
         ``rejection`` has the findings of the startup check that stop a rollout, or is empty.
         """
@@ -45,12 +52,12 @@ class LastTrial:
         self.rejection = rejection
 
     def reject(self, cause: str) -> None:
-        """Take the outcome of the preparation; "" if it has passed."""
+        """Record why the preparation has failed; "" if it has passed."""
         self.rejection = cause
         self._on_change()
 
     def note(self, begun: SwitchState, outcome: Trial, cause: str) -> None:
-        """Take the outcome of the trial for a Begin."""
+        """Record the outcome of the trial for the switch whose state after Begin is ``begun``."""
         self._begun = begun
         self._outcome = outcome
         self.cause = cause
@@ -59,7 +66,7 @@ class LastTrial:
         self._on_change()
 
     def note_tables(self, begun: SwitchState, tables: Sequence[TableDigests]) -> None:
-        """Take the results of a trial's row migrations. Call it before ``note``."""
+        """Record the table digests from a trial's row migrations. Call it before ``note``."""
         self._tables = {begun: tuple(tables)}
 
     def tables_for(self, begun: SwitchState) -> Sequence[TableDigests]:
@@ -72,10 +79,10 @@ class LastTrial:
 
     @property
     def has_failed(self) -> bool:
-        """Whether the last trial has failed, also after its switch."""
+        """Whether the last trial has failed, even if its switch has ended since."""
         return self._outcome is Trial.FAILED
 
     @property
     def omission(self) -> str:
-        """Why the last trial could not begin, also after its switch; or ""."""
+        """Why the last trial could not begin, even if its switch has ended since; or ""."""
         return self.cause if self._outcome is Trial.OMITTED else ""

@@ -1,1 +1,1 @@
-"""The active release of Raftyard, and the active version of each machine."""
+"""Activates Raftyard releases and machine versions, at the same log index on all members."""

@@ -10,9 +10,9 @@ agree, so they follow the *active release*, which is replicated state (``GroupTi
   same result whichever member proposes it.
 - A member knows a release only from a connection since its own start. A release that it remembers
   from an earlier run may have been rolled back since.
-- A new group has no results of an earlier release to keep. So it does not wait for founders that
-  have not connected, if the others are a majority. Only the leader knows that a group is new: a
-  late founder has an empty log too.
+- A new group has no results of an earlier release to keep. So it does not wait for *founders* (its
+  initial members) that have not connected, if the others are a majority. Only the leader knows that
+  a group is new: a late founder has an empty log too.
 - The active release never decreases. Members of an earlier release are refused as peers. They also
   refuse the header and the snapshot's section, so they never apply a command in their own way.
 """
@@ -56,20 +56,23 @@ RELEASE: Final = "$release"
 
 HEADER_KIND: Final = MAGIC + b"a"
 HEADER: Final = struct.Struct("<4sBB")
-"""The kind, and the numbers of a release. The command follows with its other headers."""
+"""The marker and the release's major and minor number. Other headers and the command follow."""
 
 FOUNDERS_S: Final = 0.5
-"""For so long, the first command of a new group waits for founders, which may be older."""
+"""How long a new group's first command waits for founders, which may run an older release."""
 POLL_S: Final = 0.01
 REPORT_AFTER_S: Final = 5.0
-"""For so long after its start, a member does not report peers that have not connected."""
+"""How long after startup a member waits before it reports peers that have not connected."""
 
 
 _command_of: Final = attrgetter("command")
 
 
 def split_header(command: bytes) -> tuple[Release, bytes]:
-    """Return the release that a logged command activates, at least the oldest, and the rest."""
+    """Return the release in a command's activation header, and the command without that header.
+
+    A command without the header gives the oldest release, and so activates nothing.
+    """
     if not command.startswith(HEADER_KIND) or len(command) < HEADER.size:
         return RELEASE_0_3, command
     _, major, minor = HEADER.unpack_from(command)
@@ -77,7 +80,7 @@ def split_header(command: bytes) -> tuple[Release, bytes]:
 
 
 def supported(release: Release) -> Release:
-    """Return an active release; raise ``StorageError`` if it is later than this member's."""
+    """Return ``release``, or raise ``StorageError`` if this member's Raftyard is too old for it."""
     if release > NEWEST_RELEASE:
         raise StorageError(
             f"the group has activated Raftyard {release_name(release)}, and this member runs "
@@ -134,7 +137,6 @@ class Activation(Service):
         self._reports.own["release"] = __version__
 
     def close(self) -> None:
-        """Propose no further header."""
         self._is_open = False
 
     @property
@@ -143,7 +145,10 @@ class Activation(Service):
         return self._is_open and self._time.release < NEWEST_RELEASE
 
     def reported_release(self, applied_index: int) -> str:
-        """Return the active release, or that which the first command will activate, or ""."""
+        """Return the active release for the status, or "" if it is unknown.
+
+        Before the first command, this is the release which that command will activate.
+        """
         if not (self._time.has_timers and self._engine.has_state):
             return ""
         if applied_index:
@@ -154,11 +159,11 @@ class Activation(Service):
     # -- proposing -----------------------------------------------------------------------------
 
     def note_founding(self) -> None:
-        """Note the leader's finding that the group is new or restored, and has no command yet."""
+        """Record the founders, once the leader has found that the group is new or restored."""
         self._founders = set(self._members())
 
     def next_release(self) -> Release:
-        """Return the release that is at least active for a command that is proposed now."""
+        """Return the oldest release that can be active when a command proposed now is applied."""
         if not (self.is_pending and self._is_member()):
             return self._time.release
         earlier = map(parse_release, self._awaited_members().values())
@@ -221,7 +226,10 @@ class Activation(Service):
         return []
 
     def _awaited_members(self) -> dict[NodeId, str]:
-        """Return ``_earlier_members`` without the founders for which a new group does not wait."""
+        """Return the members that delay the activation, each with its release, or "" if unknown.
+
+        A new group does not wait for founders that have not connected, if the rest are a majority.
+        """
         earlier = self._earlier_members()
         late = {name for name in self._founders if earlier.get(name) == ""}
         if not is_quorum(len(self._founders) - len(late), len(self._founders)):
@@ -273,6 +281,6 @@ class Activation(Service):
         self._activate(state.time.release)
 
     def _activate(self, release: Release) -> None:
-        """Make a release the active one, and refuse the peers that lack it."""
+        """Make a release the active one, and reject peers that run an older release from now on."""
         self._time.release = release
         self._engine.require_release(release_name(release))

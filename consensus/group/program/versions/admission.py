@@ -1,9 +1,13 @@
 """Decides whether a command may be logged now.
 
-A command is refused if the program of some member could not apply it, unless that program cannot
-load the group's state either, or if an argument has a type of a release that is not active. A
-command waits while a machine still needs setup commands, such as schema migrations, and during a
-switch.
+Every member must apply a logged command, so a command is rejected if some member's program could
+not apply it, unless that program cannot load the group's state either. It is also rejected if an
+argument's type needs a Raftyard release that is not active yet. Members learn each other's programs
+from *reports*, which they exchange through the leader.
+
+A command waits during a switch to another program, and while a machine needs *setup commands*: the
+SQL scripts and version activations (migrations) that bring its state up to date with the program.
+The members propose those themselves.
 """
 
 from __future__ import annotations
@@ -45,16 +49,18 @@ from consensus.problems import Code, Problem, advised
 
 RETRY_S: Final = 0.05
 SWITCH_S: Final = 0.25
-"""During a switch, a command returns to its caller after this time, who sends it again. A command
-that waited here for longer would make its connection look dead."""
+"""How long a command waits for a switch before it is returned to its caller for a retry.
+
+A longer wait would make the caller's connection look dead.
+"""
 START_S: Final = 3.0
-"""For so long after its start, a member waits for the others' reports before it refuses a call."""
+"""How long after startup a member waits for newer reports before it rejects a call."""
 REPORTS_S: Final = 1.0
-"""For so long after the first exchange, calls wait for setup commands that a member still lacks."""
+"""How long after the first reports calls wait for setup commands that cannot be proposed yet."""
 
 
 class Admission:
-    """The conditions for new commands of one member. Until ``open`` there are none."""
+    """Checks and delays one member's new commands. Before ``open``, it admits all of them."""
 
     def __init__(
         self,
@@ -89,7 +95,7 @@ class Admission:
         self._awaits_founders = True
 
     def end_switch_waits(self) -> None:
-        """Return the commands that wait for a switch to their callers, so that no stop waits."""
+        """Return commands that wait for a switch to their callers, so shutdown need not wait."""
         for wait in self._switch_waits:
             if not wait.expired():
                 wait.reschedule(0)
@@ -107,7 +113,10 @@ class Admission:
         self.admits_all = is_uniform and not must_wait
 
     async def _wait_for_founders(self) -> None:
-        """Let a new group activate its release with its first command, if all founders run."""
+        """Wait briefly for a new group's initial members to connect.
+
+        If all of them do, the group's first command can already activate their Raftyard release.
+        """
         if self._awaits_founders and not self._router.used:
             await self._activation.wait_for_founders()
             self._awaits_founders = False
@@ -116,7 +125,7 @@ class Admission:
     async def admit(
         self, commands: Sequence[bytes], timeout_s: float
     ) -> tuple[dict[int, ConsensusError], float]:
-        """Return the errors of the refused commands by their places, and the time that is left."""
+        """Wait until commands may be logged. Return the errors by position, and the time left."""
         if not self._gate.is_settled:
             timeout_s = await self._wait_for_switch(timeout_s)
             if not self._gate.is_settled:
@@ -155,7 +164,7 @@ class Admission:
         return refused, timeout_s
 
     async def _wait_for_switch(self, timeout_s: float) -> float:
-        """Wait briefly until the member is settled, and return the time that is left."""
+        """Wait briefly for the member to accept commands again, and return the time left."""
         began_s = time.monotonic()
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(min(timeout_s, SWITCH_S)) as wait:
@@ -168,6 +177,7 @@ class Admission:
         return max(0.0, timeout_s - (time.monotonic() - began_s))
 
     def _refusals(self, commands: Sequence[bytes]) -> dict[int, ConsensusError]:
+        """Return an error, by position, for each command that another program could not apply."""
         table, refused = self._exchange.table, dict[int, ConsensusError]()
         programs = {
             member: report["program"]
@@ -188,7 +198,7 @@ class Admission:
         return refused
 
     def _refusals_of_types(self, commands: Sequence[bytes]) -> dict[int, ConsensusError]:
-        """Refuse the arguments that a member of an earlier release could not decode."""
+        """Return an error for each command with a type that an older Raftyard cannot decode."""
         if not self._activation.is_pending:
             return {}
         release = self._activation.next_release()
@@ -202,10 +212,10 @@ class Admission:
         }
 
     def _must_halt(self, report: MemberReport) -> bool:
-        """Return whether a member lacks a machine or a version that the group's state needs.
+        """Return whether a member's program is missing a machine or version that the state needs.
 
-        No refusal keeps such a member running. A member that only lacks a command can load a
-        snapshot, whatever calls led to it.
+        Such a member halts anyway, so rejecting calls for its sake would not help. A member that is
+        only missing a command is different: it can load any snapshot, whatever calls led to it.
         """
         router, program = self._router, report["program"]
         for name in router.used.copy():
@@ -245,7 +255,7 @@ class Admission:
         return name, call
 
     def update_setup(self) -> None:
-        """Ask the machines for setup commands, after their state was opened or replaced."""
+        """Recompute ``needs_setup``, and wake the tasks that propose or wait for setup commands."""
         needed = not self._is_closed and self._gate.is_settled and bool(self._setup_commands())
         if needed != self.needs_setup:
             self.needs_setup = needed
@@ -257,7 +267,7 @@ class Admission:
     async def propose_setup(
         self, propose: Callable[[bytes], Awaitable[object]], catch_up: Callable[[], Awaitable[None]]
     ) -> None:
-        """Propose setup commands until cancelled. Every member does; repetitions have no effect.
+        """Propose setup commands until cancelled. Every member does; duplicates have no effect.
 
         ``catch_up`` applies all committed commands, or raises ``ReadFailed``.
         """
@@ -272,7 +282,7 @@ class Admission:
                 continue
             if command := self._next_setup_command():
                 with contextlib.suppress(ReadFailed):
-                    if is_activation(command):  # an old release could not replay a needless one
+                    if is_activation(command):  # an old release could not replay a duplicate
                         await catch_up()
                     if command == self._next_setup_command():
                         await propose(command)
@@ -301,7 +311,11 @@ class Admission:
         return self._known_at_s is None or time.monotonic() < self._known_at_s + REPORTS_S
 
     def _setup_commands(self, *, on_request: bool = False) -> list[bytes]:
-        """Return the next setup command of each machine: its scripts first, then its versions."""
+        """Return the next setup command of each machine.
+
+        A machine with data runs its scripts before its next version, and a new machine after it.
+        ``on_request`` includes versions that are otherwise activated only at an operator's request.
+        """
         router, commands = self._router, []
         stores = durable_adapters(router.adapters)
         for name, versions in router.versions.items():

@@ -1,4 +1,8 @@
-"""The machines' versions as a service. ``Activation`` is the service for Raftyard's release."""
+"""Stores each machine's active version in snapshots, and starts and saves its migrations.
+
+A program *declares* a schema version for each machine. The *active* version is the one that the
+replicated state has reached. A logged command runs the migration and activates the next version.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +32,7 @@ class ActiveVersions:
     def __init__(self, router: Router) -> None:
         self._router = router
         self.loaded: dict[str, int] = {}
-        """The result of ``load_steps``. The machines keep their present versions themselves."""
+        """The versions read from a snapshot. The versions in use are kept in the router."""
 
     def __bool__(self) -> bool:
         return any(each.active > 1 for each in self._router.versions.values())
@@ -76,7 +80,7 @@ class VersionService(Service):
         self._admission.open()
 
     def attach(self, *, is_replay: bool) -> None:
-        """Let the method machines begin at version 1, once they belong to this member."""
+        """Set each method machine's active version to 1, before the log or a snapshot raises it."""
         router = self._router
         for name, adapter in router.with_methods.items():
             router.versions[name] = adapter.versions = Versions(type(adapter.machine))
@@ -119,7 +123,7 @@ class VersionService(Service):
         self._admission.update_setup()
 
     async def _propose(self, command: bytes) -> None:
-        """Propose a command for which other calls wait."""
+        """Propose a migration or SQL script. It bypasses ``Admission``, where calls wait for it."""
         parts = self._parts
         if len(command) > (bytes_max := parts.engine.command_bytes_max):
             raise ValueError(f"a migration is too large: {too_large(command, bytes_max)}")
