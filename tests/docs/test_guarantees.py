@@ -1,0 +1,307 @@
+"""Each guarantee in GUARANTEES.md has tests that would fail if it were false.
+
+The tests below check that the list is complete and current: it covers every section, quotes the
+page exactly, and names tests that exist and that the gate runs.
+"""
+
+import ast
+import re
+from pathlib import Path
+
+import pytest
+
+TESTS = Path(__file__).resolve().parents[1]
+PAGE = TESTS.parent / "docs/library/GUARANTEES.md"
+
+GUARANTEES = {
+    "A group with a quorum answers calls": {
+        "It then answers calls": [
+            "consensus/hosting/test_processes killed_leaders_lose_nothing",
+            "consensus/remote/test_failover the_loss_of_the_leader_is_not_noticed",
+        ],
+        "until the third member returns": [
+            "consensus/group/failures/test_errors the_group_waits_for_a_member_that_is_down",
+        ],
+        "Without a quorum, the only calls that succeed": [
+            "consensus/engines/native/test_driver reads_of_a_deposed_leader_fail",
+            "consensus/calls/test_slow_calls "
+            "a_serializable_query_continues_on_a_member_without_a_leader",
+        ],
+    },
+    "Acknowledged commands are durable": {
+        "its effect survives crashes": [
+            "consensus/hosting/test_processes all_killed_at_once_lose_nothing",
+            "consensus/hosting/test_processes killed_leaders_lose_nothing",
+        ],
+        "a power failure on all members": [
+            "lifecycle/test_group_operations a_count_survives_the_life_of_a_group",
+            "consensus/engines/native/test_recovery "
+            "entries_are_synced_before_they_are_acknowledged",
+        ],
+        "membership changes, member rebuilds and upgrades": [
+            "consensus/engines/native/test_membership changes_of_members_under_load",
+            "lifecycle/test_histories a_random_history",
+        ],
+        "Every linearizable backup taken afterwards contains it": [
+            "consensus/hosting/test_backup a_client_saves_all_acknowledged_commands_under_load",
+        ],
+    },
+    "A call is applied at most once": {
+        "applied exactly once, even if the proxy had to retry": [
+            "consensus/remote/test_failover a_lost_response_is_fetched_again",
+            "consensus/calls/test_contract concurrent_calls_are_applied_once_each",
+        ],
+        "within its retention limits": [
+            "consensus/group/calls/test_records no_call_applies_twice_while_records_are_evicted",
+            "consensus/group/calls/test_records "
+            "a_dropped_result_is_unknown_and_the_call_is_not_applied_again",
+        ],
+        "Its events and timer changes are always discarded": [
+            "lifecycle/test_histories a_random_history",
+        ],
+    },
+    "Reported outcomes are accurate": {
+        "once its transaction has committed": [
+            "statemachines/sqlite/dbapi/test_failover "
+            "each_commit_is_applied_once_while_members_restart",
+        ],
+        "as with OR FAIL": [
+            "statemachines/sqlite/dbapi/test_connections "
+            "or_fail_keeps_earlier_rows_after_the_activation",
+        ],
+        "it raises an exception that says so": [
+            "consensus/remote/test_failover a_call_that_may_be_applied_never_counts_as_dropped",
+            "statemachines/sqlite/dbapi/test_failover "
+            "a_commit_without_an_answer_is_not_reported_as_failed",
+        ],
+        "does not accept an option and then ignore it": [
+            "consensus/calls/test_contract arguments_and_options_are_checked",
+            "statemachines/sqlite/store/test_pragmas "
+            "only_the_present_value_of_a_dangerous_pragma_is_accepted",
+        ],
+    },
+    "Queries see all acknowledged commands": {
+        "Commands are linearizable, and so are queries by default": [
+            "consensus/hosting/test_processes "
+            "a_paused_leader_is_replaced_and_answers_nothing_stale",
+            "lifecycle/test_histories a_random_history",
+        ],
+        "A slow query is run only once": [
+            "consensus/calls/test_slow_calls "
+            "a_long_query_runs_once_while_its_group_and_its_client_go_on",
+        ],
+        "come from the same database state": [
+            "statemachines/sqlite/transactions/test_parts "
+            "a_cursor_holds_one_part_and_sees_no_later_write",
+            "statemachines/sqlite/transactions/test_parts "
+            "a_cursor_survives_the_member_from_which_it_reads",
+        ],
+        "the cursor raises an exception": [
+            "statemachines/sqlite/transactions/test_parts "
+            "a_cursor_raises_for_good_if_its_rows_have_changed",
+        ],
+    },
+    "A program that starts can use its stored data": {
+        "It rejects code that would halt on that data": [
+            "refactorings/test_matrix stored_values_keep_their_meaning_or_the_start_is_refused",
+            "consensus/hosting/program/test_compatibility a_pending_timer_must_match_its_command",
+        ],
+        "A rejection leaves the data directory unchanged": [
+            "consensus/hosting/program/test_compatibility a_renamed_field_needs_a_declaration",
+            "consensus/hosting/program/test_compatibility a_refused_restore_writes_nothing",
+        ],
+        "do not prevent the member from starting": [
+            "consensus/hosting/program/test_compatibility another_type_of_a_field_is_a_warning",
+        ],
+        "has no description of the code that wrote it": [
+            "consensus/hosting/program/test_compatibility data_without_a_description_get_a_warning",
+        ],
+        "it may bring back a dropped field": [
+            "consensus/hosting/program/test_compatibility "
+            "a_dropped_field_is_no_rename_and_can_return",
+        ],
+    },
+    "One program applies each command": {
+        "either the old code or the new code, never by both": [
+            "consensus/group/program/switch/test_command "
+            "no_call_fails_and_each_has_the_effect_of_one_program",
+        ],
+        "it does not change any data": [
+            "lifecycle/switches/test_switches a_failed_release_changes_nothing",
+        ],
+        "no data is lost, but commands wait": [
+            "lifecycle/rollouts/test_rollouts the_rules_prevent_a_loss_and_an_outage",
+            "consensus/group/program/rollout/test_lagging_voter "
+            "the_status_asks_for_the_previous_release_after_a_crash",
+        ],
+    },
+    "Watches and events stay in order": {
+        "never yields an older result after a newer one": [
+            "consensus/calls/test_contract a_watch_yields_changed_results",
+            "lifecycle/test_histories a_random_history",
+        ],
+        "in order, without gaps or duplicates": [
+            "consensus/calls/test_contract events_arrive_in_order_and_can_be_resumed",
+            "lifecycle/test_histories a_random_history",
+        ],
+        "gets EventsCompacted": [
+            "consensus/calls/test_streams a_subscriber_that_falls_behind_the_history_is_told",
+        ],
+        "receives each event at least once": [
+            "statemachines/test_subscribers an_unfinished_event_is_delivered_again_after_a_restart",
+        ],
+        "It skips an event only if": [
+            "statemachines/test_subscriber_positions "
+            "a_consumer_skips_only_what_is_certainly_not_its_event",
+            "statemachines/test_subscribers unconsumed_events_are_kept_and_their_loss_is_reported",
+        ],
+    },
+    "A lock has one holder": {
+        "nobody else in the same group holds it": [
+            "lifecycle/test_clocks a_lock_has_one_holder_whatever_the_wall_clocks_do",
+        ],
+    },
+    "A timer runs once": {
+        "survives restarts and elections": [
+            "consensus/group/time/test_timers "
+            "timers_run_once_through_restarts_failovers_and_a_restore",
+        ],
+        "does not make up the runs that it missed": [
+            "consensus/group/time/test_timers a_late_periodic_timer_runs_once_and_keeps_its_rhythm",
+        ],
+        "is cancelled if a failure vote": [
+            "consensus/group/time/test_time "
+            "a_periodic_timer_ends_on_all_members_when_its_command_fails_by_a_vote",
+        ],
+    },
+    "An exception reaches the caller": {
+        "the caller receives it and the members keep running": [
+            "consensus/hosting/test_processes exception_in_a_command_fails_only_its_caller",
+        ],
+        "If an argument caused the error, it reaches the caller": [
+            "consensus/group/failures/test_errors an_error_of_all_members_reaches_the_caller",
+        ],
+        "Queries never see partial changes": [
+            "consensus/group/failures/test_errors the_group_waits_for_a_member_that_is_down",
+        ],
+        "saves the decision to disk": [
+            "consensus/group/failures/test_errors "
+            "a_failed_command_stays_failed_in_a_replay_with_more_memory",
+        ],
+    },
+    "Corrupted data is repaired from other members": {
+        "Every log record and snapshot has a checksum": [
+            "consensus/engines/native/test_repair every_damaged_page_is_detected",
+            "consensus/engines/native/test_snapshots damaged_snapshot_data_are_discarded",
+        ],
+        "it fetches the data from the other members": [
+            "consensus/engines/native/test_repair damaged_follower_is_repaired_by_a_running_group",
+            "consensus/engines/native/test_repair damaged_leader_is_repaired_by_a_running_group",
+        ],
+        "keeps its own log and snapshots": [
+            "consensus/engines/native/test_recovery start_with_a_damaged_snapshot_keeps_the_log",
+        ],
+        "does not vote until it has caught up": [
+            "consensus/engines/native/test_repair damaged_member_neither_votes_nor_campaigns",
+        ],
+        "the member does not start": [
+            "consensus/engines/native/test_repair member_without_a_known_term_is_not_repaired",
+        ],
+    },
+    "A member without the group's state does not answer": {
+        "does not answer calls or report that it is ready": [
+            "consensus/group/checks/test_monitor "
+            "a_member_without_the_state_of_its_group_answers_no_read",
+            "consensus/hosting/test_backup a_member_that_has_never_had_the_state_saves_no_backup",
+            "lifecycle/test_histories a_random_history",
+        ],
+    },
+    "Operations keep a majority": {
+        "if too few voters would remain available": [
+            "consensus/raft/test_changes unsafe_changes_are_refused",
+            "consensus/hosting/start/test_recovery a_rebuild_replaces_a_wrong_state",
+        ],
+        "A slow voter does not count": [
+            "drills/test_slow_members "
+            "a_hung_disk_is_named_and_the_member_catches_up_after_the_repair",
+        ],
+        "takes concurrent operations into account": [
+            "consensus/raft/test_available_members "
+            "one_of_three_blocks_all_changes_but_its_own_removal",
+        ],
+    },
+    "A value is stored unchanged, or reported": {
+        "If an argument cannot be stored, the call is rejected": [
+            "consensus/codec/test_values unsupported_values_are_refused_with_the_reason",
+        ],
+        "the member reports the value, and keeps its log": [
+            "consensus/group/checks/test_monitor "
+            "an_unstorable_state_is_reported_to_a_caller_and_in_the_status",
+            "statemachines/test_subclasses "
+            "the_log_is_kept_if_a_changed_collection_cannot_be_stored",
+        ],
+        "the member names the variable": [
+            "outside_state/test_programs "
+            "no_program_loses_data_silently_and_the_harmless_ones_roll_out",
+            "consensus/group/checks/test_outside "
+            "a_changed_variable_of_a_module_or_another_class_is_logged",
+        ],
+        "A snapshot preserves as much of an object as copy.deepcopy does": [
+            "consensus/codec/kinds/test_generated_classes a_snapshot_keeps_what_deepcopy_keeps",
+        ],
+    },
+    "Members compare their states": {
+        "compare their states": [
+            "consensus/group/checks/test_monitor "
+            "the_member_machine_and_attribute_are_named_until_the_member_is_rebuilt",
+        ],
+        "the code of their commands": [
+            "consensus/group/program/test_other_code one_warning_for_a_member_advises_a_switch",
+        ],
+        "suspend the comparison": [
+            "consensus/group/checks/test_monitor a_new_field_of_a_record_is_no_difference",
+        ],
+    },
+}
+"""For each section, phrases that state a guarantee or an exception, and the tests of each.
+
+A test is written as its module and its name without ``test_``.
+"""
+
+
+def sections():
+    """Return the text of each section that states a guarantee, on one line and without markup."""
+    text = re.sub(r"\]\([^)]*\)|[\[*`]", "", PAGE.read_text(encoding="utf-8"))
+    parts = (part.split("\n", 1) for part in text.split("\n## ")[1:])
+    return {title: " ".join(body.split()) for title, body in parts if title != "Assumptions"}
+
+
+def runs(test):
+    """Return whether a test exists, and is not marked as skipped or as expected to fail."""
+    module, name = test.split()
+    tree = ast.parse((TESTS / f"{module}.py").read_text(encoding="utf-8"))
+    return any(
+        isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)
+        and node.name == f"test_{name}"
+        and not any(
+            re.search(r"mark\.(skip|xfail)\b", ast.unparse(each)) for each in node.decorator_list
+        )
+        for node in tree.body
+    )
+
+
+def test_each_section_is_listed():
+    assert list(GUARANTEES) == list(sections())
+
+
+@pytest.mark.parametrize("title", GUARANTEES)
+def test_the_page_states_the_guarantee_and_its_tests_run(title):
+    statements = GUARANTEES[title]
+    assert statements and all(statements.values())
+    assert [phrase for phrase in statements if phrase not in sections()[title]] == []
+    assert [test for tests in statements.values() for test in tests if not runs(test)] == []
+
+
+def test_a_missing_test_is_found():
+    assert runs("docs/test_guarantees a_missing_test_is_found")
+    assert not runs("docs/test_guarantees a_missing_test")
