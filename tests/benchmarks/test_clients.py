@@ -2,6 +2,7 @@
 
 import json
 import platform
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -10,9 +11,10 @@ from xml.etree import ElementTree
 import pytest
 
 from benchmarks.common.pages import PAGE
-from benchmarks.library.clients.results import COMPARISONS, chart, table
+from benchmarks.library.clients.results import CHART_CLIENTS, COMPARISONS, chart, chart_of, table
 from benchmarks.library.clients.rounds import Sample
 from benchmarks.library.clients.servers import methods_on
+from tests.requirements import ROOT
 
 
 def test_members_on_another_python_have_rows_of_their_own():
@@ -25,11 +27,28 @@ def test_members_on_another_python_have_rows_of_their_own():
 
 
 def test_a_ratio_compares_the_rates_of_one_round():
-    samples = [Sample("SQL", "local_read", 8, 1, rate=rate) for rate in (10, 20, 90)]
+    samples = [Sample("SQL", "read", 8, 1, rate=rate) for rate in (10, 20, 90)]
     assert chart(samples) is None
     samples += [Sample("PostgreSQL", "read", 8, 1, rate=rate) for rate in (20, 80, 30)]
     assert "| 8 clients | 20 / 30 | 0.50 (0.25–3.00) | – |" in table(samples).markdown()
-    assert {"SQL: local read", "0.50"} <= {*ElementTree.fromstring(chart(samples)).itertext()}
+    assert {"Read a row", "50 %"} <= {*ElementTree.fromstring(chart(samples)).itertext()}
+
+
+def published_chart():
+    """Return the chart of the ratios in RESULTS.md."""
+    page = (ROOT / "benchmarks/RESULTS.md").read_text()
+    text = page.split("begin benchmarks.clients usual")[1].split("<!-- end")[0]
+    row = rf"(?s)\*\*(.+?)\*\*.*?\| {CHART_CLIENTS} clients \|[^|]+\| (\S+)"
+    return chart_of({label: float(ratio) for label, ratio in re.findall(row, text)})
+
+
+def test_the_chart_of_the_readme_has_six_published_ratios():
+    def texts(svg):
+        return [each.text for each in ElementTree.fromstring(svg).findall(".//{*}text")]
+
+    shown = texts((ROOT / "docs/images/clients.svg").read_text())
+    assert shown == texts(published_chart())
+    assert published_chart().count('stroke-width="12"') == 6
 
 
 @pytest.mark.slow

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import statistics
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
-from benchmarks.common.chart import Spread, ratio_chart
+from benchmarks.common.chart import Spread, percent_chart
 from benchmarks.common.figures import median
 from benchmarks.common.tables import BESIDE, NOTHING, Sheet, number
 from benchmarks.library.clients.rounds import START, Sample
@@ -36,6 +36,20 @@ COMPARISONS: Final = (
     Comparison("SQL: transaction of five statements", Sql.name, "transaction", "transaction"),
     Comparison("SQL: batch, against a transaction", Sql.name, "transfer", "transaction"),
 )
+CHART_CLIENTS: Final = 8
+CHART_BARS: Final = {
+    "Raftyard with a Python class": {
+        "Write a record": "methods: small write",
+        "Change three records in one request": "methods: transfer, against one statement",
+        "Read a record": "methods: linearizable read",
+    },
+    "Raftyard with a SQLite database": {
+        "Insert a row": "SQL: insert",
+        "Run a transaction of five statements": "SQL: transaction of five statements",
+        "Read a row": "SQL: linearizable read",
+    },
+}
+"""The README shows the chart to newcomers, so it has a few comparisons, under plainer labels."""
 HEADINGS: Final = (
     *("load", "calls/s", "÷ PostgreSQL", "Valkey, calls/s"),
     *("p99 ms", "leader's CPU µs", "servers' CPU µs", "client's CPU µs"),
@@ -88,14 +102,26 @@ def table(samples: Sequence[Sample]) -> Sheet:
 
 
 def chart(samples: Sequence[Sample]) -> str | None:
-    """Return the ratios to PostgreSQL as SVG, if there are any."""
-    groups: dict[str, dict[str, Spread]] = {}
-    for comparison in COMPARISONS:
-        for row in _rows(samples, comparison):
-            if (ratio := row.ratio()) and ratio.low > 0:  # the axis is logarithmic
-                groups.setdefault(row.label, {})[comparison.label] = ratio
-    title = "Rate of Raftyard ÷ rate of PostgreSQL with two standbys: median and range"
-    return ratio_chart(title, groups) if groups else None
+    """Return the main ratios to PostgreSQL as SVG, if there are any."""
+    samples = [each for each in samples if each.clients == CHART_CLIENTS]
+    ratios = {
+        comparison.label: ratio.median
+        for comparison in COMPARISONS
+        for row in _rows(samples, comparison)
+        if (ratio := row.ratio())
+    }
+    return chart_of(ratios)
+
+
+def chart_of(ratios: Mapping[str, float]) -> str | None:
+    """Return the chart for these ratios, which have the labels of their comparisons."""
+    groups: dict[str, dict[str, float]] = {}
+    for group, bars in CHART_BARS.items():
+        for label, comparison in bars.items():
+            if comparison in ratios:
+                groups.setdefault(group, {})[label] = ratios[comparison]
+    title = f"Throughput with {CHART_CLIENTS} clients, relative to replicated PostgreSQL"
+    return percent_chart(title, Postgres.name, groups) if groups else None
 
 
 def _on_other_python(samples: Sequence[Sample]) -> Iterator[Comparison]:
