@@ -1,4 +1,4 @@
-"""The client across a fork, with the releases of grpcio at the bounds of ``setup.cfg``."""
+"""The client across a fork, with the oldest and newest grpcio that a forking program may use."""
 
 import shutil
 import subprocess
@@ -13,7 +13,7 @@ from packaging.version import Version
 from tests.interop import unavailable
 from tests.kvstore.client.forks import run
 from tests.kvstore.processes import cluster
-from tests.requirements import ROOT, declared, oldest, pinned
+from tests.requirements import ROOT, declared, pinned
 
 pytestmark = [pytest.mark.slow, pytest.mark.new_interpreter, pytest.mark.timeout(400)]
 
@@ -21,7 +21,8 @@ KEPT = ROOT / ".setup" / "grpcio" / sysconfig.get_config_var("SOABI")
 """Where installed releases stay for the next run."""
 
 ALLOWED = declared()["grpcio"]
-OLDEST = oldest(ALLOWED).removeprefix("grpcio==")
+OLDEST = "1.80.0"
+"""``setup.cfg`` allows earlier releases, but the manual says that their children can hang."""
 NEWEST = str(pinned()["grpcio"].specifier).removeprefix("==")
 WITH_CYCLES = "1.83.0"
 """Each call of this release is in a reference cycle, and so outlives its channel."""
