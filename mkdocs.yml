@@ -112,7 +112,9 @@ nav:
           - Change:
               - library/CHANGING.md
               - library/DEPLOYMENTS.md
+              - library/MANUAL_SWITCH.md
               - library/ROLLING.md
+              - library/BUILDS.md
           - Run:
               - library/HOSTING.md
               - library/KUBERNETES.md

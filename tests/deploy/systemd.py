@@ -24,7 +24,7 @@ def script_of(page):
 
 SCRIPTS = {
     "deploy.sh": script_of("PRODUCTION.md"),
-    "restart.sh": script_of("DEPLOYMENTS.md"),
+    "restart.sh": script_of("MANUAL_SWITCH.md"),
     # `timeout` passes the deploy script's signal on to the whole remote command.
     "ssh": """#!/bin/sh
         if [ "$1" = -o ]; then shift 2; fi

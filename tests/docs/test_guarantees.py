@@ -14,7 +14,7 @@ TESTS = Path(__file__).resolve().parents[1]
 PAGE = TESTS.parent / "docs/library/GUARANTEES.md"
 
 GUARANTEES = {
-    "A group with a quorum answers calls": {
+    "A group answers calls while a minority is down": {
         "It then answers calls": [
             "consensus/hosting/test_processes killed_leaders_lose_nothing",
             "consensus/remote/test_failover the_loss_of_the_leader_is_not_noticed",

@@ -33,7 +33,8 @@ FIRST_ORDER, *OTHER_ORDERS = (0, 1, 2), (1, 0, 2), (1, 2, 0)
 
 
 def test_the_guide_shows_the_files_without_their_headers():
-    listings = re.findall(r"(?s)as `(\w+\.\w+)`:\n\n```\w+\n(.*?)```", GUIDE)
+    pages = GUIDE + (ROOT / "docs/library/BUILDS.md").read_text()
+    listings = re.findall(r"(?s)as `(\w+\.\w+)`:\n\n```\w+\n(.*?)```", pages)
     files = {*EXAMPLE.glob("*.py"), EXAMPLE / "pyproject.toml"} - {EXAMPLE / "shop_upgrade.py"}
     assert dict(listings) == {path.name: path.read_text().partition("\n\n")[2] for path in files}
 
