@@ -218,7 +218,8 @@ def _check_majority(state: RaftState, voters: set[NodeId]) -> None:
     if not is_quorum(len(voters - missing), len(voters)):
         raise errors.GroupUnhealthy(
             f"too few of the voters {_names(voters)} could be reached after this change: "
-            f"{_names(missing)} did not respond or is being rebuilt"
+            f"{_names(missing)} did not respond or is being rebuilt. Wait, or follow the remedy "
+            "in the status"
         )
     followers = (voters - missing) & state.progress.keys()
     base_index = state.log.snapshot.index
