@@ -39,7 +39,8 @@ BUSY_SHARE: Final = 0.8
 _DISK: Final = "its disk does not sync the log in time", "Check or replace that disk"
 _COMMANDS: Final = (
     "its commands take too long, or its process gets too little CPU",
-    "Check the slow calls in the status, and the CPU load of its host and its process",
+    "Check the CPU load of its host and its process, and the time that its commands take "
+    "(the metric raftyard_command_seconds_total)",
 )
 _DESCRIPTORS: Final = (
     "its process has no file descriptors left",
