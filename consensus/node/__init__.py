@@ -1,6 +1,6 @@
 """The node, which connects one ``StateMachine`` to one ``Engine``.
 
-Start with ``node``, which traces a write and a read through the other modules. ``layer`` defines
+Start with ``base``, which traces a write and a read through the other modules. ``layer`` defines
 what a node needs from the packages above it.
 """
 
@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING
 
 from consensus.node.base import PROPOSALS_PENDING_MAX
 from consensus.node.lifecycle import AnswerHandler
+from consensus.node.node import CHANGE_TIMEOUT_S, PROPOSE_TIMEOUT_S, READ_TIMEOUT_S
 from consensus.node.proposals import member_hash
 from consensus.runtime.exports import export_lazily
-from consensus.runtime.timeouts import CHANGE_TIMEOUT_S, PROPOSE_TIMEOUT_S, READ_TIMEOUT_S
 
 if TYPE_CHECKING:
     from consensus import Node
