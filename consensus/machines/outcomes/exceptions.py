@@ -22,6 +22,7 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 from consensus.codec.current import active_release
 from consensus.codec.kinds.classes import own_bases
+from consensus.codec.kinds.installed import is_compiled
 from consensus.errors import CommandFailed, ConsensusError, Refused, StorageError, UncertainError
 from consensus.machines.calls.signatures import MethodTable
 from consensus.machines.source.code import (
@@ -37,7 +38,6 @@ from consensus.runtime.behaviours import (
     TIME_ZONE_VOTES,
 )
 from consensus.runtime.imports import variables_of
-from consensus.runtime.installed import is_compiled
 from consensus.runtime.zones import is_unknown_name, lacks_zone
 
 _OF_THE_SYSTEM: Final = (OSError, RecursionError, ImportError, SystemError)
