@@ -8,8 +8,8 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from types import CodeType, FunctionType, ModuleType
 
-from consensus.codec.kinds.installed import distribution_with
 from consensus.runtime.imports import resolve_lazy, variables_of
+from consensus.runtime.system.installed import distribution_with
 
 
 def package_of(module: str | None) -> str:

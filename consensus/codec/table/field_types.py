@@ -24,7 +24,6 @@ from types import CodeType, NoneType
 from typing import Any, Final, NamedTuple
 from uuid import UUID
 
-from consensus.codec.kinds.installed import is_compiled
 from consensus.codec.table.keys import enumeration_name
 from consensus.codec.table.parts import COLLECTIONS, FieldPath, Fields, Kind
 from consensus.codec.table.paths import follows
@@ -38,6 +37,7 @@ from consensus.codec.table.probes import (
 from consensus.codec.table.ranks import Rank
 from consensus.runtime.annotations import alternatives_of, hints_of, unaliased
 from consensus.runtime.behaviours import TUPLE_AND_FRACTION_LOOKUPS
+from consensus.runtime.system.installed import is_compiled
 
 ANY_DATETIME: Final = "a datetime"
 """The kind of the annotation ``datetime``, which does not say whether a value has a time zone."""

@@ -10,7 +10,6 @@ from typing import Any, Final
 
 from consensus.codec import NeedsUpgrade
 from consensus.codec.kinds.classes import own_bases
-from consensus.codec.kinds.installed import is_compiled
 from consensus.errors import SnapshotFailed
 from consensus.group.checks import checking
 from consensus.group.checks.problems import ReportProblem
@@ -25,6 +24,7 @@ from consensus.problems import Code, Problem, advised
 from consensus.runtime.behaviours import ALL_SLOTS_STORED
 from consensus.runtime.logerrors import without_program_messages
 from consensus.runtime.logs import get_logger
+from consensus.runtime.system.installed import is_compiled
 from consensus.statemachine import Hashes, StateSnapshot, Step, Steps, digest_steps, snapshot_error
 
 log = get_logger("consensus.methods.unstored")

@@ -23,7 +23,6 @@ from typing import Any, Final, Literal, NamedTuple
 
 from consensus.codec.kinds.classes import own_bases
 from consensus.codec.kinds.defaults import declared_defaults
-from consensus.codec.kinds.installed import is_compiled
 from consensus.codec.kinds.modules import has_stable_commands
 from consensus.machines.source.code import (
     functions_of,
@@ -36,6 +35,7 @@ from consensus.machines.source.code import (
 )
 from consensus.machines.state.attributes import attributes_in_class
 from consensus.runtime.imports import resolve_lazy
+from consensus.runtime.system.installed import is_compiled
 from consensus.statemachine import StateMachine
 
 LOGGING_CLASSES: Final = logging.Filterer, logging.Filter, logging.Formatter, logging.LoggerAdapter

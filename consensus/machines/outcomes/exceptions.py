@@ -22,7 +22,6 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 from consensus.codec.current import active_release
 from consensus.codec.kinds.classes import own_bases
-from consensus.codec.kinds.installed import is_compiled
 from consensus.errors import CommandFailed, ConsensusError, Refused, StorageError, UncertainError
 from consensus.machines.calls.signatures import MethodTable
 from consensus.machines.source.code import (
@@ -38,6 +37,7 @@ from consensus.runtime.behaviours import (
     TIME_ZONE_VOTES,
 )
 from consensus.runtime.imports import variables_of
+from consensus.runtime.system.installed import is_compiled
 from consensus.runtime.zones import is_unknown_name, lacks_zone
 
 _OF_THE_SYSTEM: Final = (OSError, RecursionError, ImportError, SystemError)

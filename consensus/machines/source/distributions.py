@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 from typing import Final
 
-from consensus.codec.kinds.installed import distribution_with
+from consensus.runtime.system.installed import distribution_with
 
 RELEASE_NAMES: Final[dict[str, str]] = {}
 """The name of each label that this process has heard of. Only messages may depend on it, because
