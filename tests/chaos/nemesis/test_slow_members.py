@@ -111,10 +111,10 @@ class Group:
 
     async def wait_named(self, member, cause):
         """Ask the healthy members separately too, because the faulty one delays a joint report."""
-        seen = set()
+        seen, ended = set(), asyncio.Event()
 
         async def keep_asking(members):
-            while True:
+            while not ended.is_set():
                 report = await self.report(members)
                 seen.update(problem.text for problem in (report.problems if report else ()))
                 await asyncio.sleep(0.5)
@@ -129,8 +129,7 @@ class Group:
         except AssertionError:
             raise AssertionError(f"no problem names {member} and {cause!r}: {seen}") from None
         finally:
-            for task in asking:
-                task.cancel()
+            ended.set()  # httpx leaks a socket if it is cancelled while it connects
             await asyncio.wait(asking)
 
     async def survives_each_failure(self, faulty):
