@@ -159,6 +159,11 @@ ROUTES = {
     "module: local import": Text(
         "from helpers import put$\nput$(n)", "READ<helpers.data$>", helpers=FUNCTION
     ),
+    "module: among many": Text(
+        "value = getattr(helpers, 'data$')\nCHANGE<value>",
+        "READ<helpers.data$>",
+        helpers="data$ = NEW\nglobals().update((f'a{i}', [0] * 40) for i in range(1000))",
+    ),
     "module: closure": Text("put$(n)", "get$()", module=CLOSURE),
     "module: default value": Text(
         "put$(n)",

@@ -13,6 +13,7 @@ LOSING = [
     ("checkout", "class: name", "object in dict"),
     ("checkout", "class: own dump_state", "number"),
     ("checkout", "module: closure", "decimal"),
+    ("checkout", "module: among many", "list"),
     ("site-packages", "class: self", "helper's object"),
     ("site-packages", "helper class: other module", "nested"),
     ("site-packages", "module: local import", "iterator"),

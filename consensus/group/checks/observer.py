@@ -141,7 +141,7 @@ class MachineObserver(AdapterObserver):
                 stats.observe_at = 0
 
     def snapshot(self, take: Callable[[], StateSnapshot]) -> StateSnapshot:
-        self.check_outside_variables()
+        self.check_outside_variables(is_complete=True)  # the snapshot is what loses a change
         try:
             return _WatchedSnapshot(take(), self._snapshot_failed)
         except Exception as error:
@@ -211,9 +211,9 @@ class MachineObserver(AdapterObserver):
         )
         self._report("renamed attributes", problem if unused and new else "")
 
-    def check_outside_variables(self) -> None:
+    def check_outside_variables(self, *, is_complete: bool = False) -> None:
         """Warn about changed variables that commands use, and that a snapshot does not contain."""
-        for variable in self._outside.newly_changed():
+        for variable in self._outside.newly_changed(is_complete=is_complete):
             if variable.place == "class":
                 self._keep_log_for(variable)
             elif variable.place == "instance":

@@ -10,9 +10,11 @@ from __future__ import annotations
 import contextlib
 import enum
 import itertools
+import math
 import random
 import zlib
 from array import array
+from collections import deque
 from collections.abc import Callable, Collection, Iterable, Iterator
 from types import BuiltinMethodType, MethodWrapperType, SimpleNamespace
 from typing import Any, Final
@@ -34,25 +36,32 @@ class Watch:
 
     def __init__(self, look: Callable[[Any], tuple[Any, list[Any]]]) -> None:
         self._look = look
-        self._unchanged: list[tuple[Variable, list[Any] | None]] = []
+        self._unchanged: deque[tuple[Variable, list[Any] | None]] = deque()
 
     def add(self, variables: Iterable[Variable]) -> None:
         self._unchanged += [(each, self._summary(each)) for each in variables]
 
     def accept_changes(self) -> None:
         """Compare with the current values from now on."""
-        self._unchanged = [(each, self._summary(each)) for each, _ in self._unchanged]
+        self._unchanged = deque((each, self._summary(each)) for each, _ in self._unchanged)
 
-    def newly_changed(self, unless: Callable[[Variable], bool] = lambda _: False) -> list[Variable]:
-        """Return the variables that have changed, each once."""
-        changed, unchanged = [], []
-        for variable, first in self._unchanged:
+    def newly_changed(
+        self, unless: Callable[[Variable], bool] = lambda _: False, budget: float = math.inf
+    ) -> list[Variable]:
+        """Return the variables that have changed, each once.
+
+        It stops after about ``budget`` objects. The next call continues with the next variable.
+        """
+        changed = []
+        for _ in range(len(self._unchanged)):
+            variable, first = self._unchanged.popleft()
             now = self._summary(variable)
             if first is not None and now is not None and now != first and not unless(variable):
                 changed.append(variable)
             else:
-                unchanged.append((variable, first))
-        self._unchanged = unchanged
+                self._unchanged.append((variable, first))
+            if (budget := budget - len(now or [None])) <= 0:
+                break
         return changed
 
     def sample(self, value: Any) -> Iterator[tuple[Any, Any]]:

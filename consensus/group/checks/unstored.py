@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import itertools
+import math
 import random
 import sys
 from array import array
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from types import BuiltinMethodType, MappingProxyType, MethodWrapperType, SimpleNamespace
 from typing import Any, Final
 
@@ -38,6 +40,8 @@ _INSPECTED: Final = frozenset(
 """``look_into`` sees the changes of these types, and of containers."""
 _OPAQUE: Final = object()
 """The fact about an object that may change unnoticed."""
+_OBJECTS_PER_CHECK: Final = 1000
+"""Limits the pause of a routine check. One ``getattr`` can make a whole program reachable."""
 
 
 class UnstoredVariables:
@@ -49,8 +53,10 @@ class UnstoredVariables:
     def __init__(self, machine: Any, commands: Collection[str], hooks: Collection[str]) -> None:
         self._machine = machine
         self._kind = kind = type(machine)
-        self._commands = commands
         self._narrow = OutsideVariables(machine, commands, hooks)
+        self._way_to_look = functools.lru_cache(maxsize=1024)(self._choose_way_to_look)
+        self._in_class = Watch(self._look_into)
+        """The wide search's attributes of the machine's class, which every check compares."""
         self._wide = Watch(self._look_into)
         functions = own_functions(kind, hooks) if hooks else []
         named = {name for each in functions for _, name, _ in names_in(each.__code__)}
@@ -59,16 +65,18 @@ class UnstoredVariables:
         self._watched: set[tuple[str, int]] = set()
         self._reported: set[tuple[str, int]] = set()
         self._unexamined: list[Variable] = []
-        self._find()
-
-    def _find(self) -> None:
         self._module_count = len(sys.modules)
-        self._search = WideSearch(self._machine, self._commands, self._objects_in)
+        self._search = WideSearch(machine, commands, self._objects_in)
+        self._watch_new_variables()
+
+    def _watch_new_variables(self) -> None:
         found = self._not_stored(self._search.variables())
         new = [each for each in found if each.key not in self._watched]
         self._watched.update(each.key for each in new)
         self._unexamined += new
-        self._wide.add(new)
+        bases = set(map(id, own_bases(self._kind)))
+        self._in_class.add(each for each in new if each.owner_id in bases)
+        self._wide.add(each for each in new if each.owner_id not in bases)
 
     def _not_stored(self, variables: list[Variable]) -> list[Variable]:
         """Leave out what a snapshot stores. For a stored class attribute, take its first value."""
@@ -91,19 +99,25 @@ class UnstoredVariables:
 
     def accept_changes(self) -> None:
         """Compare with the current values from now on."""
-        self._narrow.accept_changes()
-        self._wide.accept_changes()
+        for watch in self._narrow, self._in_class, self._wide:
+            watch.accept_changes()
 
-    def newly_changed(self) -> list[Variable]:
-        """Return the variables that have changed, each once."""
+    def newly_changed(self, *, is_complete: bool) -> list[Variable]:
+        """Return the variables that have changed, each once.
+
+        Unless ``is_complete``, those outside the machine's class take turns in a large program.
+        """
         changed = [each for each in self._narrow.newly_changed() if each.place != "other"]
-        further = self._wide.newly_changed(unless=self._is_stored_now)
+        further = self._in_class.newly_changed(unless=self._is_stored_now)
+        further += self._wide.newly_changed(budget=math.inf if is_complete else _OBJECTS_PER_CHECK)
         further += self._not_stored(self._search.new_attributes())
         self._reported.update(each.key for each in changed)
         changed += [each for each in further if each.key not in self._reported]
         self._reported.update(each.key for each in changed)
-        if self._search.has_imports and self._module_count != len(sys.modules):
-            self._find()
+        if self._module_count != len(sys.modules):
+            self._module_count = len(sys.modules)
+            if self._search.follow_imports():
+                self._watch_new_variables()
         return changed
 
     def newly_opaque(self) -> list[tuple[Variable, type]]:
@@ -122,16 +136,19 @@ class UnstoredVariables:
         return [value]
 
     def _look_into(self, value: Any) -> tuple[Any, list[Any]]:
+        return self._way_to_look(type(value))(value)
+
+    def _choose_way_to_look(self, kind: type) -> Callable[[Any], tuple[Any, list[Any]]]:
         """Extend ``look_into``, on whose facts errors and stored data depend."""
-        kind = type(value)
         if kind in _INSPECTED or issubclass(kind, BASE_CONTAINERS):
-            return look_into(value, self._kind)
+            return lambda value: look_into(value, self._kind)
         if kind is MappingProxyType:
-            return len(value), list(itertools.islice(value.values(), OBJECTS_MAX))
+            return lambda value: (len(value), list(itertools.islice(value.values(), OBJECTS_MAX)))
         if is_own_class(kind, self._kind, is_shipped_code):
-            return look_at_attributes(value)
+            return look_at_attributes
         if holds_no_data(kind):
-            return (id(value), value), []  # the fact keeps it, so that no successor gets its ``id``
+            # The fact keeps the value, so that no successor gets its ``id``.
+            return lambda value: ((id(value), value), [])
         if issubclass(kind, Collection) and kind.__dictoffset__:
-            return look_at_attributes(value)
-        return _OPAQUE, []
+            return look_at_attributes
+        return lambda _: (_OPAQUE, [])

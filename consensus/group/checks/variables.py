@@ -171,8 +171,11 @@ class WideSearch:
         self._owners: list[Any] = []
         self._seen: dict[int, Any] = {}
         self._variables: dict[tuple[str, int], Variable] = {}
-        self.has_imports = False
-        """Whether a command imports modules, so that a later search may find more."""
+        self._imports: set[str] = set()
+        """The modules that the imports inside functions may mean."""
+        self._sizes: dict[int, int] = {}
+        """How many attributes each owner had when ``new_attributes`` last examined it."""
+        self._imported_size = 0
         self._pending: list[Any] = []
         bases = [base for base in own_bases(kind) if not has_stable_commands(base.__module__)]
         if not (bases and commands):
@@ -196,6 +199,9 @@ class WideSearch:
         """Return the attributes that commands may have added to an owner since the last call."""
         found = []
         for owner in self._owners:
+            if self._sizes.get(id(owner), 0) == (size := len(vars(owner))):
+                continue
+            self._sizes[id(owner)] = size
             # The import of a module may still be running, and define any name.
             has_any_name = self._uses_all_names and issubclass(type(owner), type)
             for name in [*vars(owner)] if has_any_name else self._assigned & vars(owner).keys():
@@ -203,6 +209,17 @@ class WideSearch:
                 if _is_of_program(name) and self._is_new(variable) and variable.is_data():
                     found.append(variable)
         return found
+
+    def follow_imports(self) -> bool:
+        """Continue the search, if a module that a function imports has appeared or has grown."""
+        modules = [sys.modules.get(name) for name in sorted(self._imports)]
+        size = sum(len(vars(each)) for each in modules if type(each) is ModuleType)
+        if size == self._imported_size:
+            return False
+        self._imported_size = size
+        self._pending += modules
+        self._run()
+        return True
 
     def _run(self) -> None:
         """Alternate, because a new function has new names, and a new name leads to functions."""
@@ -289,8 +306,8 @@ class WideSearch:
             if operation.endswith("_GLOBAL"):
                 self._add(_global(module, name))
             elif operation == "IMPORT_NAME":
-                self.has_imports = True
-                self._pending += _imported_as(name, module)
+                self._imports.update(candidates := _imported_as(name, module))
+                self._pending += map(sys.modules.get, candidates)
             elif operation.endswith(("_ATTR", "_METHOD", "_FROM")):
                 self._names.add(name)
             else:
@@ -335,9 +352,9 @@ def _factories(kind: type) -> list[Variable]:
     ]
 
 
-def _imported_as(name: str, module: Mapping[str, Any]) -> list[Any]:
-    """Return the loaded modules that an absolute or relative import of a name may mean."""
+def _imported_as(name: str, module: Mapping[str, Any]) -> list[str]:
+    """Return the modules that an absolute or relative import of a name may mean."""
     package = (module.get("__package__") or "").split(".")
     parents = [package[:length] for length in range(len(package) + 1)]
     names = [".".join(filter(None, [*parent, name])) for parent in parents]
-    return [sys.modules.get(each) for each in (*names, name.partition(".")[0])]
+    return [*names, name.partition(".")[0]]

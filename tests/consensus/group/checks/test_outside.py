@@ -13,12 +13,14 @@ import re
 import subprocess
 import sys
 import threading
+import types
 
 import pytest
 from structlog.testing import capture_logs
 
 from consensus import MethodMachine, Node, command
 from consensus.engines.local import LocalEngine
+from consensus.group.checks.unstored import UnstoredVariables
 
 ORDERS = {"tea": []}
 RATES = {"tea": 1}
@@ -213,6 +215,38 @@ async def test_a_module_that_a_command_imports_is_watched_from_then_on(tmp_path,
                 await node.propose(Shop.encode("order"))
     del sys.modules["late_orders"]
     assert "late_orders.ORDERS has changed" in str(logs)
+
+
+def test_a_routine_check_examines_only_a_part_of_a_large_program(monkeypatch):
+    program = types.ModuleType(f"{__name__}.program")
+    vars(program).update((f"list{i:03}", [0] * 40) for i in range(600))
+    looked_at, look = [], UnstoredVariables._look_into
+    monkeypatch.setattr(
+        UnstoredVariables, "_look_into", lambda *it: looked_at.append(1) or look(*it)
+    )
+
+    class Shop(MethodMachine):
+        @command
+        def add(self, name: str):
+            import json
+
+            getattr(program, name).append(json.dumps(1))
+
+    def check(is_complete=False):
+        looked_at.clear()
+        return [each.name for each in watch.newly_changed(is_complete=is_complete)]
+
+    watch = UnstoredVariables(Shop(), ["add"], [])
+    program.list599.append(1)
+    changed = []
+    for number in range(25):  # an unrelated import does not repeat the search
+        monkeypatch.setitem(sys.modules, f"unrelated{number}", types.ModuleType("unrelated"))
+        changed += check()
+        assert len(looked_at) < 1200
+    assert changed == ["list599"]
+    program.list000.append(1)
+    program.list300.append(1)
+    assert sorted(check(is_complete=True)) == ["list000", "list300"]
 
 
 BEGINNERS_TEST = """
