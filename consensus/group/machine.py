@@ -7,6 +7,8 @@ Committed entries arrive in *batches*. A batch is cut into *parts*, between whic
 hash its state for comparison with other members. A part is grouped into *runs*, each of which has
 commands for one machine. The *gate* (``ProgramGate``) sees the entries first. It applies the steps
 of a switch to a new program, and drops the commands that must not run because of a switch.
+A *header* is a prefix of a logged command. It identifies the label of the program that proposed the
+command, or a Raftyard release to activate, and is removed before a machine sees the command.
 
 Long operations are generators (``Steps``), which yield so that the event loop can keep running.
 """
@@ -155,23 +157,27 @@ class GroupMachine(StateMachine):
         return self._apply_part(entries)
 
     def _needs_gate(self, entries: Sequence[Entry]) -> bool:
-        """Return whether the gate may have to remove headers, apply a step or drop a command."""
+        """Return whether the entries must go through the gate before the machines apply them.
+
+        False means that none is a step of a switch, has a header, or may have to be dropped.
+        """
         return self._gate.needs_take(entries)
 
     def _apply_parts(self, entries: Sequence[Entry]) -> Steps[list[Any]]:
         """Apply a batch in parts, with the work that is due between them; return all results.
 
-        Members receive the same log in different batches. So whatever they compare must happen at
-        a place that the entries determine, never at the end of a batch. A part ends:
+        Members receive the same log in different batches. So whatever they compare must happen at a
+        place that the entries determine, never at the end of a batch. A part ends:
 
-        - before the first entry whose clock makes a hash or an agreed snapshot (``capture``) due.
-          Otherwise the members would hash different indexes, and could not detect a divergence;
+        - before the first entry whose timestamp reaches the time at which all members hash their
+          state, or take a snapshot to compare. Otherwise they would do so at different indexes, and
+          could not detect a divergence;
         - after the last index that the member hashed before its restart, to verify the replay;
         - where an activation or a step of a switch changes the rules for the following entries;
-        - after ``part_entries``, so that the event loop can send heartbeats.
+        - after ``part_entries`` entries, so that the event loop can send heartbeats.
 
-        Each entry has exactly one result, even if it is dropped. So ``len(results)`` is the place
-        of the next entry, and each iteration must add a result, or the loop would never end.
+        Each entry has exactly one result, even if it is dropped. So the number of results is the
+        position of the next entry, and each iteration must add one, or the loop would never end.
         """
         results: list[Any] = []
         while part := entries[len(results) : len(results) + self.part_entries]:
@@ -226,7 +232,11 @@ class GroupMachine(StateMachine):
         return self._check_replay()
 
     def _check_replay(self) -> Steps[None]:
-        """Compare the state with its hash from before the restart, on reaching that index."""
+        """Check that replaying the log has reproduced the state from before the restart.
+
+        This does nothing until the member reaches the last index that it hashed before the restart.
+        There it hashes the state again, and compares the hashes.
+        """
         if self.applied_index == self._replay.index:
             applied_ms = self._applied_ms
             hashes = yield from self._hasher.memory_steps()
@@ -254,20 +264,20 @@ class GroupMachine(StateMachine):
         return self._gate.is_current
 
     def _apply_part(self, entries: Sequence[Entry]) -> Steps[list[Any]]:
-        """Apply consecutive entries that the gate has admitted; return their results in order.
+        """Apply consecutive entries that the gate has let through; return their results in order.
 
-        1. ``RunBuilder.divide`` groups the commands into runs for one machine each, and sets the
-           duplicates of earlier calls aside.
+        1. The commands are grouped into runs. Retries of earlier calls are set aside.
         2. Each run is applied, and its results go into the deduplication records. An on-disk
-           machine has one transaction for its run, which can thus overtake the commands of other
+           machine applies its run in one transaction, possibly ahead of earlier commands for other
            machines. Results are therefore placed by index.
-        3. If a command fails in a way that may differ between members, the rest of its run goes
-           back into ``pending``, and ``_settle`` takes the command after all earlier commands.
-           Otherwise members with different batches could wait for votes on different commands.
-        4. Duplicates get their results last, because the original may be in this part.
+        3. A command that needs a failure vote interrupts its run. The vote, and the rest of that
+           run, wait until all earlier commands of the part are applied. Otherwise members with
+           different batches could wait for votes on different commands.
+        4. Each retry gets the result of its original call. This comes last, because the original
+           may be in this part.
 
-        ``applied_index`` advances only at the end. Until then the deduplication records have
-        calls without results, so a snapshot between the steps would be inconsistent.
+        ``applied_index`` advances only at the end. Until then the deduplication records have calls
+        without results, so a snapshot taken while this generator yields would be inconsistent.
         """
         first = entries[0].index
         records = self._calls.state
@@ -365,9 +375,10 @@ class GroupMachine(StateMachine):
         return any(self._router.adapters[name].next_due_ms() is not None for name in self._expiring)
 
     def _results_before(self, failure: UncertainFailure, name: str) -> list[Any]:
-        """Return the results of the commands that ran before the one that raised ``failure``.
+        """Return the results that an interrupted run of the machine ``name`` has produced so far.
 
-        Raises ``failure`` again, which halts the member, if it does not identify that command, or
+        ``failure`` wraps the error of the command that interrupted the run, which needs a failure
+        vote. It is raised again, which halts the member, if it does not identify that command, or
         if the machine has its own code for applying batches.
         """
         failed = failed_entry(failure)
@@ -377,11 +388,11 @@ class GroupMachine(StateMachine):
         return failed.results
 
     def _settle(self, name: str, entry: Entry, failure: UncertainFailure | None) -> Steps[Any]:
-        """Return the result of a command that is subject to a failure vote.
+        """Return the result of a command for the machine ``name`` that needs a failure vote.
 
-        Either it has just raised an error that may be specific to this host (``failure``), or it is
-        already marked for a decision, for example because it failed on another member. The resolver
-        determines its outcome, and may pause the member until the others have voted.
+        The member may pause here until the others have voted. ``failure`` is the error that the
+        command has just raised on this member. It is None if the command has not run yet, but is
+        already known to need a vote, for example because it failed on another member.
         """
         effect_steps = partial(self._effect_steps, name)
         is_stored = self._has_stored(name, entry.index)
@@ -408,10 +419,10 @@ class GroupMachine(StateMachine):
         return False
 
     def _effect_steps(self, name: str) -> Steps[str]:
-        """Return a digest of the state in which a failed command has left a machine.
+        """Return a digest of the state in which a failed command has left the machine ``name``.
 
-        Members compare it in the failure vote (``Vote.effect``), because the command may have
-        changed the state before it failed.
+        Members compare digests in the failure vote, because the command may have changed the state
+        before it failed.
         """
         if name == TIME:
             return NO_EFFECT
@@ -449,6 +460,7 @@ class GroupMachine(StateMachine):
     ) -> Steps[ReplaceState]:
         """Decode a snapshot, and return a function that installs all of its states together.
 
+        ``chunks`` are the snapshot's bytes, and ``position`` is the last entry that it includes.
         ``loaded`` has the sections that the compatibility check has already decoded from this
         snapshot, which are not read again.
         """

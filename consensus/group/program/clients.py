@@ -69,7 +69,7 @@ class ClientChanges:
                 yield text, "makes only calls that both programs accept"
 
     def _in_arguments(self) -> Iterator[tuple[str, str]]:
-        """Like ``_in_calls``, for changes to the classes that old clients send as arguments."""
+        """Yield the breaking changes to argument classes, each with what clients must do."""
         names = {
             *self._previous.get("argument_classes", ()),
             *self._previous.get("query_classes", ()),
@@ -92,7 +92,7 @@ class ClientChanges:
                     yield f"{name}.{field} is gone", "does not send that field"
 
     def _in_results(self) -> Iterator[tuple[str, str]]:
-        """Like ``_in_calls``, for changes to the classes in results and events."""
+        """Yield the breaking changes to result and event classes, each with what clients need."""
         for name in sorted(self._result_classes()):
             before, after = self._previous["classes"].get(name), self._present["classes"][name]
             if "alias_of" in after:  # no member writes this name
@@ -142,7 +142,8 @@ def _change(text: str, need: str) -> Change:
 def _calls_in(machine: MachineDescription, kind: type) -> dict[str, CallDescription]:
     """Return the commands and queries that clients can call, by name.
 
-    This omits migrations and SQL scripts, which only members propose.
+    This omits migrations and SQL scripts, which only members propose. They are recognized by the
+    prefixes of their names, one of which comes from ``kind``, the machine's class.
     """
     own = PREFIX, getattr(kind, "_raftyard_setup_prefix", PREFIX)
     calls = {**(machine["commands"] or {}), **machine.get("queries", {})}
@@ -152,7 +153,9 @@ def _calls_in(machine: MachineDescription, kind: type) -> dict[str, CallDescript
 def _returned_classes(method: Method, known: set[type]) -> set[type]:
     """Return the classes that a method can return, according to its annotation.
 
-    If it returns a value but has no annotation, or one with ``Any``, all ``known`` classes count.
+    ``known`` has the application's classes that both programs have. All of them count if the
+    annotation contains ``Any`` or ``object``, or if the method returns a value without an
+    annotation.
     """
     annotations = written_annotations(method.function)
     if "return" not in annotations:
@@ -183,9 +186,10 @@ def _missing_fields(writer: Shape, reader: Shape) -> list[str]:
 
 
 def _refused_fields(writer: Shape, reader: Shape) -> list[str]:
-    """Return the fields that the writer sends, but that the reader's slots cannot hold.
+    """Return the fields that the writer sends, but for which the reader's class has no place.
 
-    This matters only for arguments, because a client ignores unknown fields in a result.
+    A class with ``__slots__``, for example, cannot hold additional fields. This matters only for
+    arguments, because a client ignores unknown fields in a result.
     """
     if reader["allowed"] is None:
         return []

@@ -203,10 +203,11 @@ class CompatibilityCheck:
 
     @cached_property
     def _may_be_rollback(self) -> bool:
-        """Whether the program could be a return to an earlier release.
+        """Whether the new program could be a return to an earlier release.
 
-        It could if it equals an earlier program, if those are unknown, or if it declares a higher
-        version, as a rollback with changed code must.
+        It could if it equals a program that the group ran earlier, or if some earlier programs may
+        be unknown. It also could if it declares a higher version than the snapshot's program,
+        because a rollback with changed code must do that.
         """
         for name, adapter in self._adapters.items():
             previous = self.snapshot_writer(name)
@@ -330,7 +331,11 @@ class CompatibilityCheck:
     def _add(
         self, place: str, is_described: bool, change: Change, impact: Impact = Impact.HARMFUL
     ) -> None:
-        """Record a change as an error or a warning, by the rules in the module's docstring."""
+        """Record a change as an error or a warning, by the rules in the module's docstring.
+
+        ``place`` names the affected data in the message. ``is_described`` says whether those data
+        have a description of the program that wrote them.
+        """
         if impact is Impact.UNLESS_ROLLBACK and not self._may_be_rollback:
             impact = Impact.HARMFUL
         is_harmful = impact is Impact.HARMFUL and is_described and self._is_new
@@ -344,8 +349,9 @@ class CompatibilityCheck:
     ) -> _Place:
         """Return a checker for the data of the machine ``name`` in one place.
 
-        The data are attributed to the program that wrote the snapshot or, with ``in_log``, to the
-        program that the member ran last.
+        ``if_undecodable`` is the impact of a value or call that the new program cannot use. The
+        checker compares the new program with the one that wrote the snapshot or, with ``in_log``,
+        with the one that the member ran last.
         """
         previous = (self._last.get(name) if in_log else None) or self.snapshot_writer(name)
         is_described = (
@@ -433,10 +439,12 @@ class CompatibilityCheck:
                     place.add(change, Impact.WARNING)
 
     def _known_rows(self, adapter: MethodAdapter, described: Any) -> KnownRows | None:
-        """Return the cache of decoded rows that shortens a later handover, if there is one.
+        """Return the machine's cache of decoded table rows, or None if this check uses none.
 
-        A member creates it when its snapshot belongs to another label. That member will receive a
-        newer snapshot while commands are paused, and then decodes only the rows that differ.
+        A member creates the cache when its snapshot belongs to another label. That member will
+        receive a newer snapshot while commands are paused, and then decodes only the rows that
+        differ. ``described`` is the machine's description in the snapshot that is being read. The
+        cache is emptied if its rows were stored with another description.
         """
         if self._preview is not None:
             return None
@@ -449,7 +457,12 @@ class CompatibilityCheck:
     def _check_attributes(
         self, name: str, previous: MachineDescription, state: Any, place: _Place
     ) -> None:
-        """Report attributes that look renamed without a declaration, or reuse a dropped name."""
+        """Report attributes that look renamed without a declaration, or reuse a dropped name.
+
+        ``state`` is the decoded state of the machine ``name``, and ``previous`` describes the
+        program that stored it. A rename is suspected if the new program both removes a stored
+        attribute and adds another. A name is dropped if ``previous`` lists it in ``__dropped__``.
+        """
         adapter = self._adapters[name]
         present = self._program[name]
         before = previous.get("attributes") or list(previous.get("initial", ()))
@@ -499,11 +512,12 @@ class CompatibilityCheck:
             yield entry, *self._router.route_logged(command)
 
     def _check_calls_of_peers(self, name: str) -> None:
-        """Report an argument class whose new meaning differs from that on every other member.
+        """Report each class in command arguments that only this member would read differently.
 
-        The others can log calls with that class during the restarts, which this member would
-        misread. If any of them already agrees with the new program, nothing is reported, so that
-        both the upgrade and its rollback can finish.
+        An example is an enum whose values the new program has changed. The other members can log
+        calls of the machine ``name`` with that class during the restarts, and this member would
+        misread them. If any of them already agrees with the new program, nothing is reported, so
+        that both the upgrade and its rollback can finish.
         """
         peers = [self._by_current_names(each) for each in self._stored.peer_programs]
         previous = self._last if peers else self._described

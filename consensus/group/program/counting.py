@@ -43,7 +43,10 @@ class CountingReader(JsonReader):
         return value, end
 
     def _keep(self, group: KeptGroup) -> bytes:
-        """Read a group of table rows, and keep its counts: no later scan decodes it again."""
+        """Decode a chunk of table rows directly, and return the text that replaces it in the JSON.
+
+        No scan decodes these rows again, so the values that were counted in them stay counted.
+        """
         self._settle(self._offset < self._scanned)
         text = super()._keep(group)
         self._settle(False)

@@ -71,7 +71,11 @@ def label_gaps(router: Router, *, may_import: bool) -> Iterator[tuple[Change, Fi
 def _command_modules(
     adapter: MethodAdapter, hashed: Container[object], may_import: bool
 ) -> Iterator[ModuleType]:
-    """Yield the modules that commands use. Those whose files are in ``hashed`` may be omitted."""
+    """Yield the modules that a machine's commands use.
+
+    Modules whose files are in ``hashed``, the files that the label covers, may be omitted. With
+    ``may_import``, the search also follows imports inside functions, which a member must not do.
+    """
     table = adapter.table
     # The cached search finds more modules, and usually saves a member the second one.
     if may_import or any(source_path(it) not in hashed for it in whole_code_of(table).modules):

@@ -105,7 +105,10 @@ class Obstacles:
             yield f"commands of {self._machine} may depend on a change in {name}"
 
     def _lost_calls(self, name: str, before: CommandDescription) -> Iterator[str]:
-        """Yield why a call of the old program would fail, or lose an argument."""
+        """Yield why an old call of the command ``name`` would now fail, or lose an argument.
+
+        ``before`` describes the command in the old program.
+        """
         command = f"{self._machine}.{name}"
         if (after := self._commands.get(name)) is None:
             yield f"the command {command} is gone"

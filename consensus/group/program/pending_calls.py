@@ -143,7 +143,11 @@ class PendingCallWatch:
     def _changes(
         self, adapter: MethodAdapter, name: str, text: str, others: dict[NodeId, Program]
     ) -> Iterator[Change]:
-        """Yield why this member or the others cannot run the call of a timer."""
+        """Yield why this member or the others cannot run the call of a timer.
+
+        ``text`` is the serialized call, and ``name`` and ``adapter`` are those of its machine. The
+        programs in ``others`` are checked only if this member can resolve the call.
+        """
         call = decode_call(text.encode())
         if change := unresolved_call(adapter, call, self._router.skipped):
             yield change
@@ -156,7 +160,10 @@ class PendingCallWatch:
                     yield Change(f"the program of member {member} {lack}", _REMEDY)
 
     def _lack(self, member: NodeId, program: Program, name: str, call: Call) -> str:
-        """Return what another member's program is missing to run a call, or ""."""
+        """Return what a member's ``program`` lacks to run a call of the machine ``name``, or "".
+
+        Commands and arguments that the member skips or has declared as dropped do not count.
+        """
         report = self._table.others.get(member)
         if name not in program or report is None:  # it may know the machine by another name
             return ""

@@ -117,7 +117,10 @@ class DeploymentReadiness:
         return has_begun and rollout.is_running
 
     def _is_pending(self, wait: Wait | None) -> bool:
-        """Return whether the preparation or the handover can still end without an operator."""
+        """Return whether the preparation or the handover can still end without an operator.
+
+        ``wait`` is the reason why this member is not ready, or None if there is none.
+        """
         rollout = self._rollout
         if wait is Wait.NO_SOURCE:  # a member that answers may still be applying its log
             return not rollout.reports.group().silent_members
@@ -128,14 +131,15 @@ class DeploymentReadiness:
         )
 
     async def _awaits_other_members(self, timeout_s: float) -> bool:
-        """Wait until the member can answer queries (False), or only others must restart (True).
+        """Wait until startup may end; return False if the member can answer queries by then.
 
-        The member counts as ready in both cases, because a supervisor may wait for that before it
-        restarts the next member. A trial that fails or outlasts ``timeout_s`` also gives True,
-        because an error would make the process exit, and it must keep running for the Abort.
+        Returns True as soon as the switch needs more voters to restart with this member's label.
+        Startup must end then, because a supervisor may wait for that before it restarts the next
+        member. A trial that fails or outlasts ``timeout_s`` also gives True, because an error would
+        make the process exit, and the member must keep running for the Abort.
 
         Raises:
-            ReadFailed: neither has happened in time.
+            ReadFailed: none of this has happened in time.
         """
         gate = self._gate
         applier = self._parts.applier

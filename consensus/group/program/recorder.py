@@ -143,10 +143,10 @@ class ProgramRecorder(Service):
             own["version"] += 1
 
     def _check_origin_of_label(self) -> None:
-        """Remember computed labels, and warn if one of them comes back as a hand-written label.
+        """Record labels from ``source_label``, and warn if one comes back as a literal string.
 
-        Pinning the old label is a way to deploy a fix without a switch. If the next release still
-        has that label, its changes are deployed without a switch too.
+        Writing the old label into the code is a way to deploy a fix without a switch. But if the
+        next release still has that label, its changes are deployed without a switch too.
         """
         label, computed = self._gate.label, self._record.computed_labels
         is_computed = bool(source_files(label))

@@ -76,10 +76,10 @@ class ScriptCheck:
         return running.get("scripts") if running else None
 
     def _read_directory(self, name: str) -> None:
-        """Read the applied scripts from the database in the member's data directory.
+        """Read which scripts the database of the machine ``name`` in the data directory has run.
 
-        The longer list wins, because the database can be older than a snapshot that the member has
-        stored but not loaded.
+        If a snapshot has already given a longer list, that list is kept: the database can be older
+        than a snapshot that the member has stored but not loaded.
         """
         with self._reading(name):
             if path := self._machine_directory(self._stored.directory, name):

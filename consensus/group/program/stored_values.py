@@ -47,7 +47,13 @@ _Retyped = list[tuple[str, list[str], list[str]]]
 
 
 class _Layout(NamedTuple):
-    """The cached check of a record, valid for all with the same class and stored fields."""
+    """What checking one record has found, reused for all with the same class and stored fields.
+
+    Args:
+        name: the name of the class.
+        lost_field: the last stored field that the class no longer has, or "".
+        retyped: the fields whose annotation has changed. Their values must still be checked.
+    """
 
     name: str
     lost_field: str
@@ -166,7 +172,12 @@ class Inspector(ValueCodec):
         return self._inspect(pairs, shared)
 
     def _inspect(self, pairs: list[tuple[str, Any]], shared: ReadObjects | None) -> Any:
-        """Decode and fully check a tagged value, and cache what similar values can skip."""
+        """Decode and fully check a tagged value, and return it.
+
+        ``pairs`` are the two items of its JSON object: the tag and the content. ``shared`` has the
+        objects to which the snapshot refers more than once. The outcome is cached, so that later
+        values with the same tag and fields can skip most of the check.
+        """
         (_, tag), (_, content) = pairs
         family, name = self._split(tag)
         stored = dict(content) if type(content) is dict else content  # decoding may change it
@@ -315,7 +326,10 @@ class Inspector(ValueCodec):
                 self._found(change, Impact.HARMFUL)
 
     def _check_keys(self, stored: int, distinct: int) -> None:
-        """Report a collection that shrinks on loading, because a removed field made keys equal."""
+        """Report a collection that shrinks on loading, because a removed field made keys equal.
+
+        ``stored`` and ``distinct`` are its numbers of items before and after decoding.
+        """
         field = self._removed_field
         if distinct < stored and field and field not in self._dropped and not self.failures:
             change = Change(

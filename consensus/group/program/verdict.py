@@ -128,10 +128,10 @@ def _check_shutdown(stored: StoredData, findings: Findings) -> None:
 
 
 def _try_loading(findings: Findings) -> None:
-    """Try each class's own ``load_state`` on a new instance, and report an exception.
+    """Give each decoded state to its machine's custom ``load_state``, and report an exception.
 
-    That method may modify its argument, so the states that it receives are removed from
-    ``findings``.
+    The method runs on a new instance of the machine. It may modify its argument, so each state that
+    it receives is removed from ``findings.states``, and cannot be reused.
     """
     for adapter in list(findings.states):
         if adapter.own.load_state:

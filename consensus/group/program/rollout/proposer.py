@@ -89,9 +89,9 @@ class RolloutProposer(Service):
             await asyncio.sleep(RETRY_S)
 
     def _without_majority_s(self, group: Group) -> float:
-        """Return how long this leader has gone without a majority that runs the new label.
+        """Return for how many seconds this leader has seen no majority that runs the new label.
 
-        A new term or a new step restarts the measurement.
+        The measurement restarts with each new term, and each step of the switch, such as Begin.
         """
         now_s = time.monotonic()
         timed = self._engine.status().term, group.state.step_index

@@ -485,9 +485,12 @@ def ends_start(name: str, group: Group, *, is_repeated: bool, is_stuck: bool = F
 
 
 def _can_spare(name: str, group: Group) -> bool:
-    """Return whether a quorum remains if this member exits, along with others that may fail too.
+    """Return whether a quorum of answering voters would remain if the member ``name`` exited.
 
-    The answer is always no between Begin and Migrate.
+    Voters that may exit too do not count: those whose preparation is running or has failed. If
+    ``name`` has a label to which no switch or rollout leads, other voters in that situation do not
+    count either. The answer is always False between Begin and Migrate, the step at which the group
+    takes the new label.
     """
     staying = [
         voter

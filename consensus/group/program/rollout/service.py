@@ -164,8 +164,10 @@ class RolloutService(Service):
         """Return why this program is too old for the data of every serving voter, or "".
 
         The compatibility check saw only this member's data, which may predate a migration. The
-        serving voters would reject the program, so the status must not ask to restart them with it.
-        A new member is exempt, because its status never asks for that.
+        serving voters would reject the program, so the status must not tell the operator to restart
+        them with it. The result is "" on a new member (one that has never had the group's label),
+        whose status never gives that advice. It is also "" if the rollout can discard those
+        migrations by replacing an unfinished switch.
         """
         if self.reports.own.is_new:
             return ""
@@ -213,8 +215,8 @@ class RolloutService(Service):
     async def _find_group(self) -> None:
         """Learn the group's label from the leader, and record when the preparation began.
 
-        That time is the group's commit index, so that it can be compared with the index of an
-        Abort.
+        The beginning is recorded as the group's commit index, not as a time. Comparing it with the
+        index of an Abort shows which came first.
         """
         timeout_s = self._engine.scaled_timeout_s(ASK_TIMEOUT_S)
         while True:

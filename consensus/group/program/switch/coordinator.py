@@ -20,6 +20,8 @@ have been migrated.
 
 All of it follows from the applied state and the members' reports, so it continues after a crash or
 with another leader.
+
+``docs/project/DEPLOYMENT_PROTOCOL.md`` has the numbered invariants.
 """
 
 from __future__ import annotations
@@ -278,10 +280,11 @@ class Coordinator(Service):
             gate.trials.avoids_migrations = False
 
     def _check_log(self) -> None:
-        """Mark this member as blocked if it has another label and has long been behind the leader.
+        """Mark this member as blocked if it is not current and has long been behind the leader.
 
-        It probably needs a snapshot, which a blocked leader cannot send (invariant 3). No entry
-        then arrives that would block it, so the others would keep waiting for it to catch up.
+        It probably needs a snapshot, which a blocked leader may not send (invariant 3). A member
+        normally becomes blocked on reaching an entry that it may not apply, but this one receives
+        no entries. Without the mark, the others would keep waiting for it to catch up.
         """
         gate, applier = self._gate, self._parts.applier
         now_s = time.monotonic()
@@ -297,7 +300,7 @@ class Coordinator(Service):
         """Return False if this leader cannot commit until lagging voters catch up.
 
         This concerns only a leader that is not current, because it may not send them a snapshot
-        (invariant 3). If it lasts, ``stall`` reports it in the status.
+        (invariant 3). If they stay behind for long, this sets ``stall``, a problem for the status.
         """
         gate = self._gate
         name = self._engine.node_id

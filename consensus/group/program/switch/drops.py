@@ -89,7 +89,12 @@ class Drops(Service):
             )
 
     def _follow(self) -> None:
-        """React to new reports: join a promise, propose Keep, or continue after the decision."""
+        """React to the members' latest reports.
+
+        If another member has made a promise, make one too. While a promise awaits its decision,
+        propose Keep if this member has the old program, and otherwise report the promise. Resume
+        applying entries if this member is blocked and the decision now lets it continue.
+        """
         gate = self._gate
         members = self._reports.members()
         step_index = rules.latest_state(members).step_index

@@ -130,9 +130,10 @@ def steps_in(runs: Iterable[Committed]) -> Iterator[tuple[int, SwitchStep]]:
 
 
 def _sets_clock(command: bytes) -> bool:
-    """Return whether a command is a clock entry of the time service, rather than a timer's run.
+    """Return whether a command only updates the group's replicated time.
 
-    The difference matters because a timer runs the program's code, and a clock entry does not.
+    The framework logs such updates as calls of its internal machine ``$time``. The call ``run`` of
+    that machine does not count: it fires a timer, and so runs the program's code.
     """
     if not command.startswith(_TIME_PREFIX):
         return False

@@ -370,10 +370,11 @@ class ProgramGate(Service):
         return None
 
     def _check_replayed(self, step: SwitchStep, index: int) -> None:
-        """Stop an offline replay at a step if a migration failed here, but not in the group.
+        """Raise ``StorageError`` if a migration failed in an offline replay, but not in the group.
 
-        A failed migration alone is no error, because the group may have skipped it. The step names
-        the migrations that the group had.
+        A tool that replays the log has reached ``step``, at ``index``. A failed migration alone is
+        no error, because the group may have skipped it. So the replayed machines are compared with
+        the migration levels that the leader recorded in the step.
         """
         if not (self.is_enforced or self.levels.allow(step, index)) and self._has_failed():
             raise StorageError(messages.failed_in_replay(index))

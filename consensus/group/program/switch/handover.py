@@ -12,6 +12,8 @@ sends it to these *receivers*. That is the *handover*. The same transfer serves 
 
 The engine stores each snapshot before the member reads it. A member with another label writes no
 state itself, so the old program finds the leader's bytes after an Abort (invariant 3).
+
+``docs/project/DEPLOYMENT_PROTOCOL.md`` has the numbered invariants.
 """
 
 from __future__ import annotations
@@ -57,7 +59,13 @@ ReadSnapshot = Callable[[Iterable[bytes], Mapping[str, ServiceState]], Steps[Rep
 
 
 class _Advance(NamedTuple):
-    """A receiver's furthest progress in the handover for one Begin, and when it was first seen."""
+    """How far one receiver has got in a handover.
+
+    Args:
+        begin_index: the index of the Begin that the handover follows.
+        handover_bytes: the most bytes that the receiver has reported as received and read.
+        seen_s: when this member first saw that number.
+    """
 
     begin_index: int
     handover_bytes: int
@@ -112,7 +120,12 @@ class Handover(Service):
     # -- as the source -------------------------------------------------------------------------
 
     def _report(self) -> None:
-        """Publish whether this member's snapshot would lose data, and which members answer it."""
+        """Tell the other members whether this one is fit to be the source.
+
+        A member with the group's label is unfit if its snapshot would lose data, or keep a state
+        that may be wrong. A leader also lists the members that have recently responded to it,
+        because followers cannot observe that.
+        """
         self._reports.note_source(needs_log=self._gate.is_current and self._needs_log())
 
     def _may_send(self, receiver: str) -> bool:

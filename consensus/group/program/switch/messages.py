@@ -87,11 +87,13 @@ def needed_label(members: Members, answering: Collection[str]) -> str | None:
 
 
 def _first_to_start(members: Members, answering: Collection[str]) -> str | None:
-    """Return the voter to restart with the program that it needs, if all ``answering`` are stuck.
+    """Return the voter that the operator should restart first, if no voter can continue.
 
     That is the voter with the newest state, because the others may need even older programs.
-    Returns None if a voter can continue, or has not reported and so might. Pass only voters: a
-    learner's state does not help, because only a leader sends its state.
+    Returns None if a voter can apply the rest of the log, or has not reported and so might.
+
+    ``members`` has the reported progress by name, and ``answering`` the voters to consider. A
+    learner's state would not help, because only a leader sends its state.
     """
     if not answering or not members.keys() >= {*answering}:
         return None
@@ -160,8 +162,9 @@ def _label_differs(own_label: str, state: SwitchState, view: Standpoint) -> Prob
 def _no_state(name: str, members: Members, view: Standpoint, down: str | None) -> Problem:
     """Return the problem of a group in which no answering voter can apply the rest of the log.
 
-    The remedy is to restart ``name`` with the program that it needs, or the voters that are
-    ``down``.
+    The remedy is to restart the voter ``name`` with the program that it needs, or to start the
+    voters that do not answer. ``down`` has their names, joined by commas, or is None if this member
+    does not know who answers.
     """
     progress = members[name]
     way_back = _way_back(members, view.answering) if view.lacks_finish else ""
@@ -190,7 +193,11 @@ def without_program(blocked: SwitchProgress) -> str:
 
 
 def _needs_migrated_state(down: str, way_back: str) -> Problem:
-    """Return the problem of a group in which no answering member has the migrated state."""
+    """Return the problem of a group in which no answering member has the migrated state.
+
+    ``down`` names the members to start, and ``way_back`` is advice on restoring the backup from
+    before the switch. Both are text for the remedy, and may be empty.
+    """
     restart = "the cause of the failed migration, and restart the member on which it has failed"
     remedy = f"Start {down}, or remove {restart}" if down else f"Remove {restart}"
     last_resort = ". As a last resort, restore a backup, which loses later commands"
@@ -201,9 +208,10 @@ def _needs_migrated_state(down: str, way_back: str) -> Problem:
 
 
 def _hands_over(name: str, own: SwitchProgress) -> Problem:
-    """Return the problem of a blocked leader, which is trying to transfer its leadership.
+    """Return the problem of the blocked leader ``name``, which tries to transfer leadership.
 
-    The transfer fails if its successor needs a snapshot, so the remedy also covers that case.
+    ``own`` is that leader's progress. The transfer fails if the successor needs a snapshot, so the
+    remedy also says what to do if waiting does not help.
     """
     cause = (
         "this member has won an election, and is transferring leadership to a member with the state"

@@ -144,9 +144,10 @@ class SwitchReports:
         self._save_error = ""
 
     def _note(self, noted: SwitchProgress) -> bool:
-        """Publish new progress, and return whether it has changed.
+        """Put ``noted`` into this member's report, and return whether the progress has changed.
 
-        This does not call the gate's listeners, because one of them may be the caller.
+        This does not run the callbacks that listen for changes of the ``ProgramGate``, because one
+        of them may be the caller.
         """
         if has_changed := noted != self._noted:
             self._noted = noted

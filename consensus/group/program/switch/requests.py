@@ -79,7 +79,13 @@ class SwitchRequests(Service):
         return index
 
     async def _withdraw(self, label: str, cause: ConsensusError) -> NoReturn:
-        """Abort a Begin that has failed, and raise the error for the operator."""
+        """Abort the switch to ``label``, whose start has failed with ``cause``, and raise an error.
+
+        Raises:
+            SwitchRefused: the leader has handled the request to abort.
+            OutcomeUnknown: the leader has not confirmed it in time, so commands may still be
+                paused.
+        """
         try:
             await self._ask("withdraw", label, time.monotonic() + ABORT_TIMEOUT_S)
         except ReadFailed:
@@ -107,7 +113,14 @@ class SwitchRequests(Service):
         await self._ask("abort automatically", begun.next_label or "", 0, begun.step_index)
 
     async def _ask(self, action: str, label: str, ends_s: float, *after: int) -> Any:
-        """Send a request to the leader, and return its result. Retry until ``ends_s``."""
+        """Ask the leader for an ``action``, such as "begin" or "abort", and return its result.
+
+        Args:
+            label: the label to which the switch leads.
+            ends_s: the ``time.monotonic`` deadline for retries. With 0, the request is sent once.
+            after: for an automatic request, the index of the last step. The request has no effect
+                if another step has been logged since.
+        """
         if not self._gate.is_enforced:
             raise Unsupported("a switch needs the native engine, and a MethodMachine or a set")
         timeout_s = self._engine.scaled_timeout_s(ASK_TIMEOUT_S)
@@ -178,7 +191,10 @@ class SwitchRequests(Service):
         return self._gate.state.value.step_index
 
     def _is_rollback(self, label: str) -> bool:
-        """Return whether a switch to ``label`` just cancels the open Begin, and so is an Abort."""
+        """Return whether a request to switch to ``label`` amounts to an Abort.
+
+        It does if the group is between Begin and Migrate, and ``label`` is the one it is leaving.
+        """
         state = self._gate.state.value
         return label == state.label and state.is_open and not state.is_migrating
 

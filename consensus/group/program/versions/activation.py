@@ -237,7 +237,10 @@ class Activation(Service):
         return {name: release for name, release in earlier.items() if name not in late}
 
     def _earlier_members(self) -> dict[NodeId, str]:
-        """Return the members with an earlier release; the release is "" if it is not known."""
+        """Return the other members that may run an older Raftyard release than this one does.
+
+        Each is mapped to the name of its release, or to "" if that is not known.
+        """
         engine = self._engine
         if engine.data_directory is None:  # all members are in this process
             return {}

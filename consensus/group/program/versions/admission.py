@@ -198,7 +198,10 @@ class Admission:
         return refused
 
     def _refusals_of_types(self, commands: Sequence[bytes]) -> dict[int, ConsensusError]:
-        """Return an error for each command with a type that an older Raftyard cannot decode."""
+        """Return an error, by position, for each command with an argument type that is too new.
+
+        A type is too new if it needs a Raftyard release that the group cannot activate yet.
+        """
         if not self._activation.is_pending:
             return {}
         release = self._activation.next_release()
@@ -232,7 +235,11 @@ class Admission:
     def _lacks(
         self, programs: dict[str, Program], name: str, call: Call | None
     ) -> Iterator[tuple[str, str]]:
-        """Yield the members that could not apply a call, with the reason."""
+        """Yield each member that could not apply a call of the machine ``name``, with the reason.
+
+        ``programs`` has the programs of the members to check, by member. This member is checked too
+        if the machine is on disk, because its store may lack a feature that the call needs.
+        """
         own = self._exchange.table.own["program"]
         for member, program in programs.items():
             if lack := missing_part(program, name, call) or misread_part(program, own, name, call):
@@ -311,10 +318,11 @@ class Admission:
         return self._known_at_s is None or time.monotonic() < self._known_at_s + REPORTS_S
 
     def _setup_commands(self, *, on_request: bool = False) -> list[bytes]:
-        """Return the next setup command of each machine.
+        """Return the next setup command of each machine that needs one.
 
-        A machine with data runs its scripts before its next version, and a new machine after it.
-        ``on_request`` includes versions that are otherwise activated only at an operator's request.
+        A machine with data runs its SQL scripts first, and then activates its next version. A new
+        machine does so in the opposite order. With ``on_request``, this includes versions that are
+        otherwise activated only at an operator's request.
         """
         router, commands = self._router, []
         stores = durable_adapters(router.adapters)
