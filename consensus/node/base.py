@@ -183,11 +183,11 @@ class BaseNode(NodeLifecycle):
         return await self._leader_retry.run(repeat, dropped, ends_s, ends_s - timeout_s + leader_s)
 
     def _check_room(self, command: bytes, accepted: int) -> None:
-        """Raise ``QueueFull`` if too many commands are pending to accept another one.
+        """Raise ``QueueFull`` if too many commands are pending to accept ``command``.
 
-        ``accepted`` counts commands of the same batch that are not registered yet. Commands that
-        never wait, such as lock renewals, get twice the limit, so that overload does not cost a
-        lock.
+        ``accepted`` is the number of commands that the caller submits together with this one, and
+        that have passed this check but are not pending yet. Commands that flow control never
+        delays, such as lock renewals, get twice the limit, so that overload does not cost a lock.
         """
         flow = self._proposals.flow
         pending = len(self._proposals.pending) + len(self._leader_retry.waiting) + accepted

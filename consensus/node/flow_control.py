@@ -158,10 +158,10 @@ class FlowControl:
             self._wake()
 
     def _has_leader(self, now_s: float) -> bool:
-        """Return whether a leader is known, and free the window of commands that seem lost.
+        """Return whether a leader is known. If so, stop counting lost commands against the window.
 
-        A sent command seems lost if it is still uncommitted after ``SENT_S``, or shortly after the
-        leader has changed.
+        A sent command counts as lost if it is still uncommitted after ``SENT_S``. If it was sent
+        before the last change of leader, it is lost ``NEW_LEADER_S`` after that change.
         """
         status = self._engine.status()
         if (status.term, status.leader) != self._leadership:
@@ -211,7 +211,11 @@ class FlowControl:
             self.overload.sheds_until_s = now_s + SHEDDING_S
 
     def _add(self, commands: dict[int, bytes], timeouts_s: Mapping[int, float]) -> None:
-        """Append commands to the queue. It avoids a Python loop, because bursts can be large."""
+        """Append commands to the queue, without a Python loop, because bursts can be large.
+
+        Both arguments are keyed by sequence number. A command that is missing from ``timeouts_s``
+        has no timeout.
+        """
         self.waiting.update(commands)
         arrivals = zip(repeat(monotonic()), map(timeouts_s.get, commands, repeat(math.inf)))
         self._arrivals.update(zip(commands, arrivals, strict=True))

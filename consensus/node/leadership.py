@@ -95,10 +95,11 @@ class LeaderRetry:
     async def _next_leadership(
         self, failed: Leadership | None, wait_until_s: float
     ) -> Leadership | None:
-        """Wait for a term and leader to retry with; None if there is none in time, or on closing.
+        """Wait for a term and leader to retry with, at most until the loop time ``wait_until_s``.
 
-        One that differs from ``failed`` is returned immediately, and the same one only after
-        ``SAME_LEADER_RETRY_S``.
+        ``failed`` is the term and leader of the last attempt. A different pair is returned at once,
+        and the same pair only after ``SAME_LEADER_RETRY_S`` or when the time is up. The result is
+        None if there is no leader by then, or if the node is stopping.
         """
         loop = asyncio.get_running_loop()
         while not self._closed:
@@ -126,7 +127,10 @@ class LeaderRetry:
                 self._watch = None
 
     async def _watch_leadership(self, known: Leadership | None) -> None:
-        """Wake all waiting calls whenever a leader is elected."""
+        """Wake all waiting calls whenever a leader is elected.
+
+        ``known`` is the term and leader to compare the engine's first report with.
+        """
         with contextlib.suppress(Stopped):
             async for status in self._engine.watch_status():
                 previous, known = known, _leadership(status)

@@ -16,6 +16,10 @@ the program and the rows:
 
 Each rule accepts a lookup if any of its sources does. So the cheap sources are asked first, and an
 index is only a faster way to learn the kinds in all rows.
+
+``fields`` and ``index`` are the index that the lookup uses: its fields and its content. With
+``in_tuples``, a plain tuple has the kinds of its items, instead of the kind "tuple". An ``order``
+is the sort key that identifies a row.
 """
 
 from __future__ import annotations
@@ -121,7 +125,10 @@ class LookupCheck:
             self._check_kind(self._sorted[0], parts.kind_of(self._selection.limit), fields, index)
 
     def _check_name(self, path: FieldPath) -> None:
-        """Raise or warn if no possible row class and no sampled row has the field ``path``."""
+        """Raise ``TypeError`` if no possible row class and no sampled row has the field ``path``.
+
+        Only warn if the table has no annotation, and a class that may become a row has the field.
+        """
         doubtful = usage_of(self._table).doubtful
         if path in doubtful and not self._declared:  # an import need not examine its rows again
             return
@@ -151,7 +158,10 @@ class LookupCheck:
             raise _without_order(path)
 
     def _check_order(self, path: FieldPath, fields: Fields, index: Index) -> None:
-        """Raise ``TypeError`` if a sort field is unsortable both in the rows and by annotation."""
+        """Raise ``TypeError`` if neither a row nor an annotation makes the field ``path`` sortable.
+
+        A field that is None in all rows is accepted.
+        """
         present = _kinds_until(self._table, path, _has_order, fields, index)
         if _has_order(present) or present <= {Rank.NONE}:
             return
@@ -163,9 +173,9 @@ class LookupCheck:
     ) -> None:
         """Raise ``TypeError`` if the field ``path`` is searched for a value of the wrong kind.
 
-        The kind ``wanted`` is accepted if any row or annotation has it, or the field is None in all
-        rows. For example, ``where(paid="yes")`` is rejected if all rows have booleans. With
-        ``in_tuples``, the items of tuples count too.
+        ``wanted`` is the kind of that value. It is accepted if any row or annotation has that kind,
+        or the field is None in all rows. For example, ``where(paid="yes")`` is rejected if all rows
+        have booleans.
         """
         if wanted == Rank.NONE or wanted in self._likely.field(path).compared_kinds(in_tuples):
             return
@@ -276,7 +286,7 @@ def _has_order(kinds: Kinds) -> bool:
 def _kind_in_row(
     table: Source, order: rowtree.Order, path: FieldPath, in_tuples: bool = False
 ) -> Kinds:
-    """Return the kind of the field ``path`` in the row with the key ``order``, as a set of one."""
+    """Return the kind of the field ``path`` in the row identified by ``order``, as a set of one."""
     part = parts.field_part(value_of(table, order, path), path)
     return {parts.compared_kind(parts.kind_of(part), in_tuples)}
 
@@ -303,11 +313,11 @@ def _kinds_until(
     index: Index,
     in_tuples: bool = False,
 ) -> Kinds:
-    """Return the kinds of value in the field ``path``, stopping early once ``suffices`` is true.
+    """Return the kinds that the field ``path`` has in all rows, or in one row if that is enough.
 
-    The kinds come from the lookup's ``index``, on ``fields``, if it includes the field, or else
-    from another index that does. Without one, the sampled rows are tried first, because the kinds
-    in all rows are known only after building an index.
+    Any index that includes the field knows its kinds in all rows. If there is none, the sampled
+    rows are tried first: the kinds of one row are returned if ``suffices`` accepts them. Only then
+    is an index built.
     """
     if path not in fields:
         fields = next((each for each in indexed_fields(table, path) if path in each), ())

@@ -67,7 +67,10 @@ def _issuer_of(table: Source) -> Issuer:
 
 
 def _is_at(table: Source, order: Order, ordered: Fields, position: Entry) -> bool:
-    """Return whether the row with the key ``order`` exists, and still sorts at ``position``."""
+    """Return whether the row whose key has ``order`` exists, and still sorts at ``position``.
+
+    ``ordered`` has the view's ``order_by`` fields.
+    """
     exists = rowtree.find(table._rows.tree, order) is not None
     return exists and position_of(table, order, ordered) == position
 
@@ -75,12 +78,13 @@ def _is_at(table: Source, order: Order, ordered: Fields, position: Entry) -> boo
 def _whole_position(table: Source, found: Found, cursor: Cursor) -> Entry | None:
     """Find the row of a cursor that was shortened to fit into a URL, and return its full position.
 
-    Such a cursor has only the beginning of the position, and a hash of all of it. The result is
-    None if no row begins that way.
+    Such a cursor has only the beginning of the position, and a hash of the full position. The
+    search is among the view's rows, ``found``. The result is None if no row's position begins that
+    way.
 
     Raises:
-        ValueError: some rows begin that way, but none has the hash. It is then unknown which of
-            them the caller has already seen.
+        ValueError: some positions begin that way, but none has the hash. It is then unknown which
+            of those rows the caller has already seen.
     """
     selection = found.selection
     ascending = (False,) * len(selection.descending)
@@ -101,7 +105,8 @@ def _whole_position(table: Source, found: Found, cursor: Cursor) -> Entry | None
 def _fits_rows(table: Source, ordered: Fields, position: Entry) -> bool:
     """Return whether the values in a cursor's position can still be compared with the rows.
 
-    Each enum that it names must exist, and each value must be of a kind that its field or the keys
+    The enum of each enum member among them must still exist. The value for each ``order_by`` field
+    (``ordered``) must be of a kind that the field has, and the key of a kind that the table's keys
     have.
     """
     found, reader = parts.split(position), reader_of(table)

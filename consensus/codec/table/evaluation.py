@@ -119,7 +119,10 @@ def cursor_of_row(table: Source, selection: Selection, order: Order) -> str:
 
 
 def _check_key_limit(table: Source, limit: Entry) -> None:
-    """Raise ``TypeError`` unless a view's ``start`` or ``stop`` is comparable with the keys."""
+    """Raise ``TypeError`` unless ``limit`` is comparable with the table's keys.
+
+    ``limit`` is the sort key for the ``start`` or ``stop`` of a view that is sorted by key.
+    """
     rank = parts.rank_of(limit)
     if rank > Rank.ENUM:
         raise TypeError(f"a key of a Table cannot be {parts.describe_kind(rank)}")

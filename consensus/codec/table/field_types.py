@@ -179,7 +179,12 @@ class RowType:
         )
 
     def _members(self, hint: Any, is_element: bool, depth: int = 0) -> Iterator[_Member]:
-        """Yield the classes that an annotation allows, except None; for a list, its elements'."""
+        """Yield the classes that the annotation ``hint`` allows, except None.
+
+        For a list or set, these are the classes of the elements. ``is_element`` says that ``hint``
+        is already inside a collection. ``depth`` counts the recursion: an annotation that is nested
+        too deeply allows anything.
+        """
         hint = unaliased(hint)
         origin, arguments = typing.get_origin(hint) or hint, typing.get_args(hint)
         if depth > _NESTING_MAX:
@@ -246,7 +251,11 @@ def _is_concrete(hint: Any) -> bool:
 
 
 def _hint_of_field(kind: Any, name: str) -> Any:
-    """Return the annotation of a field; None if the instances of a class never have the field."""
+    """Return the annotation of the field ``name`` in the class ``kind``.
+
+    The result is ``Any`` if instances may have the field without an annotation, and None if they
+    never have the field.
+    """
     if kind is object or issubclass(kind, dict):
         return Any
     is_model = hasattr(kind, "model_construct")
@@ -298,7 +307,10 @@ def _assigned_in(code: CodeType) -> Iterator[str]:
 
 
 def _kind_of(kind: type, with_fractions: bool) -> Kind | None:
-    """Return the kind of a class's instances; None if the class alone does not determine it."""
+    """Return the kind of the instances of the class ``kind``; None if the class does not tell.
+
+    ``with_fractions`` makes ``Fraction`` count as a number, which it did not in older releases.
+    """
     if issubclass(kind, enum.Enum):
         if issubclass(kind, int | str):
             return Rank.TEXT if issubclass(kind, str) else Rank.NUMBER

@@ -201,7 +201,11 @@ def build_steps(rows: Tree, empty: Indexes, reader: TextReader) -> Steps[Indexes
 
 
 def _runs_of(entries: Sequence[Entry], has_lists: bool) -> tuple[Run, dict[int, Run]]:
-    """Sort a batch of entries for ``Index.tree``, and their elements' for ``Index.elements``."""
+    """Return the sorted entries for ``Index.tree``, and those for each tree in ``Index.elements``.
+
+    The latter let ``where`` find a row by an element of a list, set or tuple. ``has_lists`` says
+    whether any of ``entries`` has such a collection in a field.
+    """
     if not has_lists:
         return tuple(sorted(entries)), {}
     by_field: dict[int, list[Entry]] = {}

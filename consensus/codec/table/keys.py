@@ -7,6 +7,8 @@ the same *kind* as some key: both numbers, both dates, members of one enum, and 
 Enum members are sorted by their values. The order of a key that contains any has one more item, the
 names of their classes. That item only breaks ties, so it does not affect the sequence of other
 keys. Until a group has activated release 0.4, keys that differ only in it are the same key.
+
+``tree`` holds a table's serialized rows by the orders of their keys.
 """
 
 from __future__ import annotations
@@ -55,7 +57,11 @@ def order_of(key: Any, with_fractions: bool = False) -> Order:
 
 
 def _value_order(key: Any, classes: list[str], with_fractions: bool = False) -> Order:
-    """Return a key's order without the enum class names, and append those to ``classes``."""
+    """Return a key's order without the enum class names, and append those to ``classes``.
+
+    A ``Fraction`` counts as a number with ``with_fractions``. Otherwise it raises ``TypeError``,
+    like any type that cannot be a key.
+    """
     kind = type(key)
     if kind in _RANKS:
         return _RANKS[kind], key
@@ -143,9 +149,9 @@ def check_limit(tree: Tree, limit: Order) -> None:
 
 
 def _mismatch(tree: Tree, limit: Order, *, none_fits: bool) -> str:
-    """Return the error message if no key is of the same kind as a limit, and otherwise "".
+    """Return an error message if the table has keys, but none of the kind of ``limit``; else "".
 
-    With ``none_fits``, a None on either side matches every kind.
+    With ``none_fits``, a None in the limit or in a key matches every kind.
     """
     wanted = _kinds(limit)
 
@@ -186,10 +192,10 @@ def _mismatch(tree: Tree, limit: Order, *, none_fits: bool) -> str:
 
 
 def _items_that_none_may_fit(tree: Tree, limit: Order) -> Iterator[tuple[Order, str]]:
-    """Yield the rows whose keys may match the kind of a limit only because None matches any kind.
+    """Yield the rows whose keys may fit ``limit`` only because None matches every kind.
 
-    These are the key None and, for a tuple limit, the tuples that begin with None. If the limit
-    itself begins with None, they are all tuples.
+    These have the key None or, if the limit is a tuple, a tuple key that begins with None. If the
+    limit itself begins with None, every row with a tuple key is included.
     """
     yield from rowtree.items(tree, (Rank.NONE,), _after((Rank.NONE,)))
     if limit[0] == Rank.TUPLE:
@@ -198,9 +204,10 @@ def _items_that_none_may_fit(tree: Tree, limit: Order) -> Iterator[tuple[Order, 
 
 
 def _after(start: Order) -> Order:
-    """Return an exclusive upper bound for all keys with the same rank as ``start``.
+    """Return an exclusive upper bound for the orders of one type of key.
 
-    If ``start`` is a tuple with one item, the bound is for tuples whose first item has that rank.
+    ``start`` is ``(rank,)`` for all keys of that rank, or ``(Rank.TUPLE, (rank,))`` for all tuple
+    keys whose first item has that rank.
     """
     return (start[0] + 1,) if len(start) == 1 else (Rank.TUPLE, _after(start[1]))
 

@@ -6,6 +6,10 @@ The *exact index* of a lookup, which the manual calls ideal, has the ``where`` f
 Another index *narrows* the lookup if it begins with some of the lookup's fields. The rows in its
 range are then filtered, and sorted in a temporary index. If no index narrows the lookup enough, the
 exact index is built. Every method gives the same rows and the same errors.
+
+An index stores one sorted *entry* per row in a B-tree, its *main tree*. ``where(tags="red")`` also
+matches a row whose ``tags`` is a list, set or tuple with the element "red". The entries for such
+elements are in separate *element trees*. ``selection`` has the arguments of the lookup.
 """
 
 from __future__ import annotations
@@ -102,7 +106,10 @@ def _filtered(
 
 
 def _narrowest(table: Source, selection: Selection, indexed: Iterable[Fields]) -> _Range | None:
-    """Return the smallest range to which an existing index narrows a lookup; None if none does."""
+    """Return the smallest range to which an existing index narrows a lookup; None if none does.
+
+    ``indexed`` has the fields of each existing index.
+    """
     limited = selection.ordered[:1] if selection.limit is not NONE else ()
     ranges = [
         _range_in(fields, present_index(table, fields), selection)
@@ -113,10 +120,10 @@ def _narrowest(table: Source, selection: Selection, indexed: Iterable[Fields]) -
 
 
 def _range_in(fields: Fields, found: Index, selection: Selection) -> _Range:
-    """Return the range of an index in which its leading fields have the values of the lookup.
+    """Return the range to which ``found``, the index on ``fields``, narrows a lookup.
 
-    The range uses at most one field that holds lists, because the index has no entries for
-    combinations of elements.
+    The range fixes the index's leading fields to their ``where`` values. It fixes at most one field
+    that has element trees, because there are no entries for combinations of elements.
     """
     trees, count = [found.tree], 0
     while count < len(fields) and fields[count] in selection.equal:
@@ -132,10 +139,10 @@ def _range_in(fields: Fields, found: Index, selection: Selection) -> _Range:
 
 
 def _element_trees(fields: Fields, found: Index, selection: Selection, number: int) -> list[Tree]:
-    """Return the index's trees of list elements and tuple items to search for field ``number``.
+    """Return the element trees to search for the ``where`` field ``fields[number]``.
 
-    ``where(tags="red")`` also matches rows whose ``tags`` contain "red". An index keeps the entries
-    for such elements in separate trees.
+    ``found`` is the index on ``fields``. It can have one tree for the field's lists and sets, and
+    one for its tuples.
     """
     keys, path = [number], fields[number]
     if found.elements and parts.looks_into_tuples(path, selection.equal[path]):
@@ -144,7 +151,11 @@ def _element_trees(fields: Fields, found: Index, selection: Selection, number: i
 
 
 def _joined(exact: _Range) -> Tree:
-    """Return one tree with both the rows whose field equals a value and those that contain it."""
+    """Return a single B-tree with all entries in ``exact``, a range of the lookup's exact index.
+
+    The range spans the main tree and element trees. If only one of them has entries in the range,
+    that whole tree is returned. Otherwise the entries are copied into a new one.
+    """
     trees = [tree for tree in exact.trees if any(rowtree.items(tree, exact.first, exact.end))]
     return trees[0] if len(trees) == 1 else Index.of_entries(exact.entries()).tree
 

@@ -7,6 +7,9 @@ copy on each access.
 
 The texts are in an immutable ``Rows``, sorted by the *orders* (sort keys) of their keys. Copying a
 table or undoing a command therefore only copies a reference.
+
+A command *enlists* each table that it uses, so that it can encode the open rows at its end, or undo
+its changes. A *watched* query is rerun when something that it has read changes.
 """
 
 from __future__ import annotations
@@ -350,7 +353,8 @@ class Table(MutableMapping[K, V]):
     ) -> Iterator[K]:
         """Yield the keys in a range that existed when the loop began, and have not been deleted.
 
-        ``classes`` keeps only the keys whose first enum members belong to enums with these names.
+        ``classes`` has names of enums. If given, a key is yielded only if the enum members in it,
+        from left to right, begin with members of these enums.
         """
         self._use((start, stop), is_range=True)
         tree = self._rows.tree
@@ -366,11 +370,10 @@ class Table(MutableMapping[K, V]):
                 yield self._open[order][0]
 
     def _use(self, what: Any, *, is_range: bool = False) -> bool:
-        """Register an access with the running call, and return whether rows should be opened.
+        """Tell the running command or query of an access, and return whether to open rows.
 
-        A command enlists the table, so that its rows are encoded when the command ends. A watched
-        query records ``what`` it has read: the order of a key, a pair of bounds, or None for the
-        table's length.
+        A command enlists the table. A watched query records ``what`` it has read: the order of a
+        key, a pair of bounds (with ``is_range``), or None for the table's length.
         """
         running: TableUser | None = CURRENT.get()
         if running is None:
@@ -392,7 +395,7 @@ class Table(MutableMapping[K, V]):
             self._overlay.touched.add(order)
 
     def _join(self, running: TableUser) -> None:
-        """Enlist the table in a command, and remember the content to restore on an undo."""
+        """Enlist the table in the command ``running``, and remember its rows for an undo."""
         self._writer, self._before = running, self._rows
         if running.tables is None:
             running.tables = UsedTables(running)
@@ -400,7 +403,10 @@ class Table(MutableMapping[K, V]):
         running.tables._is_encoded = False
 
     def _close(self, running: TableUser) -> None:
-        """Encode and close rows that were opened outside a command, before a command uses them."""
+        """Encode and close rows that were opened outside any command, as by a constructor.
+
+        ``running`` is the command that is about to use the table.
+        """
         codec = self._codec or running.row_codec()
         Context().run(encoded_rows, self, codec)  # as a snapshot or hash would have encoded them
 

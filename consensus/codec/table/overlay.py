@@ -13,6 +13,9 @@ of lookups and inserts linear rather than quadratic:
 
 The first rule relies on reference counts. They may differ between members, so they decide only how
 much work is done, and never a result.
+
+To *watch* a holder's field is to include it in the probing before each lookup. An ``order`` is the
+sort key that identifies a row, and an *entry* is what an index stores for a row.
 """
 
 from __future__ import annotations
@@ -51,9 +54,10 @@ _LOOKUPS_PER_SWEEP: Final = fast_paths.limit(500, large=2)
 
 
 class _Watches:
-    """Detects in-place changes to indexed fields, by reading them again and comparing identities.
+    """The watched fields. A field has changed if probing it gives another object than last time.
 
-    The three lists are parallel, with one item for each watched field of a holder.
+    For each field, parallel lists have the function that reads it, its last value, and the rows in
+    which its holder was found.
     """
 
     def __init__(self) -> None:
@@ -167,7 +171,7 @@ class Overlay:
                 )
 
     def _read(self, order: Order) -> list[Entry]:
-        """Return an open row's entry for each index, and watch it for later changes in place."""
+        """Return an open row's entry for each index, and watch the row's indexed fields."""
         entries = []
         for fields in self.indexes:
             entry: Entry = ()
@@ -186,14 +190,21 @@ class Overlay:
         is_reachable: bool,
         outer: tuple[int, ...],
     ) -> None:
-        """Watch the objects along a field's path, from the first one that the command can reach.
+        """Watch each step of ``path`` that the command could change without using the table.
+
+        For ``owner.team``, the steps are the row's ``owner`` and that owner's ``team``. Watching
+        begins at the first holder that something else refers to, such as a variable of the command,
+        or whose field is computed when it is read.
 
         Args:
-            holder: a list with the object at step ``start`` of the path. Passing the object itself
-                would raise its reference count, and make it look reachable.
-            is_reachable: the command can reach an earlier object on the path.
-            outer: the ``id`` of each list around the object, to stop at a list that contains
-                itself.
+            order: identifies the row whose index entries a change would affect.
+            holder: a list whose only item is the holder to begin with. Passing that object itself
+                would raise its reference count, as if the command referred to it.
+            path: the names that lead from the row to the indexed field.
+            start: how many of these names lead from the row to ``holder``.
+            is_reachable: watching has already begun at an earlier holder on the path.
+            outer: the ``id`` of each collection directly around the holder, to stop at a list that
+                contains itself.
         """
         collections, with_defaults = collections_of(path), follows(path, CHECKED_LOOKUPS)
         for step, name in enumerate((*path[start:], ""), start):

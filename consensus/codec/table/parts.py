@@ -173,7 +173,10 @@ def has_elements(entry: Entry) -> bool:
 
 
 def _ordinary(part: Entry) -> Entry:
-    """Return the single-value reading of an extended part; any other part unchanged."""
+    """For an extended part, return the part that treats a tuple as one value, not as a sequence.
+
+    Any other part is returned unchanged.
+    """
     rank, value = part
     return value[0] if rank == Rank.EXTENDED else part
 

@@ -80,7 +80,11 @@ def present_index(table: Source, fields: Fields) -> Index:
 
 
 def _serves_old_paths(current: Index, fields: Fields) -> bool:
-    """Return whether an index built by the current rules has the entries that old rules give."""
+    """Return whether the index ``current`` can also be used for the ``OldPath`` ``fields``.
+
+    ``current`` was built on the same field names by the current release's rules. It can be used if
+    the older rules are certain to give the same entries.
+    """
     if any(map(differs_for_old_paths, chain.from_iterable(current.kinds))):
         return False
     return follows(fields[0], CHECKED_LOOKUPS) or (
@@ -118,7 +122,10 @@ def _stored_index(table: Source, fields: Fields) -> Index:
 
 
 def _keep(table: Source, rows: Rows, fields: Fields, built: Index) -> None:
-    """Add a new index to ``rows``, and evict an automatic index if there are now too many."""
+    """Add ``built``, the index on ``fields``, to the indexes of ``rows``.
+
+    If there are now too many undeclared indexes, evict the least recently used.
+    """
     note_use(table, fields, built)
     usage, indexes = usage_of(table), rows.indexes | {fields: built}
     undeclared = [each for each, found in indexes.items() if not found.is_declared]

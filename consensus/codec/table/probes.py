@@ -105,7 +105,11 @@ def access_of(kind: type, name: str, with_defaults: bool = True) -> Access:
 
 
 def _has_default(kind: type, name: str) -> bool:
-    """Return whether a non-record class has a plain value for ``name`` in its body or a base's."""
+    """Return whether the class ``kind`` or a base has a default for ``name`` in its body.
+
+    A method or property is not a default. The result is False for record classes and enums, and for
+    attributes that come from the standard library.
+    """
     owner = next((base for base in kind.__mro__ if name in vars(base)), None)
     if owner is None or is_standard(owner) or has_declarations(kind) or issubclass(kind, enum.Enum):
         return False
@@ -151,7 +155,11 @@ def value_in(row: Any, path: FieldPath) -> Any:
 
 
 def _elements_in(collection: Any, names: FieldPath, collections: frozenset[type]) -> Elements:
-    """Follow the field path ``names`` from each element of a collection, and collect the values."""
+    """Follow the field path ``names`` from each element of ``collection``, and return the values.
+
+    Lists and sets on the way are replaced by their elements. If ``collections`` includes ``tuple``,
+    the path also continues in the items of plain tuples.
+    """
     found, values = Elements(), unpacked([collection], COLLECTIONS)
     for name in names:
         if tuple in collections and tuple in map(type, values):

@@ -122,7 +122,11 @@ class Found(NamedTuple):
         return rowtree.find(self.tree, self._bound(position)) is not None
 
     def _bound(self, limit: Entry) -> Entry:
-        """Convert a position, or a bound on positions, to the form of the keys in ``tree``."""
+        """Convert ``limit``, a position or a bound on positions, to a key for searching ``tree``.
+
+        In an index, that is the prefix followed by ``limit``. Without a prefix, the tree is the
+        table's own, which is sorted by the sort keys of the row keys alone.
+        """
         if self.prefix is not None:
             return self.prefix + limit
         is_nested = len(limit) > 1 and type(limit[1]) is tuple
@@ -154,8 +158,9 @@ class Found(NamedTuple):
     ) -> Iterator[tuple[Entry, str]]:
         """Return the entries with positions from ``first`` to before ``end``, in the view's order.
 
-        ``descending`` has the directions of the last parts of a position. Any parts before those
-        must be equal throughout the range.
+        ``descending`` says for each of the last parts of a position whether it is sorted downwards.
+        Any parts before those must be equal throughout the range. Each entry is paired with its
+        serialized row, or with "" if the tree does not have it.
         """
         if len(set(descending)) == 1:
             return rowtree.items(self.tree, self._bound(first), self._bound(end), descending[0])

@@ -52,10 +52,10 @@ def find(table: Source, selection: Selection, *, only_counts: bool) -> Found:
 
 
 def _check_names(table: Source, path: FieldPath) -> None:
-    """Raise ``TypeError`` if a field that is None in all rows appears to be misspelled.
+    """Raise ``TypeError`` if the field ``path``, which is None in all rows, seems misspelled.
 
-    That is the case if an object in the first rows cannot have a name on the path, and no class of
-    the state machine declares that name.
+    The path is followed in the table's first few rows. A name on it is misspelled if the object at
+    that step cannot have such a field, and no class of the state machine declares one.
     """
     reader: TextReader | None = reader_of(table)
     if reader and all(map(reader.is_declared, path)):

@@ -301,10 +301,11 @@ class TableView(Mapping[K, V]):
         return self._copy_of(self, copies)
 
     def _copy_of(self, view: Any, copies: dict[int, Any]) -> Any:
-        """Implement ``deepcopy`` for this view, or for its ``values()`` or ``items()``.
+        """Return a deep copy of ``view``, which is ``self`` or its ``values()`` or ``items()``.
 
         The copy is normally a ``dict`` or list of the rows. If the whole state machine is being
-        copied for an undo, it is a view of the copied table.
+        copied for an undo, the copy is a view of the copied table. ``copies`` is the memo of
+        ``deepcopy``.
         """
         running = CURRENT.get()
         if (
@@ -336,9 +337,10 @@ class TableView(Mapping[K, V]):
         return self._reversed()
 
     def _note(self, *, with_rows: bool) -> None:
-        """If a watched query is running, record that it depends on this view.
+        """If a watched query is running, record that it must be rerun when this view changes.
 
-        Without ``with_rows``, it depends only on which rows match, and not on their content.
+        Without ``with_rows``, only a change in which rows match counts, and not one in their
+        content.
         """
         if not is_watched():
             return
@@ -348,7 +350,11 @@ class TableView(Mapping[K, V]):
             note_read(self._table, self._page.read)
 
     def _find(self, purpose: str = LookupPurpose.ROWS) -> Found:
-        """Validate the view's arguments, and look up its rows. A query reuses its last result."""
+        """Validate the view's arguments, and look up its rows.
+
+        ``purpose`` says whether the caller needs the rows, their number, or counts for
+        ``count_by``. In a query, the result can be reused as long as the table has not changed.
+        """
         table, selection, page = self._table, self._selection, self._page
         if self._found is not None and not table._open:
             rows, found = self._found
@@ -363,7 +369,11 @@ class TableView(Mapping[K, V]):
         return found
 
     def _items(self) -> Iterable[tuple[Order, str]]:
-        """Return the sort key of each row in the view, with the serialized row if known, or ""."""
+        """Return a pair for each row in the view, in the same order as the rows.
+
+        The pair has the sort key of the row's key, and the serialized row, or "" if the lookup has
+        not read it.
+        """
         if self._page and self._page.selection is self._selection:
             return self._page.texts.items()
         return self._find().rows()

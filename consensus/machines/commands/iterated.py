@@ -155,7 +155,10 @@ def _names_variable(step: dis.Instruction, name: str) -> bool:
 
 
 def _only_loads(step: dis.Instruction, name: str) -> bool:
-    """Return whether an instruction uses a variable only to leave it on top of the stack."""
+    """Return whether ``step``, an instruction that mentions the variable ``name``, just loads it.
+
+    The variable's value must end up on top of the stack, even if ``step`` combines two operations.
+    """
     if type(step.argval) is not tuple:
         return step.opname in _LOADS
     first, second = step.argval  # two operations in one instruction

@@ -113,10 +113,10 @@ def _function_of(member: Any) -> Any:
 
 
 def _declaration(name: str, member: Any) -> tuple[int, str]:
-    """Return the ``version`` and ``rows`` that ``@migration`` has put on a class attribute.
+    """Return the ``version`` and ``rows`` arguments of the ``@migration`` on a class attribute.
 
-    The version is 0 if the attribute is not a migration, and ``rows`` is "" for a general
-    migration.
+    ``name`` and ``member`` are the attribute's name and value. The version is 0 if the attribute is
+    not a migration. ``rows`` names the table of a row migration, and is "" for any other.
 
     Raises:
         TypeError: a row migration has the wrong signature, or does not name its table.

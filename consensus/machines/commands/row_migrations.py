@@ -124,7 +124,11 @@ class RowMigration:
     ) -> _Prepared:
         """Convert the rows that have changed since the last conversion, and reuse the others.
 
-        Each is converted ``runs`` times, and the results must agree.
+        Args:
+            rows: the table's content before the migration.
+            release: the Raftyard release whose rules apply. Results of other rules are not reused.
+            before_row: is called before each row, and can raise to end the work.
+            runs: how often to convert each changed row. The results must agree.
         """
         release = max(release, ROW_MIGRATIONS.since)
         last = self._prepared
@@ -161,10 +165,10 @@ class RowMigration:
         return rows
 
     def _convert_row(self, call: _RowCall, before_row: Callable[[], None], text: str) -> str:
-        """Run the row function on one serialized row, and return the new serialized row.
+        """Run the row function on the serialized row ``text``, and return the new serialized row.
 
-        Do not call this from a generator or ``map``. They would misinterpret a ``StopIteration``
-        that the row function raises.
+        ``before_row`` is called first, and can raise to end the work. Do not call this method from
+        a generator or ``map``, which would misinterpret a ``StopIteration`` from the row function.
         """
         before_row()
         self.converted += 1
@@ -173,9 +177,10 @@ class RowMigration:
 
     @contextlib.contextmanager
     def _converting(self) -> Iterator[None]:
-        """Record the table's name on any exception from the block, and reset the progress.
+        """Record the table's name on any exception from the ``with`` block.
 
         The exception is not wrapped, because its class decides whether there is a failure vote.
+        However the block ends, the count of converted rows returns to 0.
         """
         try:
             yield
@@ -189,8 +194,8 @@ class RowMigration:
 class _RowCall(TableUser):
     """Calls a row function, and acts as the running command for any tables nested in the row.
 
-    Such tables need a ``TableUser`` to be modified and encoded. There is no state machine here, so
-    most of its hooks do nothing.
+    A table can be modified and encoded only on behalf of a command, which it calls through the
+    ``TableUser`` interface. There is no state machine here, so most of those methods do nothing.
     """
 
     machine = None

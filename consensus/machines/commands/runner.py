@@ -145,7 +145,8 @@ class CommandRunner:
         """Decode a logged command, and return its method, its ``Call`` and its arguments.
 
         If the command is rejected, return the error result for its caller instead of that tuple.
-        ``form`` is the key under which the method is cached for similar calls.
+        ``form`` identifies the calls that differ from this one only in their argument values. The
+        method may be cached under it, so that those calls skip validation.
         """
         if decoded := self._large.decoded(command):
             return decoded.result()
@@ -287,10 +288,10 @@ class CommandRunner:
 def _with_views(
     running: RunningCommand, body: Callable[..., Any], machine: Any, /, **arguments: Any
 ) -> Any:
-    """Call a command's method, and evaluate any table views in its result.
+    """Call ``body``, an atomic command's method, and evaluate any table views in its result.
 
-    Views are lazy. Evaluating them inside the atomic section makes an invalid lookup undo the
-    command like any other error.
+    A view looks up its rows only when it is used. Doing that here, while the command can still be
+    undone, makes an invalid lookup undo the command like any other error.
     """
     result = body(machine, **arguments)
     return without_views(result) if running.has_views else result

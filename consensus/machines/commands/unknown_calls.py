@@ -62,7 +62,11 @@ def refuse_logged_call(
 
 
 def _was_known(call: Call, methods: MethodTable, context: NodeContext) -> bool:
-    """Return whether an earlier release had this method and these arguments, unlike this one."""
+    """Return whether an earlier program had the call's method and argument names, but this has not.
+
+    ``methods`` are those of the running program. ``context`` has the commands that the data
+    directory records.
+    """
     names = call.arguments.keys()
     recorded = context.recorded_commands.get(call.method)
     if recorded is None or not names <= set(recorded):

@@ -101,9 +101,10 @@ def logged_migration(machine: str, version: int) -> Iterator[None]:
 def _run_atomically(machine: Any, migration: Migration) -> None:
     """Run a migration, and undo it if it raises or leaves a state that cannot be serialized.
 
-    The activation is deliberately not logged as an atomic command. The copy for the undo is made
-    here, so that a state that cannot be copied counts as a failed migration. Otherwise the members
-    would propose the activation again and again.
+    The activation is deliberately not marked ``atomic``, which would copy the state before the
+    command runs. The copy for the undo is made here instead, so that a state that cannot be copied
+    counts as a failed migration. Otherwise the members would propose the activation again and
+    again.
     """
     adapter: Any = adapter_of(machine)
     if adapter.always_atomic:
@@ -122,8 +123,8 @@ def _run_atomically(machine: Any, migration: Migration) -> None:
 def _needs_copy(machine: Any, migration: Migration) -> bool:
     """Return whether the state must be copied before a migration, so that it can be undone.
 
-    A row migration changes only tables, which can undo their own changes. It needs a copy only to
-    emulate older Raftyard releases.
+    A row migration changes only tables, which can undo their own changes. It needs a copy only
+    while an older Raftyard release is active, which made one. Any other migration always does.
     """
     release = machine._raftyard_adapter.time.release
     return isinstance(migration, str) or not ROW_MIGRATIONS_WITHOUT_COPY.applies_in(release)
@@ -360,7 +361,11 @@ class Versions:
         return self.active
 
     def _is_wrapped(self, version: int) -> bool:
-        """Return whether a decorator has turned a general migration into another kind of object."""
+        """Return whether the migration to ``version`` is an object other than a plain function.
+
+        A decorator can have that effect. The result is False for a row migration, or if there is
+        none.
+        """
         name = self._migrations.get(version)
         if not isinstance(name, str):
             return False
