@@ -101,10 +101,11 @@ class MachineObserver(AdapterObserver):
         self._warn_of_opaque_variables()
 
     def command(self, method: Method, call: Call) -> ErrorResult | None:
-        self.check_outside_variables()
         stats = self._adapter.stats[method.name]
+        is_first = stats.observe_at <= 1
+        self.check_outside_variables(is_complete=is_first)
         told = "" if self._untold else self._unstorable
-        reason, self._untold = self._check_sample(stats.observe_at <= 1) or self._untold, ""
+        reason, self._untold = self._check_sample(is_first) or self._untold, ""
         if reason:
             self._unstorable = reason
             self._report(UNSTORABLE, unstorable_problem(self._name, reason))

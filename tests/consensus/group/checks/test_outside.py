@@ -217,10 +217,31 @@ async def test_a_module_that_a_command_imports_is_watched_from_then_on(tmp_path,
     assert "late_orders.ORDERS has changed" in str(logs)
 
 
-def test_a_routine_check_examines_only_a_part_of_a_large_program(monkeypatch):
+def large_program():
     program = types.ModuleType(f"{__name__}.program")
     vars(program).update((f"list{i:03}", [0] * 40) for i in range(600))
-    looked_at, look = [], UnstoredVariables._look_into
+    return program
+
+
+async def test_a_snapshot_compares_all_variables_of_a_large_program():
+    program = large_program()
+
+    class Shop(MethodMachine):
+        @command
+        def add(self, name: str):
+            getattr(program, name).append(1)
+
+    with capture_logs() as logs:
+        async with Node(shop := Shop(), LocalEngine()) as node:
+            for name in "list599", "list000", "list598":
+                await node.propose(Shop.encode("add", name=name))
+            assert "list599 has changed" in str(logs)
+            shop._raftyard_adapter.snapshot().release()
+            assert "list598 has changed" in str(logs)
+
+
+def test_a_routine_check_examines_only_a_part_of_a_large_program(monkeypatch):
+    program, looked_at, look = large_program(), [], UnstoredVariables._look_into
     monkeypatch.setattr(
         UnstoredVariables, "_look_into", lambda *it: looked_at.append(1) or look(*it)
     )
