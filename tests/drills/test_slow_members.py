@@ -6,7 +6,6 @@ from pathlib import Path
 
 import pytest
 
-from consensus import ChangeUnderWay
 from tests.drills.shop import drill as drill
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
@@ -48,8 +47,8 @@ def test_a_hung_disk_is_named_and_the_member_catches_up_after_the_repair(drill, 
     drill.until(
         lambda: not drill.group.replicas[leader].report().members["abc".index(slow)].available
     )
-    with pytest.raises(ChangeUnderWay, match=f"{slow} has not caught up"):
-        drill.group.replicas[leader].remove_member(healthy)
+    removal = drill.invoke("member", "remove", healthy, "--timeout", 5, at=leader)
+    assert removal.exit_code and f"{slow} has not caught up" in " ".join(removal.output.split())
     drill.add(leader)
     hung_disks.clear()
     drill.ends_well()
