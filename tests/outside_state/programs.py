@@ -292,7 +292,9 @@ class Program(NamedTuple):
 
     @property
     def variable(self):
-        return f"data{self.number}"
+        """What a report must name. Cython keeps only the name of a closure's function."""
+        is_nameless = (self.installation, self.route) == ("cython", "module: closure")
+        return f"{'create' if is_nameless else 'data'}{self.number}"
 
     @property
     def machine(self):

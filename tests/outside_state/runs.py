@@ -18,7 +18,8 @@ from tests.ports import reserved_addresses
 from tests.upgrade.releases import ROOT
 from tests.waiting import wait_until_sync
 
-COMPILED_TOGETHER = 40
+TOGETHER_MAX = 20
+"""Programs in one module or group. Each compiled machine watches all variables of its module."""
 
 
 class MemberError(Exception):
@@ -56,7 +57,7 @@ def install_all(root, programs):
         is_compiled = program.installation in COMPILED
         key = (program.installation, bool(program.kind)) if is_compiled else program
         parts = bundles.setdefault(key, [[]])
-        if len(parts[-1]) == COMPILED_TOGETHER:
+        if len(parts[-1]) == TOGETHER_MAX:
             parts.append([])
         parts[-1].append(program)
     paths, modules = {}, {}
@@ -84,13 +85,14 @@ class Run:
     """
 
     def __init__(self, root, programs):
-        self._root = root
+        self._root, self._round = root, 0
         self._paths, self._modules = install_all(root, programs)
         self.failures, self.losses = [], set()
 
     def _start(self, member, group, name, addresses, programs):
         machines = {each.machine: self._modules[each] for each in programs}
-        member("start", group, name, addresses, str(self._root / f"{group}-{name}"), machines)
+        directory = self._root / f"{self._round}-{group}-{name}"
+        member("start", group, name, addresses, str(directory), machines)
 
     def restart_each(self):
         """Give each program a group of one member. Return those without an error or a problem."""
@@ -126,6 +128,7 @@ class Run:
 
     def rebuild_and_roll_out(self, programs):
         """Rebuild one of three members. Then give the harmless programs a new label."""
+        self._round += 1
         groups = {
             "harmless": [each for each in programs if not each.kind],
             "others": [each for each in programs if each.kind],
@@ -222,6 +225,7 @@ def _wait_until_no_problem(member):
 def run(root, programs):
     """Return the finished ``Run``."""
     done = Run(root, programs)
-    if remaining := done.restart_each():
-        done.rebuild_and_roll_out(remaining)
+    remaining = done.restart_each()
+    for first in range(0, len(remaining), TOGETHER_MAX):
+        done.rebuild_and_roll_out(remaining[first : first + TOGETHER_MAX])
     return done

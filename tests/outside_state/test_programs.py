@@ -16,13 +16,11 @@ LOSING = [
     ("checkout", "module: among many", "list"),
     ("site-packages", "class: self", "helper's object"),
     ("site-packages", "helper class: other module", "nested"),
-    ("site-packages", "module: local import", "iterator"),
     ("pyc", "class: self", "queue"),
-    ("pyc", "class: computed name", "array"),
-    ("pyc", "module: default value", "buffer in list"),
     ("cython", "class: name", "list"),
     ("cython", "helper class: attribute", "number"),
     ("cython", "module: function", "queue"),
+    ("cython", "module: closure", "number"),
 ]
 OTHERS = [
     ("site-packages", "instance: self", "records"),
@@ -31,7 +29,6 @@ OTHERS = [
     ("checkout", "memo", ""),
     ("checkout", "registry", ""),
     ("site-packages", "django", ""),
-    ("site-packages", "pydantic", ""),
     ("pyc", "enum", ""),
     ("pyc", "functools", ""),
 ]

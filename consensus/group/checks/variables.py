@@ -15,12 +15,14 @@ from __future__ import annotations
 import contextlib
 import enum
 import functools
+import gc
 import logging
 import sys
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from types import BuiltinMethodType, FunctionType, MethodType, MethodWrapperType, ModuleType
 from typing import Any, Final, Literal, NamedTuple
 
+from consensus.codec import SCALARS
 from consensus.codec.kinds.classes import own_bases
 from consensus.codec.kinds.defaults import declared_defaults
 from consensus.codec.kinds.modules import has_stable_commands
@@ -75,21 +77,25 @@ class _Closure(Mapping[str, Any]):
     """The current values of a function's enclosing variables."""
 
     def __init__(self, function: FunctionType) -> None:
-        self._cells = dict(
-            zip(function.__code__.co_freevars, function.__closure__ or (), strict=True)
-        )
+        cells = zip(function.__code__.co_freevars, function.__closure__ or (), strict=False)
+        self._getters: dict[str, Callable[[], Any]] = {
+            name: functools.partial(getattr, cell, "cell_contents") for name, cell in cells
+        }
+        for scope in gc.get_referents(function) if type(function) is not FunctionType else ():
+            if type(scope).__name__.startswith("__pyx_scope"):  # Cython keeps no names
+                self._getters["closure"] = functools.partial(gc.get_referents, scope)
 
     def __getitem__(self, name: str) -> Any:
         try:
-            return self._cells[name].cell_contents
+            return self._getters[name]()
         except ValueError:  # not assigned yet
             raise KeyError(name) from None
 
     def __iter__(self) -> Iterator[str]:
-        return iter(self._cells)
+        return iter(self._getters)
 
     def __len__(self) -> int:
-        return len(self._cells)
+        return len(self._getters)
 
 
 def is_own_class(kind: type, machine: type, is_own: Callable[..., bool] = is_own_code) -> bool:
@@ -168,13 +174,12 @@ class WideSearch:
         self._names = set(commands)
         self._assigned: set[str] = set()
         self._uses_all_names = False
-        self._owners: list[Any] = []
+        self._owners: list[tuple[Any, set[str]]] = []
+        """Each with the names that it has had so far."""
         self._seen: dict[int, Any] = {}
         self._variables: dict[tuple[str, int], Variable] = {}
         self._imports: set[str] = set()
         """The modules that the imports inside functions may mean."""
-        self._sizes: dict[int, int] = {}
-        """How many attributes each owner had when ``new_attributes`` last examined it."""
         self._imported_size = 0
         self._pending: list[Any] = []
         bases = [base for base in own_bases(kind) if not has_stable_commands(base.__module__)]
@@ -198,17 +203,16 @@ class WideSearch:
     def new_attributes(self) -> list[Variable]:
         """Return the attributes that commands may have added to an owner since the last call."""
         found = []
-        for owner in self._owners:
-            if self._sizes.get(id(owner), 0) == (size := len(vars(owner))):
-                continue
-            self._sizes[id(owner)] = size
-            # The import of a module may still be running, and define any name.
-            has_any_name = self._uses_all_names and issubclass(type(owner), type)
-            for name in [*vars(owner)] if has_any_name else self._assigned & vars(owner).keys():
-                variable = _attribute(owner, name)
-                if _is_of_program(name) and self._is_new(variable) and variable.is_data():
-                    found.append(variable)
-        return found
+        for owner, known in self._owners:
+            if len(vars(owner)) != len(known):
+                added = vars(owner).keys() - known
+                known &= vars(owner).keys()
+                known |= added
+                # The import of a module may still be running, and define any name.
+                has_any_name = self._uses_all_names and issubclass(type(owner), type)
+                names = filter(_is_of_program, added if has_any_name else added & self._assigned)
+                found += [_attribute(owner, name) for name in sorted(names)]
+        return [each for each in found if each.is_data()]
 
     def follow_imports(self) -> bool:
         """Continue the search, if a module that a function imports has appeared or has grown."""
@@ -229,12 +233,12 @@ class WideSearch:
                     self._seen[id(value)] = value
                     with contextlib.suppress(Exception):  # no object may prevent the start
                         self._follow(value)
-            for owner in self._owners:
+            for owner, _ in self._owners:
                 is_class = issubclass(type(owner), type)
                 for name, value in vars(owner).copy().items():
                     if _is_of_program(name):
                         if self._uses_all_names or name in self._names:
-                            self._add(_attribute(owner, name))
+                            self._add_attribute(owner, name, value)
                     elif is_class and self._is_implicit(owner, name):
                         self._pending += functions_of(value)
             if all(id(value) in self._seen for value in self._pending):
@@ -244,11 +248,14 @@ class WideSearch:
         """Return whether a command may call a special method, such as ``__call__``."""
         return name != "__init__" or name in self._names or owner not in self._machine.__mro__
 
-    def _is_new(self, variable: Variable) -> bool:
-        return self._variables.setdefault(variable.key, variable) is variable
+    def _add_attribute(self, owner: Any, name: str, value: Any) -> None:
+        if name in self._assigned or not issubclass(type(value), type | ModuleType):
+            self._add(_attribute(owner, name))
+        else:  # most names of a compiled module are such definitions, and each check would cost
+            self._pending.append(value)
 
     def _add(self, variable: Variable) -> None:
-        if self._is_new(variable):
+        if self._variables.setdefault(variable.key, variable) is variable:
             self._pending += self._sample(variable.value())
 
     def _is_own(self, module: Mapping[str, Any]) -> bool:
@@ -256,7 +263,7 @@ class WideSearch:
         return not has_stable_commands(name) and is_shipped_code(module, self._machine)
 
     def _add_owner(self, owner: Any, module: Mapping[str, Any]) -> None:
-        self._owners.append(owner)
+        self._owners.append((owner, set(vars(owner))))
         if is_compiled(module):
             self._use_all_names(module)
 
@@ -292,7 +299,7 @@ class WideSearch:
             self._pending.append(value.__wrapped__)
         elif "__globals__" in vars(kind):  # a compiled function
             if self._is_own(value.__globals__):
-                self._use_all_names(value.__globals__)
+                self._add_function(value)
         else:
             self._pending.append(kind)
 
@@ -301,7 +308,7 @@ class WideSearch:
         self._pending.append(vars(function).get("__wrapped__"))
         if not self._is_own(module):
             return
-        self._owners.append(function)  # it can have attributes too
+        self._add_function(function)
         for operation, name, _ in names_in(code):
             if operation.endswith("_GLOBAL"):
                 self._add(_global(module, name))
@@ -317,11 +324,18 @@ class WideSearch:
             if name == "globals":
                 self._use_all_names(module)
             self._uses_all_names |= name in _COMPUTED_NAMES
+
+    def _add_function(self, function: FunctionType) -> None:
+        """Add the variables that a function holds: attributes, its closure, and default values."""
+        self._add_owner(function, function.__globals__)
+        code = function.__code__
         positional = reversed(code.co_varnames[: code.co_argcount])
         defaults = dict(zip(positional, reversed(function.__defaults__ or ()), strict=False))
-        for namespace in _Closure(function), defaults, function.__kwdefaults__ or {}:
+        defaults |= function.__kwdefaults__ or {}
+        defaults = {name: each for name, each in defaults.items() if type(each) not in SCALARS}
+        for namespace in _Closure(function), defaults:
             for name in namespace:
-                label = f"the variable {name} of {function.__name__}"
+                label = f"{name} in {function.__qualname__}"
                 self._add(Variable(label, namespace, name, owner_id=id(function)))
 
 

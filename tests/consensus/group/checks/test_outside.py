@@ -60,6 +60,10 @@ class Invoice:
     def __init__(self):
         Invoice.count += 1
 
+    @classmethod
+    def remember(cls):
+        cls.last = 1
+
 
 def count():
     global total
@@ -91,6 +95,7 @@ async def warnings_of(action, base=MethodMachine):
         (lambda self: Order().number, f"{__name__}.NUMBERS"),
         (lambda self: Ticket().number, "the default of Ticket.number"),
         (lambda self: bool(Invoice()), "Invoice.count"),
+        (lambda self: Invoice.remember(), "Invoice.last"),
     ],
 )
 async def test_a_changed_variable_of_a_module_or_another_class_is_logged(action, name):
