@@ -206,7 +206,7 @@ class WideSearch:
         for owner, known in self._owners:
             if len(vars(owner)) != len(known):
                 added = vars(owner).keys() - known
-                known &= vars(owner).keys()
+                known.intersection_update(vars(owner))
                 known |= added
                 # The import of a module may still be running, and define any name.
                 has_any_name = self._uses_all_names and issubclass(type(owner), type)
