@@ -333,9 +333,12 @@ class GroupMachine(StateMachine):
         return results
 
     def _applied_runs(self, runs: Iterable[Run], last: Entry) -> None:
-        """Record that all entries up to ``last`` are applied, and wake the tasks that wait.
+        """Record that all entries up to ``last`` are applied.
 
-        Each machine that has one of the ``runs`` counts as changed.
+        For each machine with one of the ``runs``, this stores the index of ``last`` as its latest
+        change, and wakes the tasks that wait for that machine's state to change. If the machine has
+        values that expire, it also wakes the task that waits for the next expiry. Finally, it
+        reports commands that are being replayed with different code than before the restart.
         """
         _, self.applied_index, self._applied_ms, _ = last
         self.was_used = True
@@ -415,7 +418,11 @@ class GroupMachine(StateMachine):
         return result
 
     def _has_stored(self, name: str, index: int) -> bool:
-        """Return whether an on-disk machine had stored the command at ``index`` before startup."""
+        """Return whether the machine ``name`` started with the command at ``index`` applied.
+
+        That is possible only for an on-disk machine, whose files can be ahead of the checkpoint.
+        The subclass for such machines overrides this method.
+        """
         return False
 
     def _effect_steps(self, name: str) -> Steps[str]:

@@ -142,8 +142,9 @@ def _change(text: str, need: str) -> Change:
 def _calls_in(machine: MachineDescription, kind: type) -> dict[str, CallDescription]:
     """Return the commands and queries that clients can call, by name.
 
-    This omits migrations and SQL scripts, which only members propose. They are recognized by the
-    prefixes of their names, one of which comes from ``kind``, the machine's class.
+    This omits migrations and SQL scripts, which only members propose. A migration's name starts
+    with ``activate_version_``. The machine's class, ``kind``, defines the prefix of the scripts'
+    names.
     """
     own = PREFIX, getattr(kind, "_raftyard_setup_prefix", PREFIX)
     calls = {**(machine["commands"] or {}), **machine.get("queries", {})}

@@ -205,9 +205,9 @@ class CompatibilityCheck:
     def _may_be_rollback(self) -> bool:
         """Whether the new program could be a return to an earlier release.
 
-        It could if it equals a program that the group ran earlier, or if some earlier programs may
-        be unknown. It also could if it declares a higher version than the snapshot's program,
-        because a rollback with changed code must do that.
+        It could if it equals a program that the group ran earlier, or if the stored list of those
+        programs is missing or incomplete. It also could if it declares a higher version than the
+        snapshot's program, because a rollback with changed code must do that.
         """
         for name, adapter in self._adapters.items():
             previous = self.snapshot_writer(name)
@@ -347,10 +347,10 @@ class CompatibilityCheck:
     def _inspector(
         self, name: str, place: str, if_undecodable: Impact, *, in_log: bool = False
     ) -> _Place:
-        """Return a checker for the data of the machine ``name`` in one place.
+        """Return an object that checks the values and calls of the machine ``name`` in one place.
 
         ``if_undecodable`` is the impact of a value or call that the new program cannot use. The
-        checker compares the new program with the one that wrote the snapshot or, with ``in_log``,
+        object compares the new program with the one that wrote the snapshot or, with ``in_log``,
         with the one that the member ran last.
         """
         previous = (self._last.get(name) if in_log else None) or self.snapshot_writer(name)

@@ -43,9 +43,10 @@ class CountingReader(JsonReader):
         return value, end
 
     def _keep(self, group: KeptGroup) -> bytes:
-        """Decode a chunk of table rows directly, and return the text that replaces it in the JSON.
+        """Decode ``group``, a chunk of table rows, and return a JSON placeholder for those rows.
 
-        No scan decodes these rows again, so the values that were counted in them stay counted.
+        The reader scans the placeholder instead of the rows. So they are decoded only once, and
+        their values stay counted even if the reader goes back.
         """
         self._settle(self._offset < self._scanned)
         text = super()._keep(group)

@@ -74,7 +74,8 @@ def _command_modules(
     """Yield the modules that a machine's commands use.
 
     Modules whose files are in ``hashed``, the files that the label covers, may be omitted. With
-    ``may_import``, the search also follows imports inside functions, which a member must not do.
+    ``may_import``, the search also imports the modules named by ``import`` statements inside
+    functions. That runs their code, so it is allowed in tools, but not in a member.
     """
     table = adapter.table
     # The cached search finds more modules, and usually saves a member the second one.

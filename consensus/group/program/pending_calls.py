@@ -162,7 +162,8 @@ class PendingCallWatch:
     def _lack(self, member: NodeId, program: Program, name: str, call: Call) -> str:
         """Return what a member's ``program`` lacks to run a call of the machine ``name``, or "".
 
-        Commands and arguments that the member skips or has declared as dropped do not count.
+        A missing command does not count if the operator has told that member to skip calls of it.
+        Nor does a command or argument that the program lists in ``__dropped__``.
         """
         report = self._table.others.get(member)
         if name not in program or report is None:  # it may know the machine by another name

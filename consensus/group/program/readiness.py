@@ -131,12 +131,13 @@ class DeploymentReadiness:
         )
 
     async def _awaits_other_members(self, timeout_s: float) -> bool:
-        """Wait until startup may end; return False if the member can answer queries by then.
+        """Wait until startup may end, and return whether it ends without the member serving.
 
-        Returns True as soon as the switch needs more voters to restart with this member's label.
-        Startup must end then, because a supervisor may wait for that before it restarts the next
-        member. A trial that fails or outlasts ``timeout_s`` also gives True, because an error would
-        make the process exit, and the member must keep running for the Abort.
+        Returns False once the member can answer queries, or has stopped. Returns True as soon as
+        the switch needs more voters to restart with this member's label, because a supervisor may
+        restart the next member only after this one has started. A trial that fails or outlasts
+        ``timeout_s`` also gives True: an error would end the process, and the group may need this
+        member's vote to commit the Abort that cancels the switch.
 
         Raises:
             ReadFailed: none of this has happened in time.

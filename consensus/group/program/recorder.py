@@ -69,8 +69,9 @@ def digests_of(program: Program, label: str | None) -> Digests:
 def _value_digests(program: Program) -> Digests:
     """Return a hash for each initial attribute value, field default and enum value.
 
-    These affect the state without appearing in any command's code. Each is a separate aspect, so
-    adding a field or a class does not make the program count as a different one.
+    These affect the state without appearing in any command's code. Each is a separate aspect, and
+    two programs are compared only in the aspects that both have. So changing a value makes the
+    program count as a different one, but adding a field or a class does not.
     """
     values: defaultdict[str, set[str]] = defaultdict(set)
     for machine in program.values():
@@ -143,10 +144,11 @@ class ProgramRecorder(Service):
             own["version"] += 1
 
     def _check_origin_of_label(self) -> None:
-        """Record labels from ``source_label``, and warn if one comes back as a literal string.
+        """Warn if this member's label is hand-written, but was computed for an earlier release.
 
-        Writing the old label into the code is a way to deploy a fix without a switch. But if the
-        next release still has that label, its changes are deployed without a switch too.
+        To detect that, this records each label that ``source_label`` has computed from the source
+        files. Copying the old label into the code is a way to deploy a fix without a switch. But if
+        the next release still has that label, its changes are deployed without a switch too.
         """
         label, computed = self._gate.label, self._record.computed_labels
         is_computed = bool(source_files(label))

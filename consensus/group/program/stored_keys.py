@@ -76,7 +76,11 @@ class ChangedKeys:
 
 
 def _may_be(token: str, types: list[str]) -> bool:
-    """Return whether a serialized item of a key could have one of the ``types``; True if unsure."""
+    """Return whether ``token``, one item of a serialized key, could be a named tuple's field.
+
+    ``types`` has the names of the types in that field's annotation. Only a plain ``str`` or ``int``
+    is checked; any other annotation gives True.
+    """
     if types == ["str"]:
         return token.startswith('"')
     return types != ["int"] or token.lstrip("-").isdigit()

@@ -111,9 +111,11 @@ class ScriptCheck:
 def _differences(
     machine: str, scripts: Scripts, applied: Sequence[str], running: Sequence[str]
 ) -> Iterator[tuple[Change, FindingKind]]:
-    """Yield a finding for each applied script that the program has edited or omitted.
+    """Yield a finding for each ``applied`` script that the program has edited or omitted.
 
-    ``running`` has the digests of the scripts in the release that the member ran last.
+    The finding is only a warning if the program can still run: the omitted script only added to the
+    schema, or the edit changed only comments and white space, or the release that the member ran
+    last already had that edit. ``running`` has the digests of that release's scripts.
     """
     for number, script in enumerate(applied, 1):
         if number > len(scripts.declared):

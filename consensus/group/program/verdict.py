@@ -149,7 +149,7 @@ def _try_loading(findings: Findings) -> None:
 
 
 def _check_indexes(findings: Findings) -> None:
-    """Warn of each declared table index whose fields do not fit the stored rows."""
+    """Warn of each declared table index that names a field that the stored rows do not have."""
     from consensus.codec.table.checks import wrong_name  # it would delay member startup
 
     for adapter, state in findings.states.items():

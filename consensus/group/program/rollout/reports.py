@@ -39,9 +39,9 @@ class RolloutReports:
     def _all(self) -> dict[str, RolloutProgress]:
         """Return the last progress of every member that has reported, including this one.
 
-        Reports without the key ``switch`` are ignored. Release 0.7 saves unknown keys such as
-        ``rollout`` to disk but never ``switch``, so their progress may be left over from before a
-        restart.
+        A report without the key ``switch`` is ignored, because it may be a copy from before a
+        restart. Raftyard 0.7 saves reports to disk, and such a copy keeps ``rollout`` but never has
+        ``switch``.
         """
         others = {
             name: read_progress(report)

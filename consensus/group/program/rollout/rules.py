@@ -487,10 +487,13 @@ def ends_start(name: str, group: Group, *, is_repeated: bool, is_stuck: bool = F
 def _can_spare(name: str, group: Group) -> bool:
     """Return whether a quorum of answering voters would remain if the member ``name`` exited.
 
-    Voters that may exit too do not count: those whose preparation is running or has failed. If
-    ``name`` has a label to which no switch or rollout leads, other voters in that situation do not
-    count either. The answer is always False between Begin and Migrate, the step at which the group
-    takes the new label.
+    Voters that may exit too do not count: those that are still checking their program and trying
+    its migrations, or have failed at that. If ``name`` is stranded, other stranded voters do not
+    count either. A member is *stranded* if others are serving, and it has a different label that no
+    Begin names and no voter is prepared for, and it is not taking part in a rollout.
+
+    The answer is always False between Begin and Migrate, the step at which the group takes the new
+    label.
     """
     staying = [
         voter

@@ -163,11 +163,14 @@ class RolloutService(Service):
     def _why_outdated(self) -> str:
         """Return why this program is too old for the data of every serving voter, or "".
 
-        The compatibility check saw only this member's data, which may predate a migration. The
-        serving voters would reject the program, so the status must not tell the operator to restart
-        them with it. The result is "" on a new member (one that has never had the group's label),
-        whose status never gives that advice. It is also "" if the rollout can discard those
-        migrations by replacing an unfinished switch.
+        It is too old if it lacks a version or SQL script that those data need. The compatibility
+        check cannot tell, because it saw only this member's data, which may predate a migration.
+        The serving voters would reject the program, so the status must not tell the operator to
+        restart them with it.
+
+        The result is "" on a member that has never had the group's label, whose status never gives
+        that advice. It is also "" if an earlier switch is unfinished, and a majority could switch
+        to this program without the serving voters. Their migrated data would then be discarded.
         """
         if self.reports.own.is_new:
             return ""

@@ -80,10 +80,11 @@ class SwitchAdvisor(Service):
         return messages.problem(members, view)
 
     def _log_lacks_finish(self) -> bool:
-        """Return whether the rest of the log certainly has no Finish, so no command has run since.
+        """Return whether this member has a backup that its unapplied log entries cannot outdate.
 
-        The member's backup from before the switch then has every command. Without such a backup,
-        the answer is False.
+        Members write a backup during a switch, while commands are paused. If none of the unapplied
+        entries is a Finish, commands have not resumed, so restoring the backup loses nothing.
+        Returns False if this member has no such backup, or cannot see the end of its log yet.
         """
         applier = self._parts.applier
         if not self._reports.own.backup_path:

@@ -229,7 +229,10 @@ class Coordinator(Service):
                 await gate.wait_changed(urgent_s if is_urgent else POLL_S)
 
     def _follow(self) -> None:
-        """Start the work of any member, leader or not: request the state, save it, and report."""
+        """Start the actions in the module's table that do not depend on being the leader.
+
+        This also ends waits that have lasted too long, for a migrated state or for log entries.
+        """
         progress = self._reports.own
         further = self._further_voters()
         lacks_leaders_migration = bool(further) and self._engine.status().leader in further
@@ -265,8 +268,8 @@ class Coordinator(Service):
     def _check_source(self) -> None:
         """Stop waiting for another member's migrated state if nobody has offered it for a while.
 
-        A member whose trial has failed prefers that state to running the migrations itself. Without
-        a source, running them is the only way to continue.
+        A member whose trial has failed prefers that state to running the migrations itself. If no
+        member can send it, running them is the only way to continue.
         """
         gate = self._gate
         now_s = time.monotonic()
@@ -347,7 +350,11 @@ class Coordinator(Service):
             self._reports.note_levels(levels, index)
 
     async def _lead(self, *, can_commit: bool) -> None:
-        """Take the leader's next action: transfer leadership, propose Migrate, or migrate."""
+        """Take the leader's next action: transfer leadership, propose Migrate, or migrate.
+
+        ``can_commit`` is False while too many voters lag behind for this leader to commit an entry.
+        Migrate is not proposed then.
+        """
         if self._handover.keeps_leadership():
             return
         name = self._engine.node_id

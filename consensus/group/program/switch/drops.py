@@ -112,10 +112,11 @@ class Drops(Service):
             self._tasks.run_once("continue", self._continue)
 
     def _applied_max(self) -> int | None:
-        """Return the last command that this blocked member may ever have applied; None if unknown.
+        """Return the highest command index that this blocked member may ever have applied.
 
-        It is unknown for a member without a state, which may have lost its disk after applying
-        commands.
+        This includes commands that it applied before a restart, but did not save. Returns None if
+        the index is unknown. For example, a member with no applied command in its state may have
+        lost its disk after applying some.
         """
         applied_index = self._parts.applier.applied.index
         if not applied_index:

@@ -273,8 +273,9 @@ class ProgramGate(Service):
     def _certain_to_run(self) -> Sequence[Committed]:
         """Return the committed but unapplied commands, or none if a switch may drop some.
 
-        Callers can be told that these are committed before they run. A lock's holder, for example,
-        counts a renewal from then on, so such a command must never be dropped.
+        Callers can be told that these are committed before they run, and rely on that. For example,
+        a lock's holder then assumes that its lease is renewed. So such a command must never be
+        dropped.
         """
         waiting = self._parts.applier.unapplied()
         has_step = any(formats.has_step(run.commands) for run in waiting)

@@ -122,9 +122,10 @@ class Handover(Service):
     def _report(self) -> None:
         """Tell the other members whether this one is fit to be the source.
 
-        A member with the group's label is unfit if its snapshot would lose data, or keep a state
-        that may be wrong. A leader also lists the members that have recently responded to it,
-        because followers cannot observe that.
+        A member with the group's label is unfit while it has a problem that only a replay of its
+        log can repair. For example, its state may contain data that a snapshot would omit. A leader
+        also lists the members that have recently responded to it, because followers cannot observe
+        that.
         """
         self._reports.note_source(needs_log=self._gate.is_current and self._needs_log())
 
@@ -136,9 +137,10 @@ class Handover(Service):
         return rules.may_send(own, self._exchange.table.told_label(receiver, age_max_s))
 
     def _sufficient_index(self, receiver: str) -> int | None:
-        """Return Begin's index if the snapshot saved there is recent enough for ``receiver``.
+        """Return Begin's index if ``receiver`` can be sent the snapshot saved there, or else None.
 
-        No command runs after Begin, so the leader need not serialize its state again.
+        It can if it has the label that Begin names, and this member has saved a complete state at
+        Begin. No command runs after Begin, so this member need not serialize its state again.
         """
         own = self._reports.own
         label = self._exchange.table.told_label(receiver, math.inf)

@@ -46,7 +46,12 @@ class LearnerCommands(Service):
             self._engine.transfer_control.control_learners(self._accepts)
 
     def _accepts(self, commands: Iterable[bytes]) -> bool:
-        """Return whether this leader may append the commands that a learner has forwarded."""
+        """Return whether this leader may append the commands that a learner has forwarded.
+
+        It may if it will apply them itself: it has the group's label, is not blocked, and is not
+        stopping. Failure votes and the steps of a switch are always accepted, because paused
+        members wait for them.
+        """
         is_stopping = not self._parts.state.is_running
         if rules.accepts_learner_commands(self._reports.own, is_stopping=is_stopping):
             return True

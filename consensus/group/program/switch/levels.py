@@ -46,7 +46,8 @@ class MachineLevels:
     def _converting_scripts(self) -> dict[str, list[int]]:
         """For each machine, the numbers of the SQL scripts that do more than add to the schema.
 
-        A program must have these scripts to use the database, even in a rollback.
+        Adding means creating a table, view, column or non-unique index, which older code can
+        ignore. A program must have all other scripts to use the database, even in a rollback.
         """
         numbers: dict[str, list[int]] = {name: [] for name in self._router.adapters}
         for name, adapter in self._router.adapters.items():

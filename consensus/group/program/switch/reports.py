@@ -146,8 +146,8 @@ class SwitchReports:
     def _note(self, noted: SwitchProgress) -> bool:
         """Put ``noted`` into this member's report, and return whether the progress has changed.
 
-        This does not run the callbacks that listen for changes of the ``ProgramGate``, because one
-        of them may be the caller.
+        This does not run the callbacks that are registered for changes in this member's part of the
+        switch, because one of them may be the caller.
         """
         if has_changed := noted != self._noted:
             self._noted = noted

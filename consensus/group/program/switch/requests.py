@@ -199,7 +199,11 @@ class SwitchRequests(Service):
         return label == state.label and state.is_open and not state.is_migrating
 
     def _check_way_back(self, label: str) -> None:
-        """Reject a switch back to the old label if the open switch may have migrated data."""
+        """Raise ``SwitchRefused`` if switching back to the old ``label`` could lose stored values.
+
+        This applies only after Migrate, until the switch finishes. Members that wrote a backup of
+        the state under ``label`` report whether going back requires restoring that backup instead.
+        """
         members = self._reports.members()
         if not self._gate.state.value.is_migrating:
             return

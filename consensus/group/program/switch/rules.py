@@ -434,7 +434,10 @@ def have_equal_tables(leader: str, answering: Members) -> bool:
 
 
 def _migrating_voters(state: SwitchState, members: Members, voters: Collection[str]) -> Members:
-    """Return the voters that run the migrations of ``state``."""
+    """Return the voters that can run the migrations of the switch that ``state`` describes.
+
+    They have its label, have applied the log up to its last step, and are not blocked.
+    """
     return {
         name: progress
         for name, progress in members.items()

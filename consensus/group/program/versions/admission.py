@@ -237,8 +237,9 @@ class Admission:
     ) -> Iterator[tuple[str, str]]:
         """Yield each member that could not apply a call of the machine ``name``, with the reason.
 
-        ``programs`` has the programs of the members to check, by member. This member is checked too
-        if the machine is on disk, because its store may lack a feature that the call needs.
+        ``programs`` has the programs of the members to check, by member. A call of an on-disk
+        machine may also need an optional feature that only some hosts have, such as one of
+        SQLite's. This member is checked for those features too.
         """
         own = self._exchange.table.own["program"]
         for member, program in programs.items():

@@ -123,7 +123,11 @@ class VersionService(Service):
         self._admission.update_setup()
 
     async def _propose(self, command: bytes) -> None:
-        """Propose a migration or SQL script. It bypasses ``Admission``, where calls wait for it."""
+        """Propose a migration or SQL script, without the checks that ordinary commands go through.
+
+        Those checks (``Admission``) delay commands until the migrations have run, so a migration
+        would wait for itself.
+        """
         parts = self._parts
         if len(command) > (bytes_max := parts.engine.command_bytes_max):
             raise ValueError(f"a migration is too large: {too_large(command, bytes_max)}")
