@@ -183,11 +183,12 @@ class BaseNode(NodeLifecycle):
         return await self._leader_retry.run(repeat, dropped, ends_s, ends_s - timeout_s + leader_s)
 
     def _check_room(self, command: bytes, accepted: int) -> None:
-        """Raise ``QueueFull`` if too many commands are pending to accept ``command``.
+        """Raise ``QueueFull`` if ``PROPOSALS_PENDING_MAX`` commands already await their results.
 
-        ``accepted`` is the number of commands that the caller submits together with this one, and
-        that have passed this check but are not pending yet. Commands that flow control never
-        delays, such as lock renewals, get twice the limit, so that overload does not cost a lock.
+        The count includes ``accepted``: the commands that the caller submits together with
+        ``command``, and that have passed this check but are not queued yet. Commands that never
+        wait for the window, such as lock renewals, get twice the limit, so that overload does not
+        cost a lock.
         """
         flow = self._proposals.flow
         pending = len(self._proposals.pending) + len(self._leader_retry.waiting) + accepted

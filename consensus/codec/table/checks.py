@@ -7,8 +7,9 @@ A rejection fails the command, so it must be the same on all members. It therefo
 the program and the rows:
 
 - A field name is accepted if a class at that step of the path has it. The row classes come from the
-  table's annotation. Without one, they are the classes of the current rows and their relatives; a
-  field of another class that may become a row only causes a warning.
+  table's annotation. Without one, they are the classes of the current rows, and those that share a
+  base class or a union with them. A field of another class that may become a row only causes a
+  warning.
 - A value is accepted if the field's annotation names its kind. Otherwise the rows decide: some row
   has that kind, or all have None.
 - Programs store things that their annotations do not mention, so a *sample* of the first rows can
@@ -125,9 +126,10 @@ class LookupCheck:
             self._check_kind(self._sorted[0], parts.kind_of(self._selection.limit), fields, index)
 
     def _check_name(self, path: FieldPath) -> None:
-        """Raise ``TypeError`` if no possible row class and no sampled row has the field ``path``.
+        """Raise ``TypeError`` if no row class and no sampled row has the field ``path``.
 
-        Only warn if the table has no annotation, and a class that may become a row has the field.
+        Only warn if the table has no annotation, and another class of the state machine has the
+        field. Rows of that class may simply not have been inserted yet.
         """
         doubtful = usage_of(self._table).doubtful
         if path in doubtful and not self._declared:  # an import need not examine its rows again
@@ -196,7 +198,11 @@ class LookupCheck:
             raise wrong_kind(path, wanted, present)
 
     def _field_types(self, path: FieldPath) -> Iterator[FieldType]:
-        """Yield what each possible row type says about the field ``path``, the cheapest first."""
+        """Yield whether each row class has the field ``path``, and its annotated kinds.
+
+        With an annotation on the table, the classes of the sampled rows count too. Classes that can
+        be found without examining many rows come first, so that the caller can stop early.
+        """
         table, reader = self._table, reader_of(self._table)
         if self._declared:
             widened = reader.machine_classes.with_subclasses(self._declared) if reader else None

@@ -201,10 +201,12 @@ def build_steps(rows: Tree, empty: Indexes, reader: TextReader) -> Steps[Indexes
 
 
 def _runs_of(entries: Sequence[Entry], has_lists: bool) -> tuple[Run, dict[int, Run]]:
-    """Return the sorted entries for ``Index.tree``, and those for each tree in ``Index.elements``.
+    """Sort the entries of some rows, to build the B-trees of an index from them.
 
-    The latter let ``where`` find a row by an element of a list, set or tuple. ``has_lists`` says
-    whether any of ``entries`` has such a collection in a field.
+    The first result is for the main tree, which has one entry per row. The second is for the trees
+    that let ``where(tags="red")`` find a row by an element of a list, set or tuple, which have one
+    entry per element. Its key is the field's position in the index: ``n`` for lists and sets, and
+    ``-1 - n`` for tuples. ``has_lists`` says whether any entry has such a collection.
     """
     if not has_lists:
         return tuple(sorted(entries)), {}

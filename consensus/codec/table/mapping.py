@@ -351,10 +351,13 @@ class Table(MutableMapping[K, V]):
     def _keys(
         self, start: Order, stop: Order, reverse: bool, classes: tuple[str, ...] = ()
     ) -> Iterator[K]:
-        """Yield the keys in a range that existed when the loop began, and have not been deleted.
+        """Yield the keys whose orders are from ``start`` to before ``stop``.
 
-        ``classes`` has names of enums. If given, a key is yielded only if the enum members in it,
-        from left to right, begin with members of these enums.
+        The caller may change the table while it iterates: new and deleted keys are not yielded.
+
+        ``classes`` names the enum of each enum member in a key prefix, from left to right. A key is
+        skipped if it has members of other enums there, which can have equal values and so fall into
+        the same range.
         """
         self._use((start, stop), is_range=True)
         tree = self._rows.tree

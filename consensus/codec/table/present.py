@@ -122,7 +122,7 @@ def _stored_index(table: Source, fields: Fields) -> Index:
 
 
 def _keep(table: Source, rows: Rows, fields: Fields, built: Index) -> None:
-    """Add ``built``, the index on ``fields``, to the indexes of ``rows``.
+    """Cache ``built``, the index on ``fields``, in ``rows``, the table's serialized content.
 
     If there are now too many undeclared indexes, evict the least recently used.
     """

@@ -157,8 +157,9 @@ def value_in(row: Any, path: FieldPath) -> Any:
 def _elements_in(collection: Any, names: FieldPath, collections: frozenset[type]) -> Elements:
     """Follow the field path ``names`` from each element of ``collection``, and return the values.
 
-    Lists and sets on the way are replaced by their elements. If ``collections`` includes ``tuple``,
-    the path also continues in the items of plain tuples.
+    The result is one flat list: lists and sets on the way are replaced by their elements.
+    ``collections`` has the types in whose elements a path continues. It includes ``tuple`` unless
+    the rules of an older Raftyard release apply.
     """
     found, values = Elements(), unpacked([collection], COLLECTIONS)
     for name in names:

@@ -82,9 +82,9 @@ def digest_of(text: str | None) -> int:
 
 
 def _pair_text(key_text: str, row: Any, codec: RowCodec, shares: bool) -> tuple[str, Sequence[str]]:
-    """Serialize a row with its key. Also return the fragments that might not decode again.
+    """Return a row's text, and the JSON values in it that the caller must test by decoding.
 
-    Most values are certain to decode, so ``_check_pair`` has to try only those fragments. With
+    Strings and numbers always decode, but an instance of a user's class, for example, may not. With
     ``shares``, an object that appears several times in the row is still one object after decoding.
     """
     row_text, graph, unproven = codec.row_texts(row) if shares else (codec.dumps(row), "", None)

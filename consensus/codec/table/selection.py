@@ -122,10 +122,11 @@ class Found(NamedTuple):
         return rowtree.find(self.tree, self._bound(position)) is not None
 
     def _bound(self, limit: Entry) -> Entry:
-        """Convert ``limit``, a position or a bound on positions, to a key for searching ``tree``.
+        """Convert ``limit``, a position or a bound on positions, to a search key for ``self.tree``.
 
-        In an index, that is the prefix followed by ``limit``. Without a prefix, the tree is the
-        table's own, which is sorted by the sort keys of the row keys alone.
+        That B-tree is normally an index, and the result is the prefix followed by ``limit``. If the
+        view needs no index (``prefix`` is None), it is the B-tree in which the table stores its
+        rows, and the result is a bound on the sort keys of the rows' keys.
         """
         if self.prefix is not None:
             return self.prefix + limit
@@ -159,8 +160,8 @@ class Found(NamedTuple):
         """Return the entries with positions from ``first`` to before ``end``, in the view's order.
 
         ``descending`` says for each of the last parts of a position whether it is sorted downwards.
-        Any parts before those must be equal throughout the range. Each entry is paired with its
-        serialized row, or with "" if the tree does not have it.
+        Any parts before those must be equal throughout the range. Each entry is paired with "" if
+        it comes from an index, and with its serialized row if the view reads the table directly.
         """
         if len(set(descending)) == 1:
             return rowtree.items(self.tree, self._bound(first), self._bound(end), descending[0])

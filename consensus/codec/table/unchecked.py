@@ -80,7 +80,11 @@ def _check_names(table: Source, path: FieldPath) -> None:
 
 
 def _lacks(holder: Any, name: str) -> bool:
-    """Return whether the class of ``holder`` rules out a stored field called ``name``."""
+    """Return whether ``holder``, a row or a value in one, cannot have a field called ``name``.
+
+    For example, a number has no fields, a dataclass has no undeclared ones, and a property or
+    method is not a field. A dictionary can have any field.
+    """
     kind: type = type(holder)
     if isinstance(holder, dict) or declares(kind, name) or name in getattr(holder, "__dict__", ()):
         return False

@@ -337,10 +337,10 @@ class TableView(Mapping[K, V]):
         return self._reversed()
 
     def _note(self, *, with_rows: bool) -> None:
-        """If a watched query is running, record that it must be rerun when this view changes.
+        """Record that the running query has read this view, if a caller is watching its result.
 
-        Without ``with_rows``, only a change in which rows match counts, and not one in their
-        content.
+        Such a query is rerun when something that it has read changes. Without ``with_rows``, only a
+        change in which rows match counts, and not one in their content.
         """
         if not is_watched():
             return

@@ -177,10 +177,10 @@ class RowMigration:
 
     @contextlib.contextmanager
     def _converting(self) -> Iterator[None]:
-        """Record the table's name on any exception from the ``with`` block.
+        """Wrap a conversion: record the table's name on any exception from the ``with`` block.
 
-        The exception is not wrapped, because its class decides whether there is a failure vote.
-        However the block ends, the count of converted rows returns to 0.
+        The exception keeps its class, which decides whether there is a failure vote. However the
+        block ends, ``converted``, the row counter for progress reports, is reset to 0.
         """
         try:
             yield

@@ -142,11 +142,12 @@ class CommandRunner:
         return result
 
     def _resolve_logged(self, command: bytes, form: Hashable) -> Any:
-        """Decode a logged command, and return its method, its ``Call`` and its arguments.
+        """Decode a logged command, and return its method, the call as logged, and its arguments.
 
-        If the command is rejected, return the error result for its caller instead of that tuple.
-        ``form`` identifies the calls that differ from this one only in their argument values. The
-        method may be cached under it, so that those calls skip validation.
+        If the command is malformed or matches no method, return an error result for its caller
+        instead of that tuple, or raise if other members may have applied it. ``form`` is a cache
+        key shared by the calls that differ from this one only in their argument values. The method
+        may be cached under it, so that those calls skip validation.
         """
         if decoded := self._large.decoded(command):
             return decoded.result()
@@ -288,10 +289,11 @@ class CommandRunner:
 def _with_views(
     running: RunningCommand, body: Callable[..., Any], machine: Any, /, **arguments: Any
 ) -> Any:
-    """Call ``body``, an atomic command's method, and evaluate any table views in its result.
+    """Call the method ``body``, and replace any table views in its result with their rows.
 
-    A view looks up its rows only when it is used. Doing that here, while the command can still be
-    undone, makes an invalid lookup undo the command like any other error.
+    This is for atomic commands, whose changes are undone if they raise. A view looks up its rows
+    only when it is used. Doing that here, while the command can still be undone, makes an invalid
+    lookup undo the command like any other error.
     """
     result = body(machine, **arguments)
     return without_views(result) if running.has_views else result

@@ -123,8 +123,9 @@ def _run_atomically(machine: Any, migration: Migration) -> None:
 def _needs_copy(machine: Any, migration: Migration) -> bool:
     """Return whether the state must be copied before a migration, so that it can be undone.
 
-    A row migration changes only tables, which can undo their own changes. It needs a copy only
-    while an older Raftyard release is active, which made one. Any other migration always does.
+    A row migration needs no copy, because it changes only tables, which can undo their own changes.
+    But Raftyard copied the state for every migration before release 0.10, so that continues until
+    the group has activated 0.10. Any other migration always needs a copy.
     """
     release = machine._raftyard_adapter.time.release
     return isinstance(migration, str) or not ROW_MIGRATIONS_WITHOUT_COPY.applies_in(release)
@@ -271,8 +272,10 @@ class Versions:
         return None
 
     def _prepare_steps(self, machine: Any, entry: Entry) -> Steps[None]:
-        """If ``entry`` migrates a large state, do the work in another thread, ahead of time.
+        """If ``entry`` is the next activation and the state is large, migrate in another thread.
 
+        This generator runs just before the entry is applied, and yields while it waits for the
+        thread, so that the event loop stays responsive. It leaves the machine's state unchanged:
         ``activate`` installs the result when the entry is applied.
         """
         version = self.active + 1
@@ -291,8 +294,10 @@ class Versions:
     ) -> Steps[PreparedCommand | None]:
         """Run a version's row migrations in another thread, without changing the tables yet.
 
-        The activation at ``index`` then reuses the converted rows. The result is None if the tables
-        cannot be read; the activation then gets the same error, and reports it.
+        This generator yields while it waits for the thread. It returns the outcome for the
+        activation at ``index``: a function that installs the converted rows, or the migration's
+        exception. It returns None if the tables cannot be read; the activation then gets the same
+        error, and reports it.
         """
         migrations = cast(list[RowMigration], self._migrations[version])
         release = machine._raftyard_adapter.time.release
