@@ -17,7 +17,7 @@ from consensus.calls.options import CallOptions
 from consensus.calls.streams import Stream
 from consensus.machines.calls.metadata import checked_metadata
 from consensus.machines.calls.signatures import Method
-from consensus.machines.calls.tracing import API, call_span, is_recording
+from consensus.machines.calls.tracing import API, PROVIDER, call_span, is_recording
 from consensus.machines.method_machine import MethodMachine
 from consensus.runtime.concurrency.pickling import ProcessBound
 from consensus.runtime.timeouts import PROPOSE_TIMEOUT_S
@@ -47,14 +47,14 @@ class ProxyMethod(ProcessBound):
         return signature.replace(parameters=list(signature.parameters.values())[1:])
 
     def __call__(self, /, *args: Any, **named: Any) -> Any:
-        if API in modules and is_recording():
+        if API in modules and getattr(modules[API], PROVIDER, True) and is_recording():
             with call_span(self.__qualname__) as trace:
                 return self._channel.invoke(self._method, args, named, self._with(trace))
         return self._channel.invoke(self._method, args, named, self._options)
 
     async def aio(self, /, *args: Any, **named: Any) -> Any:
         """Call the method without blocking the running event loop."""
-        if API in modules and is_recording():
+        if API in modules and getattr(modules[API], PROVIDER, True) and is_recording():
             with call_span(self.__qualname__) as trace:
                 options = self._with(trace)
                 return await self._channel.invoke_async(self._method, args, named, options)

@@ -22,6 +22,9 @@ log = get_logger(__name__)
 
 API: Final = "opentelemetry.trace"
 """Callers look for this name in ``sys.modules`` first, which is all that other programs pay."""
+PROVIDER: Final = "_TRACER_PROVIDER"
+"""The variable of ``API`` that is None until the program sets a tracer provider. Callers read it
+next, because FastAPI imports ``API`` in every program, and the public functions are much slower."""
 TRACING_VARIABLE: Final = "RAFTYARD_TRACING"
 """With the value 0, a process creates no spans and sends no trace context."""
 

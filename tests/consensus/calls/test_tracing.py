@@ -22,6 +22,22 @@ with ReplicaGroup(Desk, size=1) as group:
 assert not any(name.startswith("opentelemetry") for name in sys.modules)
 """
 
+WITHOUT_PROVIDER = """
+import asyncio, sys
+import opentelemetry.trace
+from consensus.testing import ReplicaGroup
+from tests.consensus.calls.desk import Desk
+
+with ReplicaGroup(Desk, size=1) as group:
+    desk, files = group.proxy(Desk), set()
+    sys.setprofile(lambda frame, *_: files.add(frame.f_code.co_filename))
+    desk.sign()
+    asyncio.run(desk.sign.aio())
+    sys.setprofile(None)
+assert any(name.endswith("proxies.py") for name in files)
+assert not any("/opentelemetry/" in name or name.endswith("tracing.py") for name in files), files
+"""
+
 
 def run(*arguments, **variables):
     inherited = {k: each for k, each in os.environ.items() if not k.startswith("OTEL_")}
@@ -56,3 +72,7 @@ def test_a_variable_turns_the_spans_off():
 @pytest.mark.new_interpreter
 def test_a_program_without_opentelemetry_does_not_import_it():
     run("-c", WITHOUT_TRACING)
+
+
+def test_calls_run_no_tracing_code_until_a_provider_is_set():
+    run("-c", WITHOUT_PROVIDER)
