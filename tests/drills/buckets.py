@@ -13,6 +13,7 @@ import re
 import secrets
 import shutil
 import socket
+import sqlite3
 import subprocess
 import sys
 import threading
@@ -20,10 +21,19 @@ import threading
 import httpx
 import pytest
 
-from consensus import ConfigError, IncompatibleProgram, Replica, StorageError, check_release, proxy
+from consensus import (
+    ConfigError,
+    IncompatibleProgram,
+    Replica,
+    StorageError,
+    SyncClient,
+    check_release,
+    proxy,
+)
 from consensus.backup.file import open_backup
 from consensus.backup.objects import PART_BYTES, Location
-from statemachines import Map
+from statemachines import Database, Map
+from statemachines.sqlite import import_database
 from tests.drills.shop import WAIT_S
 from tests.drills.shop import drill as drill
 from tests.interop import require_seaweedfs
@@ -32,6 +42,7 @@ from tests.waiting import wait_until_sync
 pytestmark = pytest.mark.timeout(300)
 
 S3_PORT, FILER_PORT, FAULTY_PORT, MEMBER = 8333, 8888, 9000, "127.0.0.1:7001"
+CLIENT = "http://127.0.0.1:7002"
 KEY, SECRET, TOKEN = "dummy-key", "dummy-secret", "dummy-token"
 FAULTY = f"http://127.0.0.1:{FAULTY_PORT}"
 ACCOUNT = {"client_email": "dummy", "private_key": SECRET, "private_key_id": KEY}
@@ -277,6 +288,28 @@ def test_a_large_file_is_copied_in_parts_and_only_once(seaweedfs, tmp_path):
     with (tmp_path / "copy").open("w+b") as file:
         Location.parse("s3://bucket/large").download(file)
         assert file.read() == content
+
+
+def test_a_database_is_served_and_exported_from_a_url(seaweedfs, tmp_path):
+    url, query = "s3://bucket/sql/notes.backup", "SELECT text FROM notes"
+    (tmp_path / "notes.sql").write_text("CREATE TABLE notes AS SELECT 'tea' AS text;")
+    import_database(tmp_path / "notes.sql", tmp_path / "backup")
+    with (tmp_path / "backup").open("rb") as file:
+        Location.parse("s3://bucket/sql").upload(file, "notes.backup")
+
+    export = sys.executable, "-m", "statemachines.sqlite", "export", url, tmp_path / "notes.db"
+    subprocess.run(export, check=True, timeout=2 * WAIT_S)
+    with contextlib.closing(sqlite3.connect(tmp_path / "notes.db")) as exported:
+        assert exported.execute(query).fetchall() == [("tea",)]
+
+    serve = "serve", "statemachines:Database", "--restore", url, f"--listen-client-urls={CLIENT}"
+    with subprocess.Popen([f"{sys.prefix}/bin/raftyard", *serve], cwd=tmp_path) as process:
+        try:
+            with SyncClient(CLIENT) as client:
+                rows = proxy(client, Database, timeout_s=2 * WAIT_S).query(query)
+            assert rows == [("tea",)]
+        finally:
+            process.kill()
 
 
 def test_a_group_is_restored_from_the_bucket_alone(seaweedfs, faulty, drill, tmp_path, monkeypatch):
