@@ -66,6 +66,12 @@ def why_not_stop(diagnosis: Any) -> str:
     # After a crash, only the old release may replay the log. It has done so once it serves.
     if not (diagnosis["health"]["serving"] or others_run_another_release(report)):
         return "this server does not serve"
+    return why_needed(diagnosis)
+
+
+def why_needed(diagnosis: Any) -> str:
+    """Return why the group needs this server's vote, or an empty string."""
+    report = diagnosis["report"]
     voters = voters_in(report)
     others = [voter for voter in voters if voter["name"] != report["reporter"]]
     missing = [voter["address"] for voter in others if not can_vote(voter)]
@@ -103,8 +109,9 @@ class Upgrade:
         try:
             self.wait(why_not_ready)
         except ServerFailed as error:
+            print(f"{error} `journalctl --unit shop` shows why.", file=sys.stderr)
             self.go_back()
-            sys.exit(f"{error} `journalctl --unit shop` shows why.")
+            sys.exit(1)
         self.previous.unlink(missing_ok=True)
         print(f"This server runs {self.release}, and is ready. You can upgrade the next server.")
 
@@ -136,6 +143,8 @@ class Upgrade:
 
     def go_back(self) -> None:
         if self.previous.is_symlink():
+            with suppress(ServerFailed):  # a rejected release still votes, unless it has exited
+                self.wait(why_needed)
             systemctl("stop")
             link(self.current, self.previous.resolve())
             self.previous.unlink()

@@ -198,6 +198,12 @@ class Server:
             self.start(version)
         return 0
 
+    def link_as_in_upgrade(self, old, new):
+        """Create the links that the script leaves if it is interrupted after its check."""
+        for name, version in ("previous", old), ("current", new):
+            release = self._install(version)
+            release.with_name(name).symlink_to(release)
+
     def upgrade_successfully(self, old, new):
         status, output = self.upgrade(old, new)
         assert status == 0, output

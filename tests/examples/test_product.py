@@ -394,6 +394,39 @@ def test_the_old_version_stays_if_a_migration_fails_or_the_new_one_exits(version
 
 
 @pytest.mark.slow
+def test_a_rejected_release_keeps_running_while_the_quorum_needs_it(versions, servers, load):
+    (a, b, c), old, new = servers, versions.first, versions.failing
+    for server in b, c:
+        install(server, JOIN, old, a)
+    wait_until_sync(lambda: tolerated_failures(a) == 1, TIMEOUT_S)
+    b.stop()
+    b.link_as_in_upgrade(old, new)
+    b.start(new)
+    b.wait_for("ready", problem="rollout-failed")
+    c.kill()
+
+    def misses_c():
+        members = b.request("GET", "/admin/diagnosis").json()["report"]["members"]
+        return any(each["address"] == c.address and not each["reachable"] for each in members)
+
+    wait_until_sync(misses_c, TIMEOUT_S)
+    rejected = b.process
+    status, output = b.upgrade(old, new, "--timeout=5")
+    assert status == 1 and f"without {c.address}, stopping this server" in output, output
+    assert b.process is rejected and rejected.poll() is None
+    load.wait_for_orders()
+
+    c.start(old)
+    status, output = b.upgrade(old, new)
+    assert status == 1 and "has rejected" in output and "Started" in output, output
+    b.wait_for("serving")
+    load.stop()
+    load.verify(b)
+    assert "IndexError" in b.log.read_text()
+    b.log.unlink()  # the fixture allows no traceback, but the migration's is expected
+
+
+@pytest.mark.slow
 @pytest.mark.drill("PRODUCT.md#after-an-unclean-shutdown")
 @pytest.mark.parametrize("snapshot_entries", [10_000])
 def test_a_group_skips_a_release_although_hosts_fail(versions, servers, load):
