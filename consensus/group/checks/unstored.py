@@ -136,7 +136,8 @@ class UnstoredVariables:
         return [value]
 
     def _look_into(self, value: Any) -> tuple[Any, list[Any]]:
-        return self._way_to_look(type(value))(value)
+        kind: Any = type(value)
+        return self._way_to_look(kind)(value)
 
     def _choose_way_to_look(self, kind: type) -> Callable[[Any], tuple[Any, list[Any]]]:
         """Extend ``look_into``, on whose facts errors and stored data depend."""

@@ -81,9 +81,10 @@ class _Closure(Mapping[str, Any]):
         self._getters: dict[str, Callable[[], Any]] = {
             name: functools.partial(getattr, cell, "cell_contents") for name, cell in cells
         }
-        for scope in gc.get_referents(function) if type(function) is not FunctionType else ():
-            if type(scope).__name__.startswith("__pyx_scope"):  # Cython keeps no names
-                self._getters["closure"] = functools.partial(gc.get_referents, scope)
+        if type(function) is not FunctionType:
+            for scope in gc.get_referents(function):
+                if type(scope).__name__.startswith("__pyx_scope"):  # Cython keeps no names
+                    self._getters["closure"] = functools.partial(gc.get_referents, scope)
 
     def __getitem__(self, name: str) -> Any:
         try:
@@ -173,7 +174,7 @@ class WideSearch:
         self._sample = sample
         self._names = set(commands)
         self._assigned: set[str] = set()
-        self._uses_all_names = False
+        self._uses_all_names = self._has_compiled_code = False
         self._owners: list[tuple[Any, set[str]]] = []
         """Each with the names that it has had so far."""
         self._seen: dict[int, Any] = {}
@@ -211,8 +212,15 @@ class WideSearch:
                 # The import of a module may still be running, and define any name.
                 has_any_name = self._uses_all_names and issubclass(type(owner), type)
                 names = filter(_is_of_program, added if has_any_name else added & self._assigned)
-                found += [_attribute(owner, name) for name in sorted(names)]
-        return [each for each in found if each.is_data()]
+                found += [self._new_attribute(owner, name) for name in sorted(names)]
+        return list({each.key: each for each in found if each.is_data()}.values())
+
+    def _new_attribute(self, owner: Any, name: str) -> Variable:
+        """A name that is not in the code may come from a call, so it must not be logged."""
+        variable = _attribute(owner, name)
+        if name in self._names or self._has_compiled_code:
+            return variable
+        return variable._replace(label=f"an attribute of {owner.__name__} with a computed name")
 
     def follow_imports(self) -> bool:
         """Continue the search, if a module that a function imports has appeared or has grown."""
@@ -265,6 +273,7 @@ class WideSearch:
     def _add_owner(self, owner: Any, module: Mapping[str, Any]) -> None:
         self._owners.append((owner, set(vars(owner))))
         if is_compiled(module):
+            self._has_compiled_code = True
             self._use_all_names(module)
 
     def _use_all_names(self, module: Mapping[str, Any]) -> None:

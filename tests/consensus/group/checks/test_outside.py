@@ -103,6 +103,18 @@ async def test_a_changed_variable_of_a_module_or_another_class_is_logged(action,
     assert warning.startswith(f"{name} has changed") and "secret" not in warning and not problems
 
 
+async def test_a_computed_name_may_be_data_and_is_not_logged():
+    class Accounts:
+        pass
+
+    def act(self):
+        for name in "secret one", "secret two":
+            setattr(Accounts, name, 1)
+
+    problems, (warning,) = await warnings_of(act)
+    assert "Accounts" in warning and "secret" not in warning and not problems
+
+
 def change_through_a_variable(self):
     kind = type(self)
     kind.stock["tea"] = 1
