@@ -90,3 +90,4 @@ def test_a_build_without_sources_is_upgraded_with_a_migration(releases, tmp_path
             oldest, *_, newest = server.orders()
             assert oldest["has_delivery"] and not newest["has_delivery"]
             wait_until_no_label_problem(server)
+            assert "consensus.methods.unstored" not in server.log.read_text()

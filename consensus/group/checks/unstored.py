@@ -25,8 +25,8 @@ from consensus.group.checks.outside import (
     look_at_attributes,
     look_into,
 )
-from consensus.group.checks.variables import Variable, WideSearch, is_own_class
-from consensus.machines.source.code import is_shipped_code, names_in, own_functions
+from consensus.group.checks.variables import Variable, WideSearch, is_own_class, is_watched_code
+from consensus.machines.source.code import names_in, own_functions
 from consensus.machines.state.attributes import (
     attributes_in_class,
     changed_class_attributes,
@@ -145,7 +145,7 @@ class UnstoredVariables:
             return lambda value: look_into(value, self._kind)
         if kind is MappingProxyType:
             return lambda value: (len(value), list(itertools.islice(value.values(), OBJECTS_MAX)))
-        if is_own_class(kind, self._kind, is_shipped_code):
+        if is_own_class(kind, self._kind, is_watched_code):
             return look_at_attributes
         if holds_no_data(kind):
             # The fact keeps the value, so that no successor gets its ``id``.

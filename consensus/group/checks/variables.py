@@ -25,7 +25,7 @@ from typing import Any, Final, Literal, NamedTuple
 from consensus.codec import SCALARS
 from consensus.codec.kinds.classes import own_bases
 from consensus.codec.kinds.defaults import declared_defaults
-from consensus.codec.kinds.modules import has_stable_commands
+from consensus.codec.kinds.modules import has_stable_commands, is_in_distribution, package_of
 from consensus.machines.source.code import (
     functions_of,
     is_own_code,
@@ -97,6 +97,21 @@ class _Closure(Mapping[str, Any]):
 
     def __len__(self) -> int:
         return len(self._getters)
+
+
+def is_watched_code(module: Mapping[str, Any], machine: type) -> bool:
+    """Return whether the wide search enters a module, given by its globals.
+
+    A frozen build, such as PyInstaller's, has the program and all libraries in one directory. The
+    path then tells nothing, so a package must be the machine's own or that of its distribution.
+    """
+    if not getattr(sys, "frozen", False):
+        return is_shipped_code(module, machine)
+    name = module.get("__name__", "")
+    return any(
+        package_of(name) == package_of(kind.__module__) or is_in_distribution(name, kind)
+        for kind in own_bases(machine)
+    )
 
 
 def is_own_class(kind: type, machine: type, is_own: Callable[..., bool] = is_own_code) -> bool:
@@ -268,7 +283,7 @@ class WideSearch:
 
     def _is_own(self, module: Mapping[str, Any]) -> bool:
         name = module.get("__name__")
-        return not has_stable_commands(name) and is_shipped_code(module, self._machine)
+        return not has_stable_commands(name) and is_watched_code(module, self._machine)
 
     def _add_owner(self, owner: Any, module: Mapping[str, Any]) -> None:
         self._owners.append((owner, set(vars(owner))))
