@@ -126,10 +126,10 @@ class LookupCheck:
             self._check_kind(self._sorted[0], parts.kind_of(self._selection.limit), fields, index)
 
     def _check_name(self, path: FieldPath) -> None:
-        """Raise ``TypeError`` if no row class and no sampled row has the field ``path``.
+        """Raise ``TypeError`` for an unknown field, as in ``orders.where(custmer="ann")``.
 
-        Only warn if the table has no annotation, and another class of the state machine has the
-        field. Rows of that class may simply not have been inserted yet.
+        A field is known if a row class or a sampled row has it. If the table has no annotation, and
+        only a class that may become a row later has the field, this only warns.
         """
         doubtful = usage_of(self._table).doubtful
         if path in doubtful and not self._declared:  # an import need not examine its rows again
@@ -198,10 +198,11 @@ class LookupCheck:
             raise wrong_kind(path, wanted, present)
 
     def _field_types(self, path: FieldPath) -> Iterator[FieldType]:
-        """Yield whether each row class has the field ``path``, and its annotated kinds.
+        """Yield, for the row classes, what their annotations say about the field ``path``.
 
-        With an annotation on the table, the classes of the sampled rows count too. Classes that can
-        be found without examining many rows come first, so that the caller can stop early.
+        For ``("total",)``, a class with ``total: int`` gives "exists, and is a number", and a
+        dataclass without ``total`` gives an error message. The classes that are cheapest to find
+        come first, so that the caller can stop early.
         """
         table, reader = self._table, reader_of(self._table)
         if self._declared:
@@ -218,10 +219,11 @@ class LookupCheck:
 
 
 def _check_operator(table: Source, path: FieldPath) -> None:
-    """Reject an ORM-style operator, as in ``where(price__gt=5)``, which would match nothing.
+    """Raise ``TypeError`` for an ORM-style operator, as in ``where(price__gt=5)``.
 
-    The caller has found no row with a value at ``path``. Its last name counts as an operator only
-    if the sampled rows have plain values at ``price``, which cannot have a field ``gt``.
+    That lookup has the path ``("price", "gt")``, and the caller has found no row with a value for
+    it. It is rejected if the sampled prices are values without fields, such as numbers. If they are
+    dictionaries, ``gt`` could be a real field, so it is accepted.
     """
     outer, name = path[:-1], path[-1]
     if not outer or name not in _OPERATORS:
@@ -292,7 +294,12 @@ def _has_order(kinds: Kinds) -> bool:
 def _kind_in_row(
     table: Source, order: rowtree.Order, path: FieldPath, in_tuples: bool = False
 ) -> Kinds:
-    """Return the kind of the field ``path`` in the row identified by ``order``, as a set of one."""
+    """Return a set whose only item is the kind of the field ``path`` in the row ``order``.
+
+    For ``"red"``, that item is ``Rank.TEXT``, and for None or a missing field, ``Rank.NONE``. For
+    the list ``["red", 5]``, it is ``frozenset({Rank.TEXT, Rank.NUMBER})``. The tuple ``("red", 5)``
+    is treated like that list with ``in_tuples``, and otherwise gives ``Rank.TUPLE``.
+    """
     part = parts.field_part(value_of(table, order, path), path)
     return {parts.compared_kind(parts.kind_of(part), in_tuples)}
 
@@ -321,9 +328,9 @@ def _kinds_until(
 ) -> Kinds:
     """Return the kinds that the field ``path`` has in all rows, or in one row if that is enough.
 
-    Any index that includes the field knows its kinds in all rows. If there is none, the sampled
-    rows are tried first: the kinds of one row are returned if ``suffices`` accepts them. Only then
-    is an index built.
+    To accept ``where(total=5)``, for example, one row with a number is enough; ``suffices`` makes
+    that test. An existing index with the field gives the kinds in all rows at once. Without one,
+    the sampled rows are tried, and an index is built only if none of them suffices.
     """
     if path not in fields:
         fields = next((each for each in indexed_fields(table, path) if path in each), ())

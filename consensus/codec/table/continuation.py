@@ -105,9 +105,9 @@ def _whole_position(table: Source, found: Found, cursor: Cursor) -> Entry | None
 def _fits_rows(table: Source, ordered: Fields, position: Entry) -> bool:
     """Return whether the values in a cursor's position can still be compared with the rows.
 
-    The enum of each enum member among them must still exist. The value for each ``order_by`` field
-    (``ordered``) must be of a kind that the field has, and the key of a kind that the table's keys
-    have.
+    For example, the result is False if the cursor has a number for ``due``, one of the ``order_by``
+    fields in ``ordered``, but the rows now have dates. The key is checked likewise. It is False too
+    if the cursor has a member of an enum that no longer exists.
     """
     found, reader = parts.split(position), reader_of(table)
     with contextlib.suppress(TypeError, ValueError, LookupError, RuntimeError):  # a forged order

@@ -210,7 +210,10 @@ def _decoded(text: str) -> Any:
 
 
 def _converted(order: Any, *, reads: bool) -> Order:
-    """Convert the values in an order to JSON values, or with ``reads``, back from them."""
+    """Convert the values in an order to JSON values, or with ``reads``, back from them.
+
+    For example, ``(Rank.NUMBER, 5)`` is written as ``(Rank.NUMBER, "5")``.
+    """
     rank, *rest = order
     rank = int(rank)
     if conversion := _BY_RANK.get(rank):

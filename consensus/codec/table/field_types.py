@@ -181,9 +181,9 @@ class RowType:
     def _members(self, hint: Any, is_element: bool, depth: int = 0) -> Iterator[_Member]:
         """Yield the classes that the annotation ``hint`` allows, except None.
 
-        For a list or set, these are the classes of the elements. ``is_element`` says that ``hint``
-        is already inside a collection. ``depth`` counts the recursion: an annotation that is nested
-        too deeply allows anything.
+        ``int | str | None`` gives ``int`` and ``str``. ``list[Order]`` gives ``Order``, marked with
+        ``is_element`` because it is inside a collection. ``Any`` gives ``object``, and so does an
+        annotation whose nesting, counted by ``depth``, is too deep.
         """
         hint = unaliased(hint)
         origin, arguments = typing.get_origin(hint) or hint, typing.get_args(hint)
@@ -221,7 +221,7 @@ def _allows(hint: Any, kind: type, depth: int = 0) -> bool:
 
 
 def _unpacked(members: Iterable[_Member]) -> set[_Member]:
-    """Replace each plain tuple among these classes with the classes of its items."""
+    """Replace each plain tuple with its items: ``tuple[str, int]`` with ``str`` and ``int``."""
     return {each for member in members for each in member.items or [member]}
 
 
@@ -298,7 +298,10 @@ def _may_be_assigned(kind: type, name: str) -> bool:
 
 
 def _assigned_in(code: CodeType) -> Iterator[str]:
-    """Yield the attribute names that bytecode assigns; all its strings if it uses ``setattr``."""
+    """Yield the attribute names that ``code`` may assign, such as "total" for ``self.total = 0``.
+
+    If the code assigns indirectly, as with ``setattr``, all its string constants are included.
+    """
     # Other names in the code would depend on whether this Python inlines comprehensions.
     instructions = dis.get_instructions(code)
     yield from (each.argval for each in instructions if each.opname == "STORE_ATTR")
@@ -307,9 +310,10 @@ def _assigned_in(code: CodeType) -> Iterator[str]:
 
 
 def _kind_of(kind: type, with_fractions: bool) -> Kind | None:
-    """Return the kind of the instances of the class ``kind``; None if the class does not tell.
+    """Return the kind for the class ``kind``, such as ``Rank.NUMBER`` for ``int`` or ``float``.
 
-    ``with_fractions`` makes ``Fraction`` count as a number, which it did not in older releases.
+    The result is None if the class does not determine the kind, as with ``object``. ``Fraction``
+    counts as a number only with ``with_fractions``.
     """
     if issubclass(kind, enum.Enum):
         if issubclass(kind, int | str):

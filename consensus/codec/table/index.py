@@ -201,12 +201,12 @@ def build_steps(rows: Tree, empty: Indexes, reader: TextReader) -> Steps[Indexes
 
 
 def _runs_of(entries: Sequence[Entry], has_lists: bool) -> tuple[Run, dict[int, Run]]:
-    """Sort the entries of some rows, to build the B-trees of an index from them.
+    """Sort the entries of some rows, and return the sorted runs from which an index is built.
 
-    The first result is for the main tree, which has one entry per row. The second is for the trees
-    that let ``where(tags="red")`` find a row by an element of a list, set or tuple, which have one
-    entry per element. Its key is the field's position in the index: ``n`` for lists and sets, and
-    ``-1 - n`` for tuples. ``has_lists`` says whether any entry has such a collection.
+    The first result has one entry per row. The second has one entry per element of a collection, so
+    that ``where(tags="red")`` can find a row whose ``tags`` is ``["red", "big"]``. Its key is ``n``
+    for lists and sets in the index's field number ``n``, and ``-1 - n`` for tuples in that field.
+    ``has_lists`` says whether any entry has a list, set or tuple.
     """
     if not has_lists:
         return tuple(sorted(entries)), {}

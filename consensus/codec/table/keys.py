@@ -59,8 +59,9 @@ def order_of(key: Any, with_fractions: bool = False) -> Order:
 def _value_order(key: Any, classes: list[str], with_fractions: bool = False) -> Order:
     """Return a key's order without the enum class names, and append those to ``classes``.
 
-    A ``Fraction`` counts as a number with ``with_fractions``. Otherwise it raises ``TypeError``,
-    like any type that cannot be a key.
+    For ``Status.OPEN`` with the value 1, it returns ``(Rank.ENUM, (Rank.NUMBER, 1))`` and appends
+    "Status". An unsupported type raises ``TypeError``; so does ``Fraction`` without
+    ``with_fractions``.
     """
     kind = type(key)
     if kind in _RANKS:
@@ -151,7 +152,8 @@ def check_limit(tree: Tree, limit: Order) -> None:
 def _mismatch(tree: Tree, limit: Order, *, none_fits: bool) -> str:
     """Return an error message if the table has keys, but none of the kind of ``limit``; else "".
 
-    With ``none_fits``, a None in the limit or in a key matches every kind.
+    For example, the limit ``("ann", 3)`` gets a message if the only key is ``("bob", None)``. With
+    ``none_fits`` it gets "", because None, in a key or in the limit, then matches every kind.
     """
     wanted = _kinds(limit)
 
@@ -192,10 +194,13 @@ def _mismatch(tree: Tree, limit: Order, *, none_fits: bool) -> str:
 
 
 def _items_that_none_may_fit(tree: Tree, limit: Order) -> Iterator[tuple[Order, str]]:
-    """Yield the rows whose keys may fit ``limit`` only because None matches every kind.
+    """Yield the extra rows to compare with ``limit`` when None counts as being of every kind.
 
-    These have the key None or, if the limit is a tuple, a tuple key that begins with None. If the
-    limit itself begins with None, every row with a tuple key is included.
+    Each row is a pair of its key's order and its serialized form. Which rows depends on the limit:
+
+    - For ``5``, or anything else that is not a tuple: the row with the key None.
+    - For ``("ann", 3)``: that row, and those whose keys begin with None, such as ``(None, 7)``.
+    - For ``(None, 3)``: that row, and all rows with tuple keys.
     """
     yield from rowtree.items(tree, (Rank.NONE,), _after((Rank.NONE,)))
     if limit[0] == Rank.TUPLE:
@@ -204,10 +209,10 @@ def _items_that_none_may_fit(tree: Tree, limit: Order) -> Iterator[tuple[Order, 
 
 
 def _after(start: Order) -> Order:
-    """Return an exclusive upper bound for the orders of one type of key.
+    """Return a bound that sorts just after all orders of the type that ``start`` names.
 
-    ``start`` is ``(rank,)`` for all keys of that rank, or ``(Rank.TUPLE, (rank,))`` for all tuple
-    keys whose first item has that rank.
+    For ``(Rank.TEXT,)``, it follows all string keys. For ``(Rank.TUPLE, (Rank.TEXT,))``, it follows
+    all tuple keys that begin with a string, such as ``("ann", 3)``.
     """
     return (start[0] + 1,) if len(start) == 1 else (Rank.TUPLE, _after(start[1]))
 
@@ -215,8 +220,8 @@ def _after(start: Order) -> Order:
 def _kinds(order: Order) -> list[str]:
     """Describe the type of a key, as in ``["a tuple", "text", "a number"]`` for ``("ann", 3)``.
 
-    The list ends after the first nested tuple, because nested tuples can differ in length, so that
-    later items would not line up between keys.
+    Items after a nested tuple, such as the 3 in ``("ann", (1, 2), 3)``, are left out. Nested tuples
+    can differ in length, so those items would not line up between keys.
     """
     classes = iter(classes_in(order))
 

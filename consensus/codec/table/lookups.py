@@ -122,8 +122,9 @@ def _narrowest(table: Source, selection: Selection, indexed: Iterable[Fields]) -
 def _range_in(fields: Fields, found: Index, selection: Selection) -> _Range:
     """Return the range to which ``found``, the index on ``fields``, narrows a lookup.
 
-    The range fixes the index's leading fields to their ``where`` values. It fixes at most one field
-    that has element trees, because there are no entries for combinations of elements.
+    For ``where(customer="ann", paid=True)`` and an index on ``customer`` and ``date``, that is all
+    of Ann's entries. If two ``where`` fields hold lists, only the index fields before the second
+    are used, because there are no entries for combinations of elements.
     """
     trees, count = [found.tree], 0
     while count < len(fields) and fields[count] in selection.equal:
@@ -153,8 +154,9 @@ def _element_trees(fields: Fields, found: Index, selection: Selection, number: i
 def _joined(exact: _Range) -> Tree:
     """Return a single B-tree with all entries in ``exact``, a range of the lookup's exact index.
 
-    The range spans the main tree and element trees. If only one of them has entries in the range,
-    that whole tree is returned. Otherwise the entries are copied into a new one.
+    For ``where(tags="red")``, rows with ``tags="red"`` are in the main tree, and rows with
+    ``tags=["red"]`` in an element tree. If just one tree has matches, that whole tree is returned.
+    Otherwise the matches are copied into a new one.
     """
     trees = [tree for tree in exact.trees if any(rowtree.items(tree, exact.first, exact.end))]
     return trees[0] if len(trees) == 1 else Index.of_entries(exact.entries()).tree

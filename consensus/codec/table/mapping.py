@@ -337,7 +337,10 @@ class Table(MutableMapping[K, V]):
         return other
 
     def _limit(self, key: Any) -> Order:
-        """Return the sort key for a range bound or prefix; raise ``TypeError`` for a wrong type."""
+        """Return the sort key for a bound, such as the 100 in ``orders.range(100, 200)``.
+
+        Raise ``TypeError`` if its type is wrong, for example ``"100"`` when all keys are numbers.
+        """
         order = order_of(key)
         if not CHECKED_KEY_LIMITS.applies_in(release_of_values()):
             return keys.without_classes(order)
@@ -351,13 +354,13 @@ class Table(MutableMapping[K, V]):
     def _keys(
         self, start: Order, stop: Order, reverse: bool, classes: tuple[str, ...] = ()
     ) -> Iterator[K]:
-        """Yield the keys whose orders are from ``start`` to before ``stop``.
+        """Yield the keys whose sort keys are from ``start`` to before ``stop``.
 
-        The caller may change the table while it iterates: new and deleted keys are not yielded.
+        Keys that the caller adds or deletes while it iterates are not yielded.
 
-        ``classes`` names the enum of each enum member in a key prefix, from left to right. A key is
-        skipped if it has members of other enums there, which can have equal values and so fall into
-        the same range.
+        ``classes`` tells enums with equal values apart. If ``Status.OPEN`` and ``Size.SMALL`` are
+        both 1, the range for ``table.prefix(Status.OPEN)`` also has the key ``(Size.SMALL, 7)``.
+        Passing ``("Status",)`` skips that key.
         """
         self._use((start, stop), is_range=True)
         tree = self._rows.tree
@@ -375,8 +378,9 @@ class Table(MutableMapping[K, V]):
     def _use(self, what: Any, *, is_range: bool = False) -> bool:
         """Tell the running command or query of an access, and return whether to open rows.
 
-        A command enlists the table. A watched query records ``what`` it has read: the order of a
-        key, a pair of bounds (with ``is_range``), or None for the table's length.
+        A command enlists the table. A watched query records ``what`` it has read: the sort key of 7
+        for ``orders[7]``, None for ``len(orders)``, or, with ``is_range``, the pair of bounds for
+        ``orders.range(1, 9)``.
         """
         running: TableUser | None = CURRENT.get()
         if running is None:

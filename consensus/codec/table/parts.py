@@ -173,9 +173,10 @@ def has_elements(entry: Entry) -> bool:
 
 
 def _ordinary(part: Entry) -> Entry:
-    """For an extended part, return the part that treats a tuple as one value, not as a sequence.
+    """Return the reading of an extended part that keeps tuples whole; any other part unchanged.
 
-    Any other part is returned unchanged.
+    For example, the extended part for ``("red", 5)`` describes both the whole tuple and its
+    separate items. The result is the part for the whole tuple.
     """
     rank, value = part
     return value[0] if rank == Rank.EXTENDED else part

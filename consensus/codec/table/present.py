@@ -80,10 +80,11 @@ def present_index(table: Source, fields: Fields) -> Index:
 
 
 def _serves_old_paths(current: Index, fields: Fields) -> bool:
-    """Return whether the index ``current`` can also be used for the ``OldPath`` ``fields``.
+    """Return whether the index ``current`` also answers a lookup by an older release's rules.
 
-    ``current`` was built on the same field names by the current release's rules. It can be used if
-    the older rules are certain to give the same entries.
+    ``fields`` are the lookup's ``OldPath`` values, and ``current`` indexes the same names by
+    today's rules. The result is True only if both rules are certain to give the same entries. It is
+    False, for example, if a row has a ``Fraction`` there, which older releases could not sort.
     """
     if any(map(differs_for_old_paths, chain.from_iterable(current.kinds))):
         return False

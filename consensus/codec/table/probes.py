@@ -105,10 +105,10 @@ def access_of(kind: type, name: str, with_defaults: bool = True) -> Access:
 
 
 def _has_default(kind: type, name: str) -> bool:
-    """Return whether the class ``kind`` or a base has a default for ``name`` in its body.
+    """Return whether the class ``kind`` or a base sets ``name`` in its body, like ``paid = True``.
 
-    A method or property is not a default. The result is False for record classes and enums, and for
-    attributes that come from the standard library.
+    A method or property does not count. The result is always False for record classes and enums,
+    and for attributes that come from the standard library.
     """
     owner = next((base for base in kind.__mro__ if name in vars(base)), None)
     if owner is None or is_standard(owner) or has_declarations(kind) or issubclass(kind, enum.Enum):
@@ -155,11 +155,11 @@ def value_in(row: Any, path: FieldPath) -> Any:
 
 
 def _elements_in(collection: Any, names: FieldPath, collections: frozenset[type]) -> Elements:
-    """Follow the field path ``names`` from each element of ``collection``, and return the values.
+    """Follow the field path ``names`` from each element of ``collection``, and return a flat list.
 
-    The result is one flat list: lists and sets on the way are replaced by their elements.
-    ``collections`` has the types in whose elements a path continues. It includes ``tuple`` unless
-    the rules of an older Raftyard release apply.
+    For ``[{"tags": ["red", "big"]}, {"tags": ["old"]}]`` and ``("tags",)``, the result is
+    ``["red", "big", "old"]``. The path continues into plain tuples only if ``collections`` includes
+    ``tuple``.
     """
     found, values = Elements(), unpacked([collection], COLLECTIONS)
     for name in names:

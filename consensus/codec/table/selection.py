@@ -124,9 +124,10 @@ class Found(NamedTuple):
     def _bound(self, limit: Entry) -> Entry:
         """Convert ``limit``, a position or a bound on positions, to a search key for ``self.tree``.
 
-        That B-tree is normally an index, and the result is the prefix followed by ``limit``. If the
-        view needs no index (``prefix`` is None), it is the B-tree in which the table stores its
-        rows, and the result is a bound on the sort keys of the rows' keys.
+        For ``where(customer="ann").order_by("total")``, the tree is an index, so the result is the
+        part for "ann" followed by ``limit``. A view that only sorts by key (``prefix`` is None)
+        reads the table's own tree of rows, so ``limit`` is converted to the form of that tree's
+        keys.
         """
         if self.prefix is not None:
             return self.prefix + limit
@@ -159,9 +160,10 @@ class Found(NamedTuple):
     ) -> Iterator[tuple[Entry, str]]:
         """Return the entries with positions from ``first`` to before ``end``, in the view's order.
 
-        ``descending`` says for each of the last parts of a position whether it is sorted downwards.
-        Any parts before those must be equal throughout the range. Each entry is paired with "" if
-        it comes from an index, and with its serialized row if the view reads the table directly.
+        ``descending`` has the direction of each part of a position: ``(False, True)`` sorts by one
+        field upwards, and then by key downwards. It may omit leading parts that are equal
+        throughout the range. Each entry is paired with its serialized row, or with "" if it is from
+        an index.
         """
         if len(set(descending)) == 1:
             return rowtree.items(self.tree, self._bound(first), self._bound(end), descending[0])

@@ -1,9 +1,14 @@
-"""The lookups of commands before ``CHECKED_LOOKUPS``.
+"""Runs ``where`` and ``order_by`` by the rules from before the behaviour ``CHECKED_LOOKUPS``.
 
-Emulated old behaviour: old logs need these lookups, so they never change.
+Emulated old behaviour: replaying an old log must give the same results, so this never changes. The
+old rules differ from the current ones as follows:
 
-A list is a value without an order, a default in a class is no value, and only an exact index is
-used. A name is accepted if any class of the machine has it.
+- ``where(tags="red")`` does not find a row whose ``tags`` is the list ``["red"]``.
+- A field that a row only gets from its ordinary class, such as ``status = "open"`` in the class
+  body, reads as None.
+- ``orders.where(email="a@b.c")`` is accepted although orders have no ``email``, if another class of
+  the state machine, such as ``Customer``, declares one.
+- A lookup always uses an index on its own fields, and never filters the rows of another index.
 """
 
 from __future__ import annotations
@@ -54,8 +59,8 @@ def find(table: Source, selection: Selection, *, only_counts: bool) -> Found:
 def _check_names(table: Source, path: FieldPath) -> None:
     """Raise ``TypeError`` if the field ``path``, which is None in all rows, seems misspelled.
 
-    The path is followed in the table's first few rows. A name on it is misspelled if the object at
-    that step cannot have such a field, and no class of the state machine declares one.
+    For example, ``("customer", "nmae")`` is rejected if the customer in one of the first rows
+    cannot have a field ``nmae``, and no class of the state machine declares one.
     """
     reader: TextReader | None = reader_of(table)
     if reader and all(map(reader.is_declared, path)):

@@ -339,8 +339,9 @@ class TableView(Mapping[K, V]):
     def _note(self, *, with_rows: bool) -> None:
         """Record that the running query has read this view, if a caller is watching its result.
 
-        Such a query is rerun when something that it has read changes. Without ``with_rows``, only a
-        change in which rows match counts, and not one in their content.
+        Such a query is rerun when a row enters or leaves the view, which is enough for
+        ``len(view)``. With ``with_rows``, it is also rerun when the content of one of the rows
+        changes.
         """
         if not is_watched():
             return

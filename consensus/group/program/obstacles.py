@@ -157,7 +157,12 @@ class Obstacles:
             yield f"the fields of {name} have changed, and {reason}"
 
     def _why_fields_matter(self, name: str, before: Shape, after: Shape) -> str:
-        """Return how commands could notice new, renamed or reordered fields of a class, or ""."""
+        """Return why a change to the fields of the class ``name`` could affect commands, or "".
+
+        ``before`` and ``after`` describe the class in the old and the new program. For example, if
+        ``Order`` swaps two fields and a command calls ``Order("ann", 5)``, the result is "commands
+        pass them by position".
+        """
 
         def differs(*keys: str) -> bool:
             return any(key in before and before.get(key) != after.get(key) for key in keys)

@@ -56,7 +56,7 @@ _TRUTH_TESTS: Final = frozenset(
 
 
 class _Uses(NamedTuple):
-    """How a function uses a parameter that it only loops over, measures or tests for truth."""
+    """How a function uses a parameter that appears only as in ``for``, ``len()`` or ``if``."""
 
     loops: int
     """The number of loops over it, including loops over its ``items()`` or ``values()``."""
@@ -84,7 +84,12 @@ def release_items(
 
 
 class _Items:
-    """Replaces a list that is iterated at most ``loops`` times, and drops the consumed items."""
+    """Stands in for a list argument, and frees each item once every loop has passed it.
+
+    ``loops`` is the number of loops over the argument in the method. With two
+    ``for order in orders`` loops, both get all orders: the first frees none, and the second frees
+    each as it goes. ``len()`` always gives the original length.
+    """
 
     def __init__(self, items: Iterable[Any], loops: int) -> None:
         remaining = deque(items)
@@ -99,7 +104,10 @@ class _Items:
 
 
 class _Pairs:
-    """Replaces a ``dict`` that is iterated at most ``loops`` times, and drops consumed items."""
+    """Stands in for a ``dict`` argument, and frees each item once every loop has passed it.
+
+    ``loops`` is the number of loops over the argument in the method. Each gets all the items.
+    """
 
     def __init__(self, mapping: dict[Any, Any], loops: int) -> None:
         self._items = _Items(mapping.items(), loops)
@@ -157,7 +165,8 @@ def _names_variable(step: dis.Instruction, name: str) -> bool:
 def _only_loads(step: dis.Instruction, name: str) -> bool:
     """Return whether ``step``, an instruction that mentions the variable ``name``, just loads it.
 
-    The variable's value must end up on top of the stack, even if ``step`` combines two operations.
+    For ``rows``, ``LOAD_FAST rows`` does, and ``STORE_FAST rows`` does not. An instruction with two
+    variables counts only if it loads ``rows`` last, as ``LOAD_FAST_LOAD_FAST (self, rows)`` does.
     """
     if type(step.argval) is not tuple:
         return step.opname in _LOADS
@@ -198,7 +207,7 @@ def _iterates(after: Sequence[dis.Instruction]) -> bool:
 
 
 def _can_repeat(code: CodeType, offset: int) -> bool:
-    """Return whether jumps or exceptions can lead from an instruction back to that instruction."""
+    """Return whether the instruction at ``offset`` can run twice in one call, as in a loop body."""
     bytecode: Any = dis.Bytecode(code)
     steps = list(bytecode)
     successors: dict[int, list[int]] = {step.offset: [] for step in steps}

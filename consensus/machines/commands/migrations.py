@@ -113,10 +113,10 @@ def _function_of(member: Any) -> Any:
 
 
 def _declaration(name: str, member: Any) -> tuple[int, str]:
-    """Return the ``version`` and ``rows`` arguments of the ``@migration`` on a class attribute.
+    """Return the arguments of the ``@migration`` on ``member``, the class attribute ``name``.
 
-    ``name`` and ``member`` are the attribute's name and value. The version is 0 if the attribute is
-    not a migration. ``rows`` names the table of a row migration, and is "" for any other.
+    The result is ``(2, "orders")`` for ``@migration(2, rows="orders")``, ``(2, "")`` for
+    ``@migration(2)``, and ``(0, "")`` if the attribute is not a migration.
 
     Raises:
         TypeError: a row migration has the wrong signature, or does not name its table.

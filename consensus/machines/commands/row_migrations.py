@@ -271,9 +271,10 @@ class _RowCall(TableUser):
 
 
 def _is_key_and_row(result: Any, key: Any, row: Any) -> bool:
-    """Detect a row function that returns ``key, row`` by mistake, instead of only the row.
+    """Return whether a row function has returned ``key, row`` by mistake, instead of only the row.
 
-    Left alone, that would turn every record in the table into a tuple.
+    ``key`` and ``row`` are its arguments. For ``7`` and an ``Order``, the ``result``
+    ``(7, Order(...))`` is such a mistake: it would turn the row into a tuple.
     """
     if type(result) is not tuple or len(result) != 2 or isinstance(row, _PAIRED_ROWS):
         return False

@@ -291,9 +291,9 @@ def _with_views(
 ) -> Any:
     """Call the method ``body``, and replace any table views in its result with their rows.
 
-    This is for atomic commands, whose changes are undone if they raise. A view looks up its rows
-    only when it is used. Doing that here, while the command can still be undone, makes an invalid
-    lookup undo the command like any other error.
+    This is for atomic commands, whose changes are undone if they raise. For example,
+    ``return self.orders.where(custmer="ann")`` raises only once the view is read. Reading it here
+    makes that happen while the command can still be undone.
     """
     result = body(machine, **arguments)
     return without_views(result) if running.has_views else result

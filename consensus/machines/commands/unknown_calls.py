@@ -62,10 +62,11 @@ def refuse_logged_call(
 
 
 def _was_known(call: Call, methods: MethodTable, context: NodeContext) -> bool:
-    """Return whether an earlier program had the call's method and argument names, but this has not.
+    """Return whether an earlier program accepted the call's names, but the running one does not.
 
-    ``methods`` are those of the running program. ``context`` has the commands that the data
-    directory records.
+    For example, the call is ``ship(order=7)``, and ``ship`` or its parameter ``order`` has since
+    been renamed. ``methods`` are those of the running program, and ``context`` has the commands
+    that the data directory records.
     """
     names = call.arguments.keys()
     recorded = context.recorded_commands.get(call.method)
