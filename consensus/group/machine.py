@@ -207,8 +207,9 @@ class GroupMachine(StateMachine):
     def _activate(self, entries: Sequence[Entry]) -> Steps[list[Entry]]:
         """Activate the Raftyard release that the first entry's header names, if it is newer.
 
-        Converts the machines' states if that release requires it. Returns the entries before the
-        next activation, without their activation headers.
+        Converts the machines' states if that release requires it. Returns the entries to apply
+        under it, with their activation headers removed. If the fifth entry activates a still newer
+        release, for example, those are the first four.
         """
         previous = self.time.release
         part = self._activation.begin(entries)
@@ -380,9 +381,10 @@ class GroupMachine(StateMachine):
     def _results_before(self, failure: UncertainFailure, name: str) -> list[Any]:
         """Return the results that an interrupted run of the machine ``name`` has produced so far.
 
-        ``failure`` wraps the error of the command that interrupted the run, which needs a failure
-        vote. It is raised again, which halts the member, if it does not identify that command, or
-        if the machine has its own code for applying batches.
+        If the third command raised ``MemoryError``, for example, ``failure`` wraps that error and
+        carries the first two results. The third then needs a failure vote. If ``failure`` does not
+        identify the command, or the machine has its own code for applying batches, it is raised
+        again, which halts the member.
         """
         failed = failed_entry(failure)
         if failed is None or self._router.adapters[name].own.apply_steps:
@@ -420,8 +422,8 @@ class GroupMachine(StateMachine):
     def _has_stored(self, name: str, index: int) -> bool:
         """Return whether the machine ``name`` started with the command at ``index`` applied.
 
-        That is possible only for an on-disk machine, whose files can be ahead of the checkpoint.
-        The subclass for such machines overrides this method.
+        An on-disk machine may have stored commands up to 120, while the member replays its log from
+        a checkpoint at 100. The subclass for such machines overrides this method.
         """
         return False
 

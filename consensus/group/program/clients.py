@@ -111,7 +111,10 @@ class ClientChanges:
                     yield f"{name}.{field} is gone", "has a default for that field"
 
     def _former_name(self, kind: type) -> str:
-        """Return a name by which the old program knows a class, or ""."""
+        """Return the old program's name for a class, or "" if it did not have the class.
+
+        After a rename that keeps the alias ``Person = Customer``, it is "Person" for ``Customer``.
+        """
         names = (name for name, each in self._kinds.items() if each is kind)
         return next((name for name in names if name in self._previous["classes"]), "")
 
@@ -142,9 +145,8 @@ def _change(text: str, need: str) -> Change:
 def _calls_in(machine: MachineDescription, kind: type) -> dict[str, CallDescription]:
     """Return the commands and queries that clients can call, by name.
 
-    This omits migrations and SQL scripts, which only members propose. A migration's name starts
-    with ``activate_version_``. The machine's class, ``kind``, defines the prefix of the scripts'
-    names.
+    Migrations and SQL scripts are commands too, but only members propose them, so they are omitted.
+    ``kind`` is the machine's class, which says how the scripts are named.
     """
     own = PREFIX, getattr(kind, "_raftyard_setup_prefix", PREFIX)
     calls = {**(machine["commands"] or {}), **machine.get("queries", {})}
@@ -152,11 +154,10 @@ def _calls_in(machine: MachineDescription, kind: type) -> dict[str, CallDescript
 
 
 def _returned_classes(method: Method, known: set[type]) -> set[type]:
-    """Return the classes that a method can return, according to its annotation.
+    """Return the classes that a method can return: ``Order`` for ``-> list[Order]``, for example.
 
-    ``known`` has the application's classes that both programs have. All of them count if the
-    annotation contains ``Any`` or ``object``, or if the method returns a value without an
-    annotation.
+    With ``Any`` or ``object``, or a returned value without an annotation, it could be any class.
+    The result then includes ``known``, the application's classes that both programs have.
     """
     annotations = written_annotations(method.function)
     if "return" not in annotations:

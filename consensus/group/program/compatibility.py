@@ -205,9 +205,13 @@ class CompatibilityCheck:
     def _may_be_rollback(self) -> bool:
         """Whether the new program could be a return to an earlier release.
 
-        It could if it equals a program that the group ran earlier, or if the stored list of those
-        programs is missing or incomplete. It also could if it declares a higher version than the
-        snapshot's program, because a rollback with changed code must do that.
+        Say v2 dropped the field ``mail``, and the new program has it again, so old stored values
+        reappear. That is intended in a rollback to v1, and only gets a warning. Otherwise it is a
+        harmful change.
+
+        True if the program equals one that the group ran earlier, or if those are not all known. A
+        patched v1 equals none of them, so a raised schema version also gives True: that is how its
+        author can get it accepted.
         """
         for name, adapter in self._adapters.items():
             previous = self.snapshot_writer(name)
@@ -441,10 +445,10 @@ class CompatibilityCheck:
     def _known_rows(self, adapter: MethodAdapter, described: Any) -> KnownRows | None:
         """Return the machine's cache of decoded table rows, or None if this check uses none.
 
-        A member creates the cache when its snapshot belongs to another label. That member will
-        receive a newer snapshot while commands are paused, and then decodes only the rows that
-        differ. ``described`` is the machine's description in the snapshot that is being read. The
-        cache is emptied if its rows were stored with another description.
+        A member that restarts with v2 checks its own snapshot from v1, and fills the cache. During
+        the switch it receives a newer snapshot, and need decode only the rows that differ, which
+        shortens the pause. ``described`` is the machine's description in the snapshot being read.
+        If it differs from that of the cached rows, the cache is emptied.
         """
         if self._preview is not None:
             return None
@@ -459,9 +463,10 @@ class CompatibilityCheck:
     ) -> None:
         """Report attributes that look renamed without a declaration, or reuse a dropped name.
 
-        ``state`` is the decoded state of the machine ``name``, and ``previous`` describes the
-        program that stored it. A rename is suspected if the new program both removes a stored
-        attribute and adds another. A name is dropped if ``previous`` lists it in ``__dropped__``.
+        For example, the state has ``users``, but the new program has ``accounts`` instead. Or the
+        state still has ``notes``, which the old program listed in ``__dropped__``, and the new one
+        uses that name again. ``state`` is the decoded state of the machine ``name``, and
+        ``previous`` describes the old program.
         """
         adapter = self._adapters[name]
         present = self._program[name]
@@ -514,10 +519,10 @@ class CompatibilityCheck:
     def _check_calls_of_peers(self, name: str) -> None:
         """Report each class in command arguments that only this member would read differently.
 
-        An example is an enum whose values the new program has changed. The other members can log
-        calls of the machine ``name`` with that class during the restarts, and this member would
-        misread them. If any of them already agrees with the new program, nothing is reported, so
-        that both the upgrade and its rollback can finish.
+        Say member a restarts with code in which ``Color.RED`` is 2 instead of 1. Members b and c
+        can still log calls of the machine ``name`` with 1, which a would misread. Nothing is
+        reported if b or c already has the new value, so that a half-done deployment can finish or
+        be undone.
         """
         peers = [self._by_current_names(each) for each in self._stored.peer_programs]
         previous = self._last if peers else self._described

@@ -73,7 +73,7 @@ class PassedCalls:
 
 
 def _command_of(call: str) -> str:
-    """Return the end of a serialized call, which has the command's name, without parsing it."""
+    """Return the command's name as it ends a call's JSON, such as ``"renew"}``, without parsing."""
     return call.rpartition(":")[2]
 
 

@@ -162,8 +162,9 @@ class PendingCallWatch:
     def _lack(self, member: NodeId, program: Program, name: str, call: Call) -> str:
         """Return what a member's ``program`` lacks to run a call of the machine ``name``, or "".
 
-        A missing command does not count if the operator has told that member to skip calls of it.
-        Nor does a command or argument that the program lists in ``__dropped__``.
+        For example, a timer calls ``remind``, and that program has no such command. The result is
+        "" if the member would ignore what is missing: its operator has told it to skip that
+        command, or its program lists the command or argument in ``__dropped__``.
         """
         report = self._table.others.get(member)
         if name not in program or report is None:  # it may know the machine by another name

@@ -117,9 +117,10 @@ class DeploymentReadiness:
         return has_begun and rollout.is_running
 
     def _is_pending(self, wait: Wait | None) -> bool:
-        """Return whether the preparation or the handover can still end without an operator.
+        """Return whether this member should keep waiting for its preparation or the handover.
 
-        ``wait`` is the reason why this member is not ready, or None if there is none.
+        ``wait`` is the reason why it is not ready, or None. For example, a running trial ends by
+        itself, so the result is True. A failed trial needs an operator, so it is False.
         """
         rollout = self._rollout
         if wait is Wait.NO_SOURCE:  # a member that answers may still be applying its log
@@ -133,11 +134,12 @@ class DeploymentReadiness:
     async def _awaits_other_members(self, timeout_s: float) -> bool:
         """Wait until startup may end, and return whether it ends without the member serving.
 
-        Returns False once the member can answer queries, or has stopped. Returns True as soon as
-        the switch needs more voters to restart with this member's label, because a supervisor may
-        restart the next member only after this one has started. A trial that fails or outlasts
-        ``timeout_s`` also gives True: an error would end the process, and the group may need this
-        member's vote to commit the Abort that cancels the switch.
+        Say a switch to v2 has begun, and of a, b and c, only this member, a, runs v2. It cannot
+        serve until b restarts too, but the supervisor restarts b only after a has started. So this
+        returns True. It also does if a's trial fails or outlasts ``timeout_s``: an error would end
+        the process, and the group may need a to commit the Abort.
+
+        Returns False once the member can answer queries, or has stopped.
 
         Raises:
             ReadFailed: none of this has happened in time.

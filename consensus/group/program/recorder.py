@@ -69,9 +69,9 @@ def digests_of(program: Program, label: str | None) -> Digests:
 def _value_digests(program: Program) -> Digests:
     """Return a hash for each initial attribute value, field default and enum value.
 
-    These affect the state without appearing in any command's code. Each is a separate aspect, and
-    two programs are compared only in the aspects that both have. So changing a value makes the
-    program count as a different one, but adding a field or a class does not.
+    Changing ``self.limit = 10`` to 20 in ``__init__`` changes no command's code, but can change
+    results, so it must count as a different program. Adding an attribute does not count: each value
+    is its own aspect, and programs are compared only in the aspects that both have.
     """
     values: defaultdict[str, set[str]] = defaultdict(set)
     for machine in program.values():
@@ -144,11 +144,11 @@ class ProgramRecorder(Service):
             own["version"] += 1
 
     def _check_origin_of_label(self) -> None:
-        """Warn if this member's label is hand-written, but was computed for an earlier release.
+        """Record a label that ``source_label`` computed, and warn if it later appears hand-written.
 
-        To detect that, this records each label that ``source_label`` has computed from the source
-        files. Copying the old label into the code is a way to deploy a fix without a switch. But if
-        the next release still has that label, its changes are deployed without a switch too.
+        ``source_label`` hashes the source files, so every edit gives a new label and a switch. To
+        deploy a fix without a switch, a developer can paste the current label into the code. If it
+        is left there, the next release also gets no switch, and the members may diverge.
         """
         label, computed = self._gate.label, self._record.computed_labels
         is_computed = bool(source_files(label))

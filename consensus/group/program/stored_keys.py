@@ -78,8 +78,8 @@ class ChangedKeys:
 def _may_be(token: str, types: list[str]) -> bool:
     """Return whether ``token``, one item of a serialized key, could be a named tuple's field.
 
-    ``types`` has the names of the types in that field's annotation. Only a plain ``str`` or ``int``
-    is checked; any other annotation gives True.
+    ``types`` names the types in the field's annotation. For example, the token ``42`` fits
+    ``["int"]`` but not ``["str"]``. Any other annotation gives True.
     """
     if types == ["str"]:
         return token.startswith('"')

@@ -206,7 +206,10 @@ class Inspector(ValueCodec):
         return value
 
     def _split(self, tag: str) -> tuple[str, str]:
-        """Return the family of a tag, and the name under which its class is described."""
+        """Return a tag's family and class name: ``("record", "Order")`` for "record Order".
+
+        ``Box[int]`` becomes ``Box``, unless the old program's description has the full name.
+        """
         family, _, name = tag.partition(" ")
         return family, name if name in self._previous else name.partition("[")[0]
 
@@ -256,7 +259,7 @@ class Inspector(ValueCodec):
     def _replacement(self, name: str, content: dict[str, Any]) -> Change | None:
         """Return a change if a stored record suggests an undeclared rename of a field.
 
-        That is the case if it has a field that the class has lost, and is missing one that is new.
+        For example, the record has ``mail`` but no ``email``, and its class now has only ``email``.
         """
         previous, stored = self._previous.get(name, _NO_SHAPE), {*content, *content.get(UNSET, ())}
         dropped = [*self._dropped, *self._previously_dropped]
@@ -328,7 +331,8 @@ class Inspector(ValueCodec):
     def _check_keys(self, stored: int, distinct: int) -> None:
         """Report a collection that shrinks on loading, because a removed field made keys equal.
 
-        ``stored`` and ``distinct`` are its numbers of items before and after decoding.
+        For example, a set with ``Seat(row=1, number=1)`` and ``Seat(row=1, number=2)`` loses an
+        item if ``number`` is removed. ``stored`` and ``distinct`` are the sizes before and after.
         """
         field = self._removed_field
         if distinct < stored and field and field not in self._dropped and not self.failures:

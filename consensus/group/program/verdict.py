@@ -106,7 +106,8 @@ def _check_initial_states(router: Router, findings: Findings) -> None:
 def _check_shutdown(stored: StoredData, findings: Findings) -> None:
     """Report commands that the member applied with the old release, but did not save.
 
-    Callers have received their results, so only that release may replay them.
+    Say it crashed under v1, and is to start with v2. It would have to replay the end of its log,
+    but v2 could give other results than the callers received. So only v1 may replay it.
     """
     unsaved = stored.unsaved
     if not findings.changes_label:

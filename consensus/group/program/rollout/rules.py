@@ -487,13 +487,13 @@ def ends_start(name: str, group: Group, *, is_repeated: bool, is_stuck: bool = F
 def _can_spare(name: str, group: Group) -> bool:
     """Return whether a quorum of answering voters would remain if the member ``name`` exited.
 
-    Voters that may exit too do not count: those that are still checking their program and trying
-    its migrations, or have failed at that. If ``name`` is stranded, other stranded voters do not
-    count either. A member is *stranded* if others are serving, and it has a different label that no
-    Begin names and no voter is prepared for, and it is not taking part in a rollout.
+    Voters that may exit too do not count. With voters a, b and c, the group cannot spare a if:
 
-    The answer is always False between Begin and Migrate, the step at which the group takes the new
-    label.
+    - b is still checking its new program or trying its migrations, or has failed at that;
+    - a and b are both *stranded*: they run v2 while c serves v1, and no switch or rollout leads to
+      v2.
+
+    The answer is always False from a Begin until the group takes the new label or aborts.
     """
     staying = [
         voter

@@ -163,14 +163,13 @@ class RolloutService(Service):
     def _why_outdated(self) -> str:
         """Return why this program is too old for the data of every serving voter, or "".
 
-        It is too old if it lacks a version or SQL script that those data need. The compatibility
-        check cannot tell, because it saw only this member's data, which may predate a migration.
-        The serving voters would reject the program, so the status must not tell the operator to
-        restart them with it.
+        Say c was down while a and b migrated to schema version 3, and restarts with a program that
+        knows only version 2. That passes the compatibility check on c's old data. But a and b could
+        not start with it, so c's status must not advise restarting them with it.
 
-        The result is "" on a member that has never had the group's label, whose status never gives
-        that advice. It is also "" if an earlier switch is unfinished, and a majority could switch
-        to this program without the serving voters. Their migrated data would then be discarded.
+        The result is "" on a member that has never had the group's label, which never gives that
+        advice. It is also "" if the switch that ran the migration is unfinished, and a majority
+        without the serving voters could still replace it, discarding the migrated data.
         """
         if self.reports.own.is_new:
             return ""
@@ -218,8 +217,8 @@ class RolloutService(Service):
     async def _find_group(self) -> None:
         """Learn the group's label from the leader, and record when the preparation began.
 
-        The beginning is recorded as the group's commit index, not as a time. Comparing it with the
-        index of an Abort shows which came first.
+        It records the group's commit index. If that is 90, and a switch is aborted at index 100,
+        this preparation is older than the Abort, and must not cause another attempt.
         """
         timeout_s = self._engine.scaled_timeout_s(ASK_TIMEOUT_S)
         while True:

@@ -80,11 +80,11 @@ class SwitchAdvisor(Service):
         return messages.problem(members, view)
 
     def _log_lacks_finish(self) -> bool:
-        """Return whether this member has a backup that its unapplied log entries cannot outdate.
+        """Return whether this member has a backup that is still known to hold every command.
 
-        Members write a backup during a switch, while commands are paused. If none of the unapplied
-        entries is a Finish, commands have not resumed, so restoring the backup loses nothing.
-        Returns False if this member has no such backup, or cannot see the end of its log yet.
+        Say it wrote the backup during a switch, while commands were paused, and then became
+        blocked. The others may have finished the switch and run further commands since. So this is
+        True only if the member can see the end of its log, and no unapplied entry is a Finish.
         """
         applier = self._parts.applier
         if not self._reports.own.backup_path:

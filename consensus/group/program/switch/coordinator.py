@@ -268,8 +268,9 @@ class Coordinator(Service):
     def _check_source(self) -> None:
         """Stop waiting for another member's migrated state if nobody has offered it for a while.
 
-        A member whose trial has failed prefers that state to running the migrations itself. If no
-        member can send it, running them is the only way to continue.
+        Say the trial failed on c, but a and b went on to Migrate. Then c waits for their state,
+        because the migrations would probably fail on c again. If neither can send it, c must run
+        them after all.
         """
         gate = self._gate
         now_s = time.monotonic()
@@ -285,9 +286,9 @@ class Coordinator(Service):
     def _check_log(self) -> None:
         """Mark this member as blocked if it is not current and has long been behind the leader.
 
-        It probably needs a snapshot, which a blocked leader may not send (invariant 3). A member
-        normally becomes blocked on reaching an entry that it may not apply, but this one receives
-        no entries. Without the mark, the others would keep waiting for it to catch up.
+        Say the group has v1, but this member and the leader have restarted with v2. This member
+        needs a snapshot, which a leader with another label may not send (invariant 3). So it
+        receives no entry that could block it, and the others would keep waiting for it to catch up.
         """
         gate, applier = self._gate, self._parts.applier
         now_s = time.monotonic()
@@ -302,8 +303,9 @@ class Coordinator(Service):
     def _check_voters(self) -> bool:
         """Return False if this leader cannot commit until lagging voters catch up.
 
-        This concerns only a leader that is not current, because it may not send them a snapshot
-        (invariant 3). If they stay behind for long, this sets ``stall``, a problem for the status.
+        Say the leader a runs v2 while the group has v1, b is far behind, and c is down. If b needs
+        a snapshot, a may not send one, because a is not current (invariant 3). If that lasts long,
+        this sets ``stall``, a problem for the status. For a current leader, the result is True.
         """
         gate = self._gate
         name = self._engine.node_id

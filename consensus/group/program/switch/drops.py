@@ -114,9 +114,9 @@ class Drops(Service):
     def _applied_max(self) -> int | None:
         """Return the highest command index that this blocked member may ever have applied.
 
-        This includes commands that it applied before a restart, but did not save. Returns None if
-        the index is unknown. For example, a member with no applied command in its state may have
-        lost its disk after applying some.
+        If it saved its state at 100, but applied up to 120 before a restart, those commands count
+        too. Returns None if that is unknown: a member with an empty state, for example, may have
+        applied commands and then lost its disk.
         """
         applied_index = self._parts.applier.applied.index
         if not applied_index:

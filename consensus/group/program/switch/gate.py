@@ -273,9 +273,10 @@ class ProgramGate(Service):
     def _certain_to_run(self) -> Sequence[Committed]:
         """Return the committed but unapplied commands, or none if a switch may drop some.
 
-        Callers can be told that these are committed before they run, and rely on that. For example,
-        a lock's holder then assumes that its lease is renewed. So such a command must never be
-        dropped.
+        A lock's holder, for example, may be told that its renewal is committed before it is
+        applied, and then keeps using the lock. But a switch can drop even a committed command, if
+        no member has applied it. So the result is empty unless this member is settled and no step
+        is waiting.
         """
         waiting = self._parts.applier.unapplied()
         has_step = any(formats.has_step(run.commands) for run in waiting)
@@ -373,9 +374,9 @@ class ProgramGate(Service):
     def _check_replayed(self, step: SwitchStep, index: int) -> None:
         """Raise ``StorageError`` if a migration failed in an offline replay, but not in the group.
 
-        A tool that replays the log has reached ``step``, at ``index``. A failed migration alone is
-        no error, because the group may have skipped it. So the replayed machines are compared with
-        the migration levels that the leader recorded in the step.
+        Say a tool replays the log, and the migration to version 2 fails. A later ``step``, at
+        ``index``, records the leader's version. If that is 2, the replay has gone wrong. If it is
+        1, the group did not migrate either, and the replay continues.
         """
         if not (self.is_enforced or self.levels.allow(step, index)) and self._has_failed():
             raise StorageError(messages.failed_in_replay(index))

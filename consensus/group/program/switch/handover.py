@@ -122,10 +122,8 @@ class Handover(Service):
     def _report(self) -> None:
         """Tell the other members whether this one is fit to be the source.
 
-        A member with the group's label is unfit while it has a problem that only a replay of its
-        log can repair. For example, its state may contain data that a snapshot would omit. A leader
-        also lists the members that have recently responded to it, because followers cannot observe
-        that.
+        A member with the group's label is unfit if a snapshot would lose something that only a
+        replay of its log can restore, such as a part of the state that snapshots omit.
         """
         self._reports.note_source(needs_log=self._gate.is_current and self._needs_log())
 
@@ -139,8 +137,8 @@ class Handover(Service):
     def _sufficient_index(self, receiver: str) -> int | None:
         """Return Begin's index if ``receiver`` can be sent the snapshot saved there, or else None.
 
-        It can if it has the label that Begin names, and this member has saved a complete state at
-        Begin. No command runs after Begin, so this member need not serialize its state again.
+        In a switch from v1 to v2, it can if it runs v2, and this member has saved a complete state
+        at Begin. Commands have been paused since, so there is no need for a newer snapshot.
         """
         own = self._reports.own
         label = self._exchange.table.told_label(receiver, math.inf)

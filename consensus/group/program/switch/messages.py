@@ -89,11 +89,11 @@ def needed_label(members: Members, answering: Collection[str]) -> str | None:
 def _first_to_start(members: Members, answering: Collection[str]) -> str | None:
     """Return the voter that the operator should restart first, if no voter can continue.
 
-    That is the voter with the newest state, because the others may need even older programs.
-    Returns None if a voter can apply the rest of the log, or has not reported and so might.
+    Say a, b and c all run v2, and are blocked before commands of v1. The result is the one with the
+    newest state, because the others may need even older programs. It is None if a voter can apply
+    the rest of the log, or has not reported and so might.
 
-    ``members`` has the reported progress by name, and ``answering`` the voters to consider. A
-    learner's state would not help, because only a leader sends its state.
+    ``members`` has the reported progress by name, and ``answering`` the voters to consider.
     """
     if not answering or not members.keys() >= {*answering}:
         return None
@@ -208,10 +208,14 @@ def _needs_migrated_state(down: str, way_back: str) -> Problem:
 
 
 def _hands_over(name: str, own: SwitchProgress) -> Problem:
-    """Return the problem of the blocked leader ``name``, which tries to transfer leadership.
+    """Return the problem of a blocked leader that is trying to transfer leadership.
 
-    ``own`` is that leader's progress. The transfer fails if the successor needs a snapshot, so the
-    remedy also says what to do if waiting does not help.
+    Say a restarts with v2, is blocked before a command of v1, and wins an election. It tries to
+    make b the leader, because b can apply the log. The advice is to wait and, if that does not
+    help, to restart a with v1. If a is blocked by a missing migration instead, it is to start the
+    members that are down. ``name`` and ``own`` are a's name and progress.
+
+    Despite the function's name, no state is sent: this is not the handover of a switch.
     """
     cause = (
         "this member has won an election, and is transferring leadership to a member with the state"

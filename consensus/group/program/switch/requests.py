@@ -193,16 +193,20 @@ class SwitchRequests(Service):
     def _is_rollback(self, label: str) -> bool:
         """Return whether a request to switch to ``label`` amounts to an Abort.
 
-        It does if the group is between Begin and Migrate, and ``label`` is the one it is leaving.
+        It does if it asks for v1 while a switch from v1 to v2 is between Begin and Migrate.
         """
         state = self._gate.state.value
         return label == state.label and state.is_open and not state.is_migrating
 
     def _check_way_back(self, label: str) -> None:
-        """Raise ``SwitchRefused`` if switching back to the old ``label`` could lose stored values.
+        """Raise ``SwitchRefused`` if a new switch back to the old ``label`` could lose values.
 
-        This applies only after Migrate, until the switch finishes. Members that wrote a backup of
-        the state under ``label`` report whether going back requires restoring that backup instead.
+        Say a switch from v1 to v2 is stuck after Migrate, because a migration fails. It is too late
+        to abort, so the operator requests a new switch, to v1. But the state may have changed
+        already: v2 may have removed a field, or an earlier migration may have succeeded.
+
+        Before Migrate, the members with v2 backed up v1's state, and noted whether v2 can make such
+        changes. If one reports that it can, the operator must fix v2 or restore that backup.
         """
         members = self._reports.members()
         if not self._gate.state.value.is_migrating:

@@ -228,7 +228,7 @@ class Activation(Service):
     def _awaited_members(self) -> dict[NodeId, str]:
         """Return the members that delay the activation, each with its release, or "" if unknown.
 
-        A new group does not wait for founders that have not connected, if the rest are a majority.
+        If a and b found a group and the third founder, c, has not connected, c does not delay it.
         """
         earlier = self._earlier_members()
         late = {name for name in self._founders if earlier.get(name) == ""}

@@ -217,8 +217,8 @@ class Admission:
     def _must_halt(self, report: MemberReport) -> bool:
         """Return whether a member's program is missing a machine or version that the state needs.
 
-        Such a member halts anyway, so rejecting calls for its sake would not help. A member that is
-        only missing a command is different: it can load any snapshot, whatever calls led to it.
+        Say the state is at version 3, and c reports a program that knows only version 2. Then c
+        halts whatever is logged next, so rejecting calls for its sake would not help.
         """
         router, program = self._router, report["program"]
         for name in router.used.copy():
