@@ -10,13 +10,14 @@ from __future__ import annotations
 
 import enum
 import functools
+import inspect
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
 from consensus.codec import ClassTable, InvalidValue, Table, ValueCodec
 from consensus.codec.kinds.conversions import SINCE_BY_TAG
 from consensus.codec.kinds.models import PRIVATE
-from consensus.codec.kinds.records import UNSET
+from consensus.codec.kinds.records import UNSET, fields_of
 from consensus.codec.reading.decoding import CLASS_FAMILIES
 from consensus.codec.references import ReadObjects
 from consensus.codec.table.rows import RowGroup
@@ -295,11 +296,35 @@ class Inspector(ValueCodec):
                     "Give it a constant default, or assign it in a @migration",
                 )
                 self._found(change, Impact.WARNING)
+        missing = [] if replaced else self._missing_attributes(name, content)
+        for field in missing:
+            change = Change(
+                f"__init__ of {name} assigns {field} now, but a stored instance lacks it",
+                "Put an immutable default in the class body, or declare a version and assign it "
+                "in its @migration",
+                needs_migration=True,
+            )
+            self._found(change, Impact.WARNING)
         added = {*fields_in(present)}.intersection(content).difference(fields_in(previous))
         reused = {f"{name}.{field}" for field in added}.intersection(self._previously_dropped)
         for field in sorted(reused):
             self._found(reused_name(field), Impact.UNLESS_ROLLBACK)
-        return not (replaced or reused or computed or UNSET in content)
+        return not (replaced or reused or computed or missing or UNSET in content)
+
+    def _missing_attributes(self, name: str, content: dict[str, Any]) -> list[str]:
+        """Return the new attributes of an ordinary class that a stored instance cannot read."""
+        kind, previous = self._kinds.get(name), self._previous[name]
+        is_described = "fields" in previous or "attributes" in previous
+        if kind is None or not is_described or fields_of(kind) or hasattr(kind, "__getattr__"):
+            return []
+        known = {oldest_name(kind, field) for field in (*fields_in(previous), *content)}
+        renamed = getattr(kind, "__renamed_fields__", {})
+        new = (renamed.get(it, it) for it in fields_in(self._present[name]) if it not in known)
+        return [
+            field
+            for field in new
+            if not hasattr(kind, field) or inspect.ismemberdescriptor(getattr(kind, field))
+        ]
 
     def _retyped_fields(self, name: str) -> _Retyped:
         before, after = self._previous[name].get("types", {}), self._present[name].get("types", {})

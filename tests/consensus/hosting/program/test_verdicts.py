@@ -82,6 +82,38 @@ def test_a_new_private_attribute_without_a_constant_default_is_a_warning(member,
     assert "lacks the new private attribute _id" in member.replica.status().problems[0]
 
 
+@pytest.mark.parametrize("slots", ["", "__slots__ = ['mail', 'tags']"])
+@pytest.mark.slow_variants
+def test_a_new_attribute_of_an_ordinary_class_needs_a_default_or_a_migration(
+    member, release, slots
+):
+    def person(body, assignment, *changes):
+        init = f"def __init__(self): self.mail = ''; {assignment}"
+        ordinary = f"class Person:\n    {body}\n    {init}"
+        return release(('@dataclass\nclass Person:\n    mail: str = ""', ordinary), *changes)
+
+    def findings(module):
+        return check_release(module.Shop(), member.directory)
+
+    first = person(slots, "")
+    shop = member(first)
+    shop.keep(first.Person())
+    shop.keep(first.Person())
+    member.stop()
+    (finding,) = (it for it in findings(person(slots, "self.tags = []")) if it.code == "old-type")
+    assert "assigns tags now, but a stored instance lacks it (stored: 2 in" in finding
+    assert "lacks it" not in str(findings(person("tags = ()", "self.tags = ()")))
+    migrated = person(
+        slots,
+        "self.tags = []",
+        ("import MethodMachine", "import migration, MethodMachine"),
+        declare("@migration(2)\n    def tag(self):\n        for it in self.items: it.tags = []"),
+        ("(MethodMachine)", "(MethodMachine, version=2)"),
+    )
+    assert not findings(migrated)
+    assert [each.tags for each in member(migrated).read()[1]] == [[], []]
+
+
 @pytest.mark.parametrize("name", ["Person.mail", "Shop.notes"])
 def test_only_a_rollback_may_use_a_dropped_name_again(member, release, tmp_path, name):
     notes = "visits = 0", "visits = 0; self.notes = 'old'"
