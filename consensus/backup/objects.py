@@ -102,7 +102,10 @@ class Location(NamedTuple):
             backups = (key for key in keys if key.endswith(".backup"))
             newest = heapq.nlargest(LISTED_MAX, backups, key=posixpath.basename)
         if not newest:
-            raise StorageError(f"{failed}: it does not exist. Give a folder's URL to list backups")
+            raise StorageError(
+                f"{failed}: it does not exist, or is a folder without backups. Give the URL of "
+                "the bucket to list its newest backups"
+            )
         urls = "".join(f"\n{self._replace(key=key)}" for key in newest)
         raise StorageError(f"{self} is a folder. Choose a backup; these are the newest:{urls}")
 

@@ -348,6 +348,7 @@ def test_a_group_is_restored_from_the_bucket_alone(seaweedfs, faulty, drill, tmp
     assert check_release([release.Shop()], url) == []
     Replica.create(tmp_path / "created", MEMBER, restore=url)
     assert "it does not exist" in drill.invoke("backup", "verify", f"{url}2").output
+    assert "these are the newest" in drill.invoke("backup", "verify", "s3://bucket").output
     other = Replica("a", {"a": MEMBER}, tmp_path / "other", restore=url)
     other.replicate(Map())
     with pytest.raises(IncompatibleProgram, match="has a machine 'Shop'"):
