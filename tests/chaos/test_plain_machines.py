@@ -18,7 +18,7 @@ from consensus import BytesSnapshot, MachineSet, Position, Replica, StateMachine
 from consensus.client import Client
 from consensus.launcher.ports import free_addresses
 from tests.chaos.oracle.programs import MACHINES
-from tests.chaos.test_verdicts import ADD, record
+from tests.chaos.recorded_calls import ADD, record
 
 PLAIN = f"{MACHINES}:PlainCounter"
 HINT = "Call(..., encoded=...)"

@@ -4,7 +4,6 @@ import itertools
 import json
 from decimal import Decimal
 from pathlib import Path
-from random import Random
 
 import pytest
 from click.testing import CliRunner
@@ -16,9 +15,7 @@ from chaos.api import (
     LoadFloor,
     NotApplied,
     Outcome,
-    Process,
     Verdict,
-    WorkloadOptions,
     check_against,
     check_convergence,
     check_history,
@@ -32,15 +29,14 @@ from chaos.history.recorder import Recorder
 from chaos.history.values import MachineTypes
 from chaos.mutants import checkout
 from chaos.report.page import page
-from chaos.workloads.base import Setting, WorkloadFailed, workload_errors
-from chaos.workloads.recording import record_call
+from chaos.workloads.base import WorkloadFailed, workload_errors
 from chaos.workloads.registry import WORKLOADS
 from consensus import CommandFailed, OutcomeUnknown, Refused
 from consensus.types import Applied
 from tests.chaos.oracle.programs import COUNTING, MACHINES
 from tests.chaos.oracle.workloads import VALUES, Counting
+from tests.chaos.recorded_calls import ADD, record, setting_of
 
-ADD = Call("add", {"amount": 2})
 READ = Call("read", reads=True)
 PROGRAM = {"workload": f"{Counting.__module__}:Adding", "model": f"{COUNTING}.Expected"}
 
@@ -48,30 +44,6 @@ PROGRAM = {"workload": f"{Counting.__module__}:Adding", "model": f"{COUNTING}.Ex
 @pytest.fixture
 def path(tmp_path):
     return tmp_path / "history.jsonl"
-
-
-def setting_of(recorder, header):
-    addresses = {"n1": "unused"}
-    return Setting(addresses, addresses, recorder, Random(1), WorkloadOptions(), header)
-
-
-async def record(path, *calls, **header):
-    """Record pairs of a call and its result or error, and read the history again."""
-    header = {"workload": COUNTING, "floor": {"ok_per_s": 0, "writes": 0, "reads": 0}} | header
-    with Recorder(path, header) as recorder:
-        process = Process(Counting(setting_of(recorder, header)), 0, Random(1), "n1", 1.0)
-        for call, result in calls:
-
-            async def send(result=result):
-                if isinstance(result, NotApplied | OutcomeUnknown | Refused | CommandFailed):
-                    raise result
-                return result
-
-            await record_call(process, call, send)
-        for member in ("n1", "n2"):
-            recorder.state(MemberState(member, 1, "hash"))
-        recorder.close({})
-    return read_history(path)
 
 
 async def test_each_value_equals_only_itself_after_recording(path):

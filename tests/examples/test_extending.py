@@ -1,7 +1,5 @@
 """An engine and a store of a third party work with documented names only."""
 
-import ast
-import importlib
 import subprocess
 import sys
 from pathlib import Path
@@ -22,30 +20,14 @@ from consensus import (
 from consensus.engines.native import NativeEngine
 from consensus.launcher.ports import free_addresses
 from consensus.testing import EngineContract, EngineGroup, StateMachineContract
-from docs.tools.public import MODULES, PACKAGES, exports
 from examples.extending.lmdb_machine import Directory
 from examples.extending.shared_log import SharedLogEngine
 from statemachines import Counter
 from tests.consensus.hosting.hosts import raftyard
+from tests.examples.documented_names import undocumented
 from tests.waiting import wait_until
 
 ROOT = Path(__file__).resolve().parents[2]
-
-
-def undocumented(source):
-    """Return the imports that the reference lacks, and private attributes of other objects."""
-    found = []
-    for node in ast.walk(ast.parse(source)):
-        match node:
-            case ast.Import(names):
-                found += [each.name for each in names if each.name.split(".")[0] in PACKAGES]
-            case ast.ImportFrom(module, names) if module.split(".")[0] in PACKAGES:
-                public = exports(importlib.import_module(module)) if module in MODULES else ()
-                found += [each.name for each in names if each.name not in public]
-            case ast.Attribute(owner, name) if name.startswith("_"):
-                if ast.unparse(owner) != "self" or name.startswith("_raftyard"):
-                    found.append(name)
-    return found
 
 
 @pytest.mark.parametrize("name", ["shared_log.py", "lmdb_machine.py"])

@@ -8,8 +8,8 @@ import pytest
 
 from chaos.cluster.lossydisk import unavailable_reason
 from tests.docs.manual import ROOT
+from tests.examples.documented_names import undocumented
 from tests.examples.reader import Reader, blocks
-from tests.examples.test_extending import undocumented
 from tests.interop import unavailable
 
 FILES = sorted((ROOT / "examples/raft_alone").glob("*.py"))

@@ -5,7 +5,7 @@ import pytest
 from consensus.problems import Code
 from tests.consensus.group.program.rollout.groups import converting, roll, started
 from tests.consensus.group.program.switch.groups import WAIT_S, redeploy
-from tests.consensus.group.program.switch.test_trial import fail_after_trial
+from tests.consensus.group.program.switch.programs import fail_after_trial
 from tests.waiting import wait_until_sync
 
 pytestmark = pytest.mark.slow

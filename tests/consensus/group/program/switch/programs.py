@@ -1,6 +1,9 @@
 """Programs whose commands differ only in a constant, in memory and on disk."""
 
+import threading
+
 from consensus import MethodMachine, command, context, migration, query
+from consensus.backup.migrations import THREAD_NAME
 from statemachines.sqlite import SqliteMachine
 
 TABLE = "CREATE TABLE sales (id INTEGER PRIMARY KEY, price INTEGER)"
@@ -92,3 +95,8 @@ def with_factor(former, label, factor):
             functions.create_function("factor", 0, lambda: factor, deterministic=True)
 
     return Shop
+
+
+def fail_after_trial():
+    if threading.current_thread().name != THREAD_NAME:
+        raise ValueError

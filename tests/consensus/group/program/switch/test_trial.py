@@ -23,7 +23,7 @@ from consensus.problems import Code
 from consensus.testing import check_release
 from statemachines import Database
 from tests.consensus.group.program.switch.groups import advice, assert_recovered, redeploy, shop_of
-from tests.consensus.group.program.switch.programs import in_memory, on_disk
+from tests.consensus.group.program.switch.programs import fail_after_trial, in_memory, on_disk
 from tests.waiting import wait_until_sync
 
 pytestmark = pytest.mark.slow
@@ -71,11 +71,6 @@ def with_sales(label, fields=("price",), convert=None):
                 convert()
 
     return Shop
-
-
-def fail_after_trial():
-    if threading.current_thread().name != THREAD_NAME:
-        raise ValueError
 
 
 @pytest.mark.drill("migration-failed")

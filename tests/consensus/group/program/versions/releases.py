@@ -92,7 +92,7 @@ def with_new_class():
 
 
 class Receipt:
-    """A long chain of receipts can be stored, but copying it exceeds the recursion limit."""
+    """A long chain of receipts can be stored, but 0.9 copies it recursively, and fails."""
 
     def __init__(self, previous):
         self.total, self.previous = 1, previous

@@ -26,6 +26,8 @@ from consensus import (
     proxy,
     read_log,
 )
+from consensus.codec.state import snapshot_copies
+from consensus.runtime.behaviours import Behaviour
 from tests.consensus.group.program.versions import releases
 from tests.consensus.group.program.versions.releases import first, second
 from tests.consensus.hosting.hosts import addresses
@@ -234,7 +236,9 @@ def test_a_migration_that_leaves_an_unstorable_state_has_failed(tmp_path):
         assert shop.read() == {"orders": ["a", "a"], "counts": {"a": 2}, "migrations": 1}
 
 
-def test_a_state_that_cannot_be_copied_is_reported_and_the_group_continues(tmp_path):
+def test_a_state_that_cannot_be_copied_is_reported_and_the_group_continues(tmp_path, monkeypatch):
+    """A long chain cannot be copied before the activation of 0.10."""
+    monkeypatch.setattr(snapshot_copies, "COPIES_OF_LINKED_OBJECTS", Behaviour((99, 0)))
     with alone(tmp_path, releases.with_receipt(first())) as (replica, shop):
         shop.keep()
         replica.save_snapshot()
