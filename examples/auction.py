@@ -41,7 +41,7 @@ def read_bids() -> None:
 
 
 signal.signal(signal.SIGTERM, lambda *_: sys.exit())  # shut down cleanly
-replica = Replica(sys.argv[1], sys.argv[2:], switch_interval_s=0.0005)
+replica = Replica(sys.argv[1], sys.argv[2:], switch_interval_s=0.0002)
 auction = replica.replicate(Auction())
 sales = subscribe(auction, name="billing", ttl_s=5)
 with replica:

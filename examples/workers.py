@@ -13,7 +13,7 @@ from consensus import Replica
 from statemachines import Lease, Locks, Queue, consume, hold, singleton
 
 signal.signal(signal.SIGTERM, lambda *_: sys.exit())  # shut down cleanly
-replica = Replica(sys.argv[1], sys.argv[2:], switch_interval_s=0.0005)
+replica = Replica(sys.argv[1], sys.argv[2:], switch_interval_s=0.0002)
 jobs, locks = replica.replicate(Queue()), replica.replicate(Locks())
 consumer = consume(jobs)
 

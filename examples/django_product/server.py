@@ -21,7 +21,7 @@ replica = Replica.open(
     client_address=os.environ["RAFTYARD_ENDPOINTS"],
     secret=os.environ["RAFTYARD_SECRET"],
     accepted_secret=os.environ.get("RAFTYARD_ACCEPTED_SECRET"),
-    switch_interval_s=0.0005,
+    switch_interval_s=0.0002,
 )
 replica.replicate(DjangoDatabase())
 with replica:

@@ -56,7 +56,7 @@ with exit_on_errors():
         secret=setting("SHOP_SECRET"),
         accepted_secret=os.environ.get("SHOP_ACCEPTED_SECRET"),
         backup_directory=home / "backups",
-        switch_interval_s=0.0005,
+        switch_interval_s=0.0002,
     )
 shop, locks = replica.replicate(Shop()), replica.replicate(Locks())
 

@@ -15,7 +15,7 @@ from consensus import ConsensusError, Refused, Replica
 from examples.web.errors import status_and_headers
 from examples.web.visits import Visits
 
-replica = Replica(os.environ["ADDRESS"], os.environ["MEMBERS"].split(","), switch_interval_s=0.0005)
+replica = Replica(os.environ["ADDRESS"], os.environ["MEMBERS"].split(","), switch_interval_s=0.0002)
 visits = replica.replicate(Visits())
 replica.start()  # gunicorn handles SIGTERM, and the member stops when the worker exits
 

@@ -19,7 +19,7 @@ from consensus.runtime.logs import get_logger
 
 log = get_logger("consensus.runtime.starvation")
 
-RECOMMENDED_S: Final = 0.0005
+RECOMMENDED_S: Final = 0.0002
 _RECOMMENDED_TEXT: Final = f"{RECOMMENDED_S:f}".rstrip("0")
 PROBE_INTERVAL_S: Final = 0.5
 STARVED_PROBES: Final = 6
