@@ -224,12 +224,12 @@ def test_a_silent_store_delays_neither_commands_nor_backups_nor_the_shutdown(
     monkeypatch.setenv("AWS_ENDPOINT", FAULTY)
     monkeypatch.setenv("AWS_TIMEOUT", "1h")
     faulty.may_answer.clear()
-    with member(tmp_path, "s3://bucket", backup_interval_s=0.1) as replica:
-        wait_until_sync(lambda: faulty.requests, WAIT_S)
-        warning_of(replica, "the upload of a backup to s3://bucket is overdue")
+    with member(tmp_path, "s3://silent", backup_interval_s=0.1) as replica:
+        wait_until_sync(lambda: any("/silent/" in it for it in faulty.requests), WAIT_S)
+        warning_of(replica, "the upload of a backup to s3://silent is overdue")
         proxy(replica, Map).put("a", 1)
         wait_until_sync(lambda: len([*tmp_path.glob("saved/*.backup")]) > 2, WAIT_S)
-    assert len(faulty.requests) == 1
+    assert sum("/silent/" in it for it in faulty.requests) == 1
 
 
 @pytest.mark.new_interpreter
@@ -237,10 +237,11 @@ def test_a_served_member_exits_during_an_upload(faulty, tmp_path, monkeypatch):
     monkeypatch.setenv("AWS_ENDPOINT", FAULTY)
     monkeypatch.setenv("AWS_TIMEOUT", "1h")
     faulty.may_answer.clear()
-    serve = "serve", "statemachines:Map", "--backup-dir=saved", "--backup-upload=s3://bucket"
+    serve = "serve", "statemachines:Map", "--backup-dir=saved", "--backup-upload=s3://served"
     with subprocess.Popen([f"{sys.prefix}/bin/raftyard", *serve], cwd=tmp_path) as process:
         try:
-            wait_until_sync(lambda: faulty.requests, 2 * WAIT_S)
+            # The upload that the previous test has abandoned can reach this store too.
+            wait_until_sync(lambda: any("/served/" in it for it in faulty.requests), 2 * WAIT_S)
             process.terminate()
             assert process.wait(WAIT_S) == 0
         finally:
@@ -356,4 +357,4 @@ def test_a_group_is_restored_from_the_bucket_alone(seaweedfs, faulty, drill, tmp
 
     monkeypatch.setenv("AWS_ENDPOINT", FAULTY)
     drill.restart("a")
-    assert not faulty.requests
+    assert not any("/shop/" in it for it in faulty.requests)
