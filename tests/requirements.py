@@ -38,4 +38,6 @@ def oldest(requirement):
 
 if __name__ == "__main__":
     constraints = pinned() | {name: oldest(each) for name, each in declared().items()}
+    # Each release of the SDK requires the API of the same release, so pip must choose these two.
+    del constraints["opentelemetry-sdk"], constraints["opentelemetry-semantic-conventions"]
     print(*constraints.values(), sep="\n")
