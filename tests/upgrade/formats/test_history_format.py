@@ -3,6 +3,7 @@
 The samples are runs of the oracle's machine ``Room``, and of its service ``BreakerStaysOpen``.
 The sample "unanswered" is of a workload with four methods. Release 0.4.0 wrote version 1.
 The sample "rollout" deploys the next release of the inventory in ``examples/faults``.
+The sample "plain" has one call that was sent as JSON to a plain state machine, and rejected.
 """
 
 import lzma
@@ -55,6 +56,11 @@ def test_a_method_that_has_not_recovered_is_stored():
 def test_the_methods_without_an_answer_in_an_isolation_are_stored():
     result = check_assumptions(stored_history("2-unanswered"), LoadFloor(0, 0, 0))
     assert [finding.kind for finding in result.findings] == [Kind.UNANSWERED] * 4
+
+
+def test_it_is_stored_that_a_plain_machine_has_received_json():
+    (finding,) = check_assumptions(stored_history("2-plain"), LoadFloor(0, 0, 0)).findings
+    assert "sent as JSON" in finding.text
 
 
 def test_a_rollout_passes_only_with_its_outcome():
