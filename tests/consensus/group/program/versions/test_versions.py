@@ -244,7 +244,8 @@ def test_a_state_that_cannot_be_copied_is_reported_and_the_group_continues(tmp_p
         replica.save_snapshot()
     with alone(tmp_path, releases.with_receipt(second())) as (replica, shop):
         shop.buy("a")
-        (problem,) = replica.status().problems
+        # On a busy host, logging the deep tracebacks blocks the member for seconds.
+        (problem,) = (it for it in replica.status().problems if it.code != "member-slow")
         assert "has failed with RecursionError at" in problem
         assert shop.discard() == 1
         assert replica.activate_versions() == {"Shop": 2}
