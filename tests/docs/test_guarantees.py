@@ -18,14 +18,20 @@ GUARANTEES = {
         "It then answers calls": [
             "consensus/hosting/test_processes killed_leaders_lose_nothing",
             "consensus/remote/test_failover the_loss_of_the_leader_is_not_noticed",
+            "consensus/engines/native/test_backlog a_full_follower_stops_no_group_and_catches_up",
         ],
         "until the third member returns": [
             "consensus/group/failures/test_errors the_group_waits_for_a_member_that_is_down",
         ],
+        "An overloaded member rejects calls": [
+            "consensus/calls/test_overload the_group_works_for_callers_that_still_wait",
+        ],
+        "its quorum needs a member that is slow": [
+            "chaos/sim/test_slow_voters the_group_stops_if_a_slow_voter_counts",
+            "consensus/hosting/test_descriptors a_stop_ends_the_waiting_of_its_own_member_only",
+        ],
         "Without a quorum, the only calls that succeed": [
-            "consensus/engines/native/test_driver reads_of_a_deposed_leader_fail",
-            "consensus/calls/test_slow_calls "
-            "a_serializable_query_continues_on_a_member_without_a_leader",
+            "consensus/test_promises a_member_without_a_quorum_answers_only_serializable_queries",
         ],
     },
     "Acknowledged commands are durable": {
@@ -40,30 +46,51 @@ GUARANTEES = {
         ],
         "membership changes, member rebuilds and upgrades": [
             "consensus/engines/native/test_membership changes_of_members_under_load",
-            "lifecycle/test_histories a_random_history",
+            "consensus/hosting/start/test_recovery a_rebuild_replaces_a_wrong_state",
+            "consensus/group/failures/test_errors "
+            "the_only_member_that_has_applied_a_command_is_not_rebuilt",
+            "upgrade/test_rolling_replicas no_call_is_lost",
         ],
-        "Every linearizable backup taken afterwards contains it": [
+        "Every linearizable backup started afterwards contains it": [
             "consensus/hosting/test_backup a_client_saves_all_acknowledged_commands_under_load",
         ],
     },
     "A call is applied at most once": {
         "applied exactly once, even if the proxy had to retry": [
             "consensus/remote/test_failover a_lost_response_is_fetched_again",
-            "consensus/calls/test_contract concurrent_calls_are_applied_once_each",
+            "consensus/remote/test_failover the_loss_of_the_leader_is_not_noticed",
+            "consensus/calls/test_metadata a_retry_with_other_metadata_gets_the_first_result",
+            "consensus/hosting/test_descriptors "
+            "a_command_that_needs_a_temporary_file_waits_and_is_applied_once",
         ],
         "within its retention limits": [
             "consensus/group/calls/test_records no_call_applies_twice_while_records_are_evicted",
             "consensus/group/calls/test_records "
             "a_dropped_result_is_unknown_and_the_call_is_not_applied_again",
         ],
+        "before the exception remain, unless the command is atomic": [
+            "consensus/test_promises an_exception_discards_the_events_and_only_atomic_changes",
+        ],
         "Its events and timer changes are always discarded": [
-            "lifecycle/test_histories a_random_history",
+            "consensus/test_promises an_exception_discards_the_events_and_only_atomic_changes",
+            "consensus/group/time/test_timers "
+            "timers_run_once_through_restarts_failovers_and_a_restore",
         ],
     },
     "Reported outcomes are accurate": {
+        "it was not applied and never will be": [
+            "consensus/node/test_flow_faults a_history_of_calls_and_faults",
+            "consensus/calls/test_overload the_group_works_for_callers_that_still_wait",
+            "consensus/calls/test_dispatcher "
+            "a_rejected_retry_does_not_hide_an_attempt_that_may_have_been_applied",
+        ],
         "once its transaction has committed": [
             "statemachines/sqlite/dbapi/test_failover "
             "each_commit_is_applied_once_while_members_restart",
+        ],
+        "A statement that fails has no effect": [
+            "statemachines/sqlite/store/test_statements "
+            "a_batch_is_atomic_and_parameters_are_checked",
         ],
         "as with OR FAIL": [
             "statemachines/sqlite/dbapi/test_connections "
@@ -84,6 +111,7 @@ GUARANTEES = {
         "Commands are linearizable, and so are queries by default": [
             "consensus/hosting/test_processes "
             "a_paused_leader_is_replaced_and_answers_nothing_stale",
+            "consensus/test_promises a_member_without_a_quorum_answers_only_serializable_queries",
             "lifecycle/test_histories a_random_history",
         ],
         "A slow query is run only once": [
@@ -113,12 +141,17 @@ GUARANTEES = {
         "do not prevent the member from starting": [
             "consensus/hosting/program/test_compatibility another_type_of_a_field_is_a_warning",
         ],
+        "restarts with the code that it ran last": [
+            "consensus/test_promises "
+            "a_member_restarts_with_its_last_code_despite_an_incompatibility",
+        ],
         "has no description of the code that wrote it": [
             "consensus/hosting/program/test_compatibility data_without_a_description_get_a_warning",
         ],
         "it may bring back a dropped field": [
             "consensus/hosting/program/test_compatibility "
             "a_dropped_field_is_no_rename_and_can_return",
+            "consensus/hosting/program/test_verdicts only_a_rollback_may_use_a_dropped_name_again",
         ],
     },
     "One program applies each command": {
@@ -137,12 +170,20 @@ GUARANTEES = {
     },
     "Watches and events stay in order": {
         "never yields an older result after a newer one": [
-            "consensus/calls/test_contract a_watch_yields_changed_results",
-            "lifecycle/test_histories a_random_history",
+            "consensus/test_promises streams_do_not_go_back_on_a_member_that_is_behind",
         ],
         "in order, without gaps or duplicates": [
             "consensus/calls/test_contract events_arrive_in_order_and_can_be_resumed",
-            "lifecycle/test_histories a_random_history",
+            "consensus/test_promises streams_do_not_go_back_on_a_member_that_is_behind",
+        ],
+        "Both continue across elections and outages": [
+            "consensus/remote/test_failover the_loss_of_the_leader_is_not_noticed",
+        ],
+        "misses events that it cannot decode": [
+            "consensus/calls/test_watches events_of_unknown_classes_are_skipped",
+        ],
+        "watches go back to the recovered state": [
+            "consensus/calls/test_streams streams_notice_that_the_group_was_restored",
         ],
         "gets EventsCompacted": [
             "consensus/calls/test_streams a_subscriber_that_falls_behind_the_history_is_told",
@@ -154,11 +195,27 @@ GUARANTEES = {
             "statemachines/test_subscriber_positions "
             "a_consumer_skips_only_what_is_certainly_not_its_event",
             "statemachines/test_subscribers unconsumed_events_are_kept_and_their_loss_is_reported",
+            "consensus/hosting/program/test_remedies "
+            "a_consumer_passes_over_the_events_of_a_dropped_class",
         ],
     },
     "A lock has one holder": {
         "nobody else in the same group holds it": [
             "lifecycle/test_clocks a_lock_has_one_holder_whatever_the_wall_clocks_do",
+        ],
+        "As long as your lock does not report lost": [
+            "statemachines/test_recipes grants_are_renewed_until_the_group_is_unreachable",
+            "statemachines/test_recipes a_paused_process_knows_at_once_that_it_has_lost_the_lock",
+            "statemachines/test_long_commands "
+            "a_renewal_that_is_committed_after_the_end_of_the_grant_does_not_count",
+        ],
+        "send the lock's fencing token": [
+            "statemachines/test_recipes holders_take_turns_with_growing_tokens",
+            "statemachines/test_locks tokens_grow_after_a_lock_was_free_and_after_a_restart",
+        ],
+        "may issue the same tokens again": [
+            "statemachines/test_waiting "
+            "a_holder_from_before_a_restore_does_not_affect_the_new_holder",
         ],
     },
     "A timer runs once": {
@@ -173,18 +230,35 @@ GUARANTEES = {
             "consensus/group/time/test_time "
             "a_periodic_timer_ends_on_all_members_when_its_command_fails_by_a_vote",
         ],
+        "if a majority of the wall clocks is ahead": [
+            "consensus/group/time/test_time "
+            "dates_follow_a_majority_forward_and_go_back_only_on_request",
+        ],
+        "by up to 1 % of its delay": [
+            "consensus/runtime/test_steady_clock a_jump_is_approached_slowly",
+        ],
     },
     "An exception reaches the caller": {
         "the caller receives it and the members keep running": [
             "consensus/hosting/test_processes exception_in_a_command_fails_only_its_caller",
         ],
+        "some errors halt a member": [
+            "consensus/machines/outcomes/test_results member_specific_exception_halts_the_member",
+        ],
+        "succeeds on a learner": [
+            "consensus/group/failures/test_skip only_a_learner_has_applied_a_command",
+        ],
         "If an argument caused the error, it reaches the caller": [
             "consensus/group/failures/test_errors an_error_of_all_members_reaches_the_caller",
         ],
         "Queries never see partial changes": [
+            "consensus/group/failures/test_resolver "
+            "queries_are_refused_from_the_failure_until_the_verdict_is_on_disk",
             "consensus/group/failures/test_errors the_group_waits_for_a_member_that_is_down",
         ],
         "saves the decision to disk": [
+            "consensus/group/failures/test_resolver "
+            "queries_are_refused_from_the_failure_until_the_verdict_is_on_disk",
             "consensus/group/failures/test_errors "
             "a_failed_command_stays_failed_in_a_replay_with_more_memory",
         ],
@@ -192,14 +266,23 @@ GUARANTEES = {
     "Corrupted data is repaired from other members": {
         "Every log record and snapshot has a checksum": [
             "consensus/engines/native/test_repair every_damaged_page_is_detected",
-            "consensus/engines/native/test_snapshots damaged_snapshot_data_are_discarded",
+            "consensus/storage/test_snapshots every_flipped_bit_is_detected",
         ],
         "it fetches the data from the other members": [
             "consensus/engines/native/test_repair damaged_follower_is_repaired_by_a_running_group",
             "consensus/engines/native/test_repair damaged_leader_is_repaired_by_a_running_group",
+            "consensus/group/failures/test_damage "
+            "a_member_that_has_lost_a_state_does_not_replay_its_log",
         ],
-        "keeps its own log and snapshots": [
-            "consensus/engines/native/test_recovery start_with_a_damaged_snapshot_keeps_the_log",
+        "keeps its log and its vote": [
+            "consensus/engines/native/test_state_requests "
+            "a_rebuilt_member_keeps_its_vote_and_replays_nothing",
+        ],
+        "may delete its snapshots": [
+            "consensus/engines/native/test_repair log_without_its_snapshot_is_repaired",
+        ],
+        "moves the damaged files aside": [
+            "consensus/storage/test_wal salvage_keeps_the_damaged_segments",
         ],
         "does not vote until it has caught up": [
             "consensus/engines/native/test_repair damaged_member_neither_votes_nor_campaigns",
@@ -207,13 +290,20 @@ GUARANTEES = {
         "the member does not start": [
             "consensus/engines/native/test_repair member_without_a_known_term_is_not_repaired",
         ],
+        "has no other copy to repair from": [
+            "consensus/engines/native/test_repair damaged_single_member_does_not_start",
+        ],
     },
     "A member without the group's state does not answer": {
         "does not answer calls or report that it is ready": [
             "consensus/group/checks/test_monitor "
             "a_member_without_the_state_of_its_group_answers_no_read",
             "consensus/hosting/test_backup a_member_that_has_never_had_the_state_saves_no_backup",
-            "lifecycle/test_histories a_random_history",
+            "consensus/hosting/test_replica calls_without_a_majority_end",
+            "consensus/hosting/ports/test_ports a_member_without_a_majority_is_live_but_not_ready",
+        ],
+        "after a member loses its data directory": [
+            "consensus/engines/native/test_directory_ids member_that_lost_its_data_cannot_vote",
         ],
     },
     "Operations keep a majority": {
@@ -221,18 +311,28 @@ GUARANTEES = {
             "consensus/raft/test_changes unsafe_changes_are_refused",
             "consensus/hosting/start/test_recovery a_rebuild_replaces_a_wrong_state",
         ],
-        "A slow voter does not count": [
+        "too slow to store the log does not count": [
+            "chaos/sim/test_slow_voters "
+            "a_removal_is_accepted_exactly_if_the_group_can_commit_afterwards",
             "drills/test_slow_members "
             "a_hung_disk_is_named_and_the_member_catches_up_after_the_repair",
         ],
         "takes concurrent operations into account": [
             "consensus/raft/test_available_members "
             "one_of_three_blocks_all_changes_but_its_own_removal",
+            "consensus/test_promises a_second_rebuild_waits_for_one_that_was_only_granted",
+        ],
+        "turns the check off": [
+            "consensus/test_promises only_the_strict_check_rejects_a_removal_that_ends_the_quorum",
+        ],
+        "counts towards the quorum size immediately": [
+            "consensus/test_promises a_single_voter_accepts_a_second_one_that_has_not_started",
         ],
     },
     "A value is stored unchanged, or reported": {
         "If an argument cannot be stored, the call is rejected": [
             "consensus/codec/test_values unsupported_values_are_refused_with_the_reason",
+            "consensus/test_promises a_call_with_an_argument_that_cannot_be_stored_is_not_applied",
         ],
         "the member reports the value, and keeps its log": [
             "consensus/group/checks/test_monitor "
@@ -245,6 +345,10 @@ GUARANTEES = {
             "no_program_loses_data_silently_and_the_harmless_ones_roll_out",
             "consensus/group/checks/test_outside "
             "a_changed_variable_of_a_module_or_another_class_is_logged",
+        ],
+        "so that corrected code can recover the changes": [
+            "consensus/group/checks/test_kept_log a_fix_recovers_the_changes",
+            "consensus/group/checks/test_kept_log the_log_is_kept_only_up_to_the_limit",
         ],
         "A snapshot preserves as much of an object as copy.deepcopy does": [
             "consensus/codec/kinds/test_generated_classes a_snapshot_keeps_what_deepcopy_keeps",
