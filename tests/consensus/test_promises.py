@@ -140,8 +140,9 @@ def test_a_member_restarts_with_its_last_code_despite_an_incompatibility(replica
     group.restart("a", machines=[second.Shop])
     group.proxy(first.Shop, member="b").order("ann")
     group.settle()
+    group.replicas["a"].rebuild()  # it receives a timer that its own code cannot run
     group.restart("a")
-    assert "requires the argument 'language'" in "".join(group.replicas["a"].status().problems)
+    assert Code.PROGRAM_CHANGED in {each.code for each in group.replicas["a"].status().problems}
     group.stop()  # so that no member reports a further problem
     assert {each.code for each in group.problems()} <= {Code.CODE_DIFFERS, Code.PROGRAM_CHANGED}
 
