@@ -197,7 +197,7 @@ class Lease:
 
     async def _renew(self) -> None:
         try:
-            pause_s = self.ttl_s / RENEWALS_PER_TTL
+            pause_s = self._until_renewal_s()
             while not self.is_lost:
                 await asyncio.sleep(min(pause_s, max(self._expires_at - now(), 0.0)))
                 if not self.is_lost:
@@ -220,7 +220,16 @@ class Lease:
             self._last_error = f" (the last attempt: {error})"
         else:
             if not self.is_lost:
-                self._expires_at = sent_at + ttl_s
+                self.ttl_s, self._expires_at = ttl_s, sent_at + ttl_s
                 self._last_error = ""
-                return ttl_s / RENEWALS_PER_TTL
+                return self._until_renewal_s()
         return RETRY_S
+
+    def _until_renewal_s(self) -> float:
+        """Return the pause before the next renewal.
+
+        Like the deadline, it counts from when the last request was sent. Otherwise a slow answer
+        would delay the next renewal, and leave it less time just when the server needs more.
+        """
+        sent_at = self._expires_at - self.ttl_s
+        return max(sent_at + self.ttl_s / RENEWALS_PER_TTL - now(), 0.0)

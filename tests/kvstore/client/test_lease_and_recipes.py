@@ -286,3 +286,25 @@ async def test_late_renewal_does_not_restore_a_lost_lease() -> None:
         assert lease.is_lost
         with pytest.raises(LeaseLost, match="not renewed within 1 s"):
             lease.check()
+
+
+@pytest.mark.slow
+async def test_a_lease_is_kept_while_each_answer_takes_over_a_third_of_its_ttl() -> None:
+    class SlowAnswers:
+        renewals = 0
+
+        async def call(self, rpc, request, **options):
+            if isinstance(request, pb.LeaseRevokeRequest):
+                return pb.LeaseRevokeResponse()
+            await asyncio.sleep(0.36 * ttl_s)
+            if isinstance(request, pb.LeaseGrantRequest):
+                return pb.LeaseGrantResponse(ID=request.ID, TTL=ttl_s)
+            self.renewals += 1
+            return pb.LeaseKeepAliveResponse(ID=request.ID, TTL=ttl_s)
+
+    ttl_s = 6
+    calls = LeaseCalls()
+    calls.connection = connection = SlowAnswers()
+    async with Lease(calls, ttl_s) as lease:
+        await wait_until(lambda: connection.renewals == 2 or lease.is_lost, 30)
+        lease.check()
