@@ -161,7 +161,7 @@ class Portal:
             job.start()
             return future
         is_first = loop not in self._waking_loops
-        if is_first and self.is_forked:
+        if self.closed or (is_first and self.is_forked):  # also while the loop cancels its tasks
             job.refuse(self.closed_error())
             future.set_result(None)
         elif self.runs_query() or (self.turns and self.turns.is_own()):  # in a query's own loop

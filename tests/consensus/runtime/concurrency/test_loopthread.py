@@ -4,7 +4,9 @@ import asyncio
 
 import pytest
 
+from consensus.errors import Stopped
 from consensus.runtime.concurrency.loopthread import LoopThread
+from consensus.runtime.concurrency.portal import Job
 
 
 @pytest.mark.parametrize("iterations", range(12))
@@ -43,3 +45,21 @@ def test_a_task_that_a_cancelled_task_starts_is_cancelled():
 
     thread.close(last())
     assert [task.cancelled() for task in tasks] == [True]
+
+
+def test_a_job_of_the_ending_loop_itself_is_refused_as_stopped():
+    thread, job = LoopThread("loop"), Job()
+
+    async def call_during_the_end():
+        try:
+            await asyncio.Event().wait()
+        finally:
+            await thread.wait_async(job)
+
+    async def last():
+        thread.spawn(call_during_the_end())
+        await asyncio.sleep(0)
+
+    thread.close(last())
+    with pytest.raises(Stopped):
+        job.outcome()
