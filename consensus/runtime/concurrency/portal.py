@@ -163,7 +163,7 @@ class Portal:
         is_first = loop not in self._waking_loops
         if self.closed or (is_first and self.is_forked):  # also while the loop cancels its tasks
             job.refuse(self.closed_error())
-            future.set_result(None)
+            loop.call_soon(_resolve, [future])  # a caller that retries must not block its loop
         elif self.runs_query() or (self.turns and self.turns.is_own()):  # in a query's own loop
             job.refuse(RuntimeError(_WOULD_BLOCK))
             future.set_result(None)

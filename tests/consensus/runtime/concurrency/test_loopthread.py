@@ -63,3 +63,13 @@ def test_a_job_of_the_ending_loop_itself_is_refused_as_stopped():
     thread.close(last())
     with pytest.raises(Stopped):
         job.outcome()
+
+
+async def test_a_refused_job_lets_other_tasks_of_its_caller_run():
+    thread, job, others = LoopThread("loop"), Job(), []
+    await asyncio.to_thread(thread.close, asyncio.sleep(0))
+    asyncio.get_running_loop().call_soon(others.append, "has run")
+    await thread.wait_async(job)
+    assert others == ["has run"]
+    with pytest.raises(Stopped):
+        job.outcome()
