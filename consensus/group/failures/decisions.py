@@ -115,7 +115,10 @@ class Decisions:
         return self.notes.by_index.get(index, Note())
 
     def verdict(self, index: int) -> Verdict | None:
-        """Return the latest verdict. After a restart, the notes may be ahead of the log."""
+        """Return the latest verdict. After a restart, the notes may be ahead of the log.
+
+        The note wins over a ballot with as many skips, which matters after a skip of the vote.
+        """
         sources = (self.notes.by_index.get(index), self.ballots.get(index))
         verdicts = [each.verdict for each in sources if each and each.verdict]
         return max(verdicts, key=lambda each: each.skips, default=None)

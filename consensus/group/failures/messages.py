@@ -73,7 +73,7 @@ def has_applied_skipped(index: int, skipped_index: int, obstacle: str) -> Proble
         f"this member is paused at index {index}: it may have applied the skipped command "
         f"{skipped_index}, and needs the state of the others",
         remedy=f"{remedy}. If none has, `raftyard skip {index}` continues with this member's "
-        "state, including the command",
+        "state, including the command. Skip on one member only",
     )
 
 

@@ -15,6 +15,9 @@ Invariants:
    even if the command would succeed now.
 5. A skip replaces an earlier skip only if no voter with the chosen state answers
    (``repeated_skips``). So the commands after a skip keep their results.
+6. A skip of a deciding vote keeps a state that contradicts that vote. Only members that certainly
+   have this state continue, and their notes say how they have really passed the command. So
+   invariants 2 and 4 also hold for such a skip.
 
 The states of a member:
 
@@ -38,6 +41,8 @@ import asyncio
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
+
+import attrs
 
 from consensus.errors import ConsensusError, InvalidCommand
 from consensus.group.failures import messages
@@ -117,11 +122,12 @@ class Resolver:
         self._voter.answer_earlier_ballots()
         self._voter.answer_during_query(vote.index)
 
-    def hold(self, index: int) -> Pause | None:
+    def hold(self, index: int, *, is_vote: bool) -> Pause | None:
         """Return a pause if the marked command at ``index`` must not run before a verdict."""
         decisions = self._decisions
         is_requested = index == decisions.pause_at and not self.is_skipped(index)
-        if is_requested or decisions.wants_skip(index):
+        # Only ``vote_steps`` knows the effect with which a vote must be skipped.
+        if is_requested or (decisions.wants_skip(index) and not is_vote):
             return self._pause(PausedAt(index, NO_EFFECT, ""))
         if decisions.awaits_verdict(index):
             return self._pause(PausedAt(index, NO_EFFECT, "an error before the restart"))
@@ -249,19 +255,19 @@ class Resolver:
     def vote_steps(self, entry: Entry) -> Steps[None]:
         """React to a vote about a command that this member has passed."""
         decisions, index = self._decisions, Vote.decode(entry.command).index
-        note, ballot = decisions.note(index), decisions.ballots.get(index)
+        ballot = decisions.ballots.get(index)
         verdict = ballot.verdict if ballot else None
         if verdict is None:
             self._voter.answer_ballot(index)
         elif verdict.decided_at == entry.index and not _stands(verdict):
             if self._differs_from(verdict, index):
-                # The member pauses at the vote's index, so an operator can also skip that index.
-                cause = f"the decision against the command at index {index}"
-                yield from self._store_limit(entry.index, NO_EFFECT)
-                while not decisions.agrees(entry.index, NO_EFFECT):
-                    yield self._pause(PausedAt(entry.index, NO_EFFECT, cause, entry.index, index))
-                yield from self._pass(entry.index, decisions.note(entry.index))
-            yield from self._pass(index, note)
+                yield from self._await_skip_of_vote(entry.index, index, verdict)
+            else:
+                # A replay may have omitted the command that the operator has asked to keep.
+                # The request then chooses the state of the members that have applied it.
+                while decisions.wants_skip(entry.index):
+                    yield self._pause(PausedAt(entry.index, NO_EFFECT, ""))
+                yield from self._pass(index, decisions.note(index))
         decisions.forget_old_ballot(index)
 
     def restored_steps(self, index: int) -> Steps[None]:
@@ -324,6 +330,30 @@ class Resolver:
         while not self._decisions.agrees(index, effect):
             yield self._pause(PausedAt(index, effect, cause, self._decisions.needed_index(index)))
 
+    def _await_skip_of_vote(self, vote_index: int, index: int, verdict: Verdict) -> Steps[None]:
+        """Pause at the vote that has decided against the way in which this member passed ``index``.
+
+        Usually a snapshot ends the pause. If an operator skips the vote instead, the member keeps
+        its state (invariant 6).
+        """
+        decisions = self._decisions
+        own = decisions.note(index).verdict
+        has_applied = _stands(own) and index > self._restored_index
+        # Members that have applied the command have the same state. Other states may all differ.
+        effect = NO_EFFECT if has_applied else f"the state of {self._parts.engine.node_id}"
+        cause = f"the decision against the command at index {index}"
+        yield from self._store_limit(vote_index, effect)
+        while not decisions.agrees(vote_index, effect):
+            yield self._pause(PausedAt(vote_index, effect, cause, vote_index, index))
+
+        # With the verdict's number of skips, this note overrides the verdict in a replay.
+        # ``_pass`` stores it together with the note about the vote.
+        note = decisions.notes.by_index.setdefault(index, Note())
+        own = own or Verdict(Outcome.APPLIED, NO_EFFECT, vote_index)
+        latest = decisions.verdict(index) or verdict
+        note.verdict = attrs.evolve(latest, outcome=own.outcome, effect=own.effect)
+        yield from self._pass(vote_index, decisions.note(vote_index))
+
     def _store_limit(self, index: int, effect: str) -> Steps[None]:
         """Record how far the member has applied, if it is about to pause at ``index``.
 
@@ -366,7 +396,9 @@ class Resolver:
             # A snapshot has no notes. It cannot include a command that has failed on all members,
             # but it can include a command that was skipped later.
             return index > self._restored_index or verdict.skips > 0
-        return _stands(own) or (own.skips < verdict.skips and own.effect != verdict.effect)
+        if _stands(own):
+            return not own.skips or own.skips < verdict.skips
+        return own.skips < verdict.skips and own.effect != verdict.effect
 
     def _pass(self, index: int, note: Note) -> Steps[None]:
         """Store the verdict with which the member continues, before it answers any call."""

@@ -132,8 +132,9 @@ class FailureService(Service):
             part = part[: self.gate.passable(entries[: len(part)])]
             if not part:
                 return (yield from self.resolver.block_steps(indexes[0], self.gate.problem))
-        pause = self.resolver.hold(indexes[0]) if indexes[0] in marked else None
-        return pause or part
+        if indexes[0] not in marked:
+            return part
+        return self.resolver.hold(indexes[0], is_vote=entries[0].command.startswith(PREFIX)) or part
 
     def apply_part(self, entries: Sequence[Entry]) -> Steps[list[Any]]:
         part = range(entries[0].index, entries[-1].index + 1)

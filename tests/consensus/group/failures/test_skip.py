@@ -1,9 +1,9 @@
 """An operator can read a member that a command has stopped, and skip the command."""
 
-import asyncio
 import json
 import subprocess
 import sys
+from unittest.mock import patch
 
 import pytest
 from click.testing import CliRunner
@@ -11,6 +11,7 @@ from click.testing import CliRunner
 from consensus import (
     ConsensusError,
     InvalidCommand,
+    NotLeader,
     Refused,
     Replica,
     StorageError,
@@ -18,7 +19,9 @@ from consensus import (
     with_options,
 )
 from consensus.cli import main
+from consensus.engines.native.driver import Driver
 from consensus.group.failures import notes, resolver
+from consensus.group.failures.repeated_skips import RepeatedSkips
 from consensus.group.failures.votes import Outcome, Vote
 from consensus.runtime.behaviours import Behaviour
 from consensus.testing.machines import POISON, BreakableMachine
@@ -40,6 +43,20 @@ def halt(group, names="abc"):
     for name in names:
         wait_until_sync(lambda name=name: group[name].status().halted, 60)
     return index
+
+
+def propose(replica, vote):
+    """Log a vote. A leader that needs a state may be transferring its leadership meanwhile."""
+    started = replica._started()
+
+    def is_logged():
+        try:
+            started.thread.run(started.runner.node._proposals.propose_vote(vote.encode()))
+        except NotLeader:
+            return False
+        return True
+
+    wait_until_sync(is_logged, 60, "the vote to be logged")
 
 
 def halted_group(members):
@@ -135,24 +152,82 @@ def test_a_learner_takes_the_state_instead_of_skipping(members):
     assert group.states() == [["before", "bad"]] * 2
 
 
+def lose_the_state_of_a_skip(group, *, has_snapshots=False):
+    """Let b and c apply a command that a skips. Return the index of the vote, where they pause."""
+    group.proxies["a"].read()
+    index = group["a"].status().applied_index + 1
+    group.restart("a", pause_at=index)
+    group.proxies["b"].add("kept")
+    group.wait_paused(index, "on request", "a")
+    group.stop("a")
+    for name in "bc" if has_snapshots else "":
+        group.proxies[name].read()
+        group[name].save_snapshot()
+    # The vote of a member that is lost before it sends its state.
+    propose(group["b"], Vote(index, "a", Outcome.SKIPPED, skips=1))
+    group.wait_paused(index + 1, f"raftyard skip {index + 1}")
+    return index + 1
+
+
 @slow
 @pytest.mark.drill("skipped-command-applied")
 def test_members_keep_a_skipped_command_if_no_member_has_a_state_without_it(members):
     group = members(Shelf)
-    group.restart("a", pause_at=1)
-    group.proxies["b"].add("kept")
-    group.wait_paused(1, "on request", "a")
-    group.stop("a")
-    # The vote of a member that is lost before it sends its state.
-    vote = Vote(1, "a", Outcome.SKIPPED, skips=1).encode()
-    group["b"]._started().read(
-        lambda runner: asyncio.ensure_future(runner.node._proposals.propose_vote(vote))
-    )
-    group.wait_paused(2, "raftyard skip 2")
-    group["b"].skip_entry(2)
+    group["b"].skip_entry(lose_the_state_of_a_skip(group))
     group.proxies["c"].add("after")
     group.start("a", pause_at=0)
     assert group.states() == [["kept", "after"]] * 3
+
+
+@slow
+@pytest.mark.parametrize("machine", [Shelf, Table])
+@pytest.mark.parametrize("names", ["b", "c", "bc"])
+def test_a_replay_keeps_a_skipped_command_that_the_group_has_kept(members, machine, names):
+    group = members(machine)
+    group["b"].skip_entry(lose_the_state_of_a_skip(group))
+    group.proxies["c"].add("after")
+    assert group.states() == [["kept", "after"]] * 2
+    for _ in range(2):
+        group.stop(*names, crash=True)
+        group.start(*names)
+        assert group.states() == [["kept", "after"]] * 2
+
+
+@slow
+@pytest.mark.parametrize("has_snapshots", [False, True])
+def test_a_vote_is_skipped_in_the_directory_of_a_stopped_member(members, has_snapshots):
+    group = members(Shelf)
+    index = lose_the_state_of_a_skip(group, has_snapshots=has_snapshots)
+    group.stop("b")
+    notes.skip_entry(group.directory / "b", index)
+    group.start("b")
+    group.proxies["c"].add("after")
+    assert group.states() == [["kept", "after"]] * 2
+
+
+@slow
+@pytest.mark.parametrize(("name", "index", "kept"), [("a", 5, ["skipped"]), ("b", 4, [])])
+def test_one_skip_ends_the_pauses_that_two_simultaneous_skips_cause(members, name, index, kept):
+    group = members(Shelf)
+    group.restart("b", pause_at=1)
+    group.proxies["a"].add("skipped")
+    group.wait_paused(1, "on request", "b")
+    group.stop("c")
+    # The leader checks both skips before either takes effect, and no state arrives meanwhile.
+    is_simultaneous = patch.object(RepeatedSkips, "_has_chosen_state", return_value=False)
+    with is_simultaneous, patch.object(Driver, "_send_state"):
+        group["b"].skip_entry(1)
+        group.wait_paused(2, "raftyard skip 2", "a")
+        propose(group["b"], Vote(1, "c", Outcome.SKIPPED, "a lost state", skips=2))
+        group.wait_paused(3, "raftyard skip 3", "b")
+        group["a"].skip_entry(2)
+        wait_until_sync(lambda: group["a"].status().applied_index == 4, 60)
+        group["b"].skip_entry(3)
+        group.wait_paused(5, "Skip on one member only", "a")
+        group.wait_paused(4, "Skip on one member only", "b")
+    group[name].skip_entry(index)
+    group.start("c")
+    assert group.states() == [kept] * 3
 
 
 @slow
