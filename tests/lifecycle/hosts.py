@@ -127,6 +127,10 @@ class Hosts(Extension):
         A restart cannot reproduce what a failure has left on a removed member, or in a state with a
         command that was skipped afterwards. That needs a skip. So does a member that has applied a
         skipped command, if the others wait for its state after a later command.
+
+        At first, all members act, as they may if their operators do not coordinate. Each skip can
+        then pause the other member at a new vote. So once a vote has been skipped, only one member
+        skips, as the status advises.
         """
         run = self.run
         live = [each for each in run.members.values() if run.group.is_live(each.name)]
@@ -138,21 +142,25 @@ class Hosts(Extension):
         elif time.monotonic() > self._working_s + STUCK_S:
             self.end()
             run.counts.update(["outcome no voter has the state"])
+            skipping = [it for it in needy if self._needs_skip(statuses[it.name])]
+            if self._revived and skipping:
+                needy = [min(skipping, key=lambda it: (it not in intact, it.name))]
             for member in needy:
                 self._restart_or_skip(member, statuses[member.name])
             self._working_s = time.monotonic()
 
-    def _restart_or_skip(self, member: MemberState, status: NodeStatus) -> None:
+    def _needs_skip(self, status: NodeStatus) -> bool:
         run, index = self.run, status.paused_index
-        problems = map(Problem.of, status.problems)
-        has_applied_skipped = any(it.code is Code.SKIPPED_COMMAND_APPLIED for it in problems)
         staying = {name for name, each in run.members.items() if not each.is_leaving}
         failed_on = {name for at, name in self._failed_on if at == index}
-        follows_skip = bool(failed_on) and max(run.records.skipped, default=index) < index
-        needs_skip = failed_on - staying or follows_skip or has_applied_skipped
-        if (index, member.name) in self._restarted_at and needs_skip:
+        follows_skip = bool(failed_on) and any(each < index for each in run.records.skipped)
+        return bool(failed_on - staying) or follows_skip or _has_applied_skipped(status)
+
+    def _restart_or_skip(self, member: MemberState, status: NodeStatus) -> None:
+        run, index = self.run, status.paused_index
+        if (index, member.name) in self._restarted_at and self._needs_skip(status):
             self._orphaned.add(index)
-            if has_applied_skipped:
+            if _has_applied_skipped(status):
                 self._revived[index] = set(run.records.skipped)
             run.skip(run.replica(member), index)
         else:
@@ -233,6 +241,10 @@ def _can_continue(status: NodeStatus) -> bool:
     """A member that waits for a snapshot from a paused leader refers to that leader's remedy."""
     remedies = [Problem.of(problem).remedy for problem in status.problems]
     return not (status.paused_index or any("for the paused member" in it for it in remedies))
+
+
+def _has_applied_skipped(status: NodeStatus) -> bool:
+    return any(Problem.of(it).code is Code.SKIPPED_COMMAND_APPLIED for it in status.problems)
 
 
 class _Current:

@@ -158,6 +158,56 @@ def test_only_a_lost_state_excuses_a_replaced_skip(
     assert result.counts["outcome applied and then skipped"] == (verdict == "state lost")
 
 
+@operation(0)
+def skip_the_later_command_first(run: Run) -> None:
+    """One command fails on b, and the next on a. Each member then skips its own command."""
+    a, b = (run.group.replicas[name] for name in "ab")
+
+    def fail_on(member: int, replica: Replica) -> int:
+        break_hosts(run, members=(member,))
+        calls.command(run, "Vault", "transfer", {"amount": 1}, timeout_s=2)()
+        wait_until_sync(lambda: replica.status().paused_index, 60)
+        return replica.status().paused_index
+
+    a.transfer_leadership("a")
+    with patch.object(Driver, "_send_state"):
+        first, second = fail_on(1, b), fail_on(0, a)
+        run.skip(a, second)
+        wait_until_sync(lambda: not a.status().paused_index, 60)
+        run.skip(b, first)
+        wait_until_sync(lambda: b.status().paused_index == second, 60)
+        wait_until_sync(lambda: a.status().paused_index > second, 60)
+
+
+def test_a_skip_is_repeated_if_its_state_includes_a_command_that_was_skipped_later() -> None:
+    steps = [TRANSFER, SETTLE, Step("stop", member=2, stay_down=True)]
+    steps += [Step("skip_the_later_command_first"), SETTLE, TRANSFER]
+    result = Lifecycle(SUBJECTS["Vault"]).replay(History(Setup(), steps))
+    assert result.violation is None, f"{result.violation}\n{result.history}"
+    assert result.counts["outcome no voter has the state"]
+
+
+@operation(0)
+def skip_before_two_failures(run: Run) -> None:
+    """A command fails on b, and the next two on a. Then b skips the first, which a has applied."""
+    a, b = (run.group.replicas[name] for name in "ab")
+    a.transfer_leadership("a")
+    with patch.object(Driver, "_send_state"):
+        for member in 1, 0, 0:
+            break_hosts(run, members=(member,))
+            calls.command(run, "Vault", "transfer", {"amount": 1}, timeout_s=30)()
+            wait_until_sync(lambda: "needs the state" in str(b.status().problems), 60)
+        run.skip(b, first := b.status().paused_index)
+        wait_until_sync(lambda: b.status().paused_index > first and a.status().paused_index, 60)
+
+
+def test_a_group_recovers_after_both_members_have_skipped_their_own_index() -> None:
+    steps = [TRANSFER, SETTLE, Step("skip_before_two_failures"), SETTLE, TRANSFER]
+    result = Lifecycle(SUBJECTS["Vault"]).replay(History(Setup(size=2, founders=2), steps))
+    assert result.violation is None, f"{result.violation}\n{result.history}"
+    assert result.counts["outcome no voter has the state"] > 2
+
+
 def begin(every: int) -> Step:
     arguments = {"key": 0, "every": every}
     return Step("command", machine="Metronome", method="begin", arguments=arguments, timeout_s=30)
