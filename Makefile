@@ -46,7 +46,7 @@ run: $(VENV)/.product ## Start a three-node kvstore cluster on loopback; Ctrl-C 
 test: $(VENV)/.dev ## Run the fast tests (4 minutes on 2 cores)
 	$(PYTEST) -n $$(($(JOBS) * 3 / 2)) -m "not slow" $(PYTEST_ARGS)
 
-test-all: setup ## Install etcd, Chromium and others, and run all tests (about an hour)
+test-all: setup ## Install etcd, Chromium and others, and run all tests (over 90 minutes on 2 cores)
 	$(PYTEST) -n $(JOBS) $(PYTEST_ARGS)
 
 coverage: ## Run the fast tests and measure their branch coverage
