@@ -34,7 +34,8 @@ RELEASE_0_6: Final = "0577536"
 RELEASE_0_7: Final = "ed689ca"
 RELEASE_0_8: Final = "2733dfc"
 RELEASE_0_9: Final = "6abdff0"
-PREVIOUS_COMMIT: Final = RELEASE_0_9
+RELEASE_0_10: Final = "a7ae3ac"
+PREVIOUS_COMMIT: Final = RELEASE_0_10
 ALL_COMMITS: Final = (
     *RELEASES_0_1,
     RELEASE_0_2,
@@ -45,6 +46,7 @@ ALL_COMMITS: Final = (
     RELEASE_0_7,
     RELEASE_0_8,
     RELEASE_0_9,
+    RELEASE_0_10,
 )
 """Every release, in order."""
 

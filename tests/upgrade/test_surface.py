@@ -53,6 +53,7 @@ NEW_MODULES = {
     "ed689ca": [],
     "2733dfc": [],
     "6abdff0": [],
+    "a7ae3ac": [],
 }
 """The modules that have become public with each release."""
 
