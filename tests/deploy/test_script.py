@@ -6,7 +6,7 @@ from consensus.runtime.releases import NEWEST_RELEASE, release_name
 from tests.deploy.releases import PASSES, RAISES, RAISES_AFTER_TRIAL, Load, Releases
 from tests.deploy.systemd import Units
 from tests.deploy.waiting import wait_for
-from tests.upgrade.releases import RELEASE_0_8, RELEASE_0_9, released
+from tests.upgrade.releases import RELEASE_0_8, RELEASE_0_9, RELEASE_0_10, released
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 
@@ -110,7 +110,9 @@ def test_a_migration_that_fails_on_all_voters_is_explained_and_corrected(units, 
         assert load.price() == 3
 
 
-@pytest.mark.parametrize(("commit", "active"), [(RELEASE_0_8, "0.8"), (RELEASE_0_9, "0.9")])
+@pytest.mark.parametrize(
+    ("commit", "active"), [(RELEASE_0_8, "0.8"), (RELEASE_0_9, "0.9"), (RELEASE_0_10, "0.10")]
+)
 def test_one_package_upgrades_raftyard_and_the_program(units, release, tmp_path, commit, active):
     old = release(1)
     (old / "library").symlink_to(released(commit).tree)

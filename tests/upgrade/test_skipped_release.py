@@ -14,6 +14,7 @@ from tests.upgrade.releases import (
     RELEASE_0_7,
     RELEASE_0_8,
     RELEASE_0_9,
+    RELEASE_0_10,
     released,
 )
 
@@ -63,6 +64,7 @@ replica.stop()
         (RELEASE_0_7, 3, "fails-early"),
         (RELEASE_0_8, 1, "fails-late"),
         (RELEASE_0_9, 1, "fails-late"),
+        (RELEASE_0_10, 1, "fails-late"),
     ],
 )
 def test_the_old_package_starts_again_and_a_corrected_one_serves(tmp_path, commit, size, bad_label):
