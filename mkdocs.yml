@@ -175,6 +175,7 @@ nav:
       - project/UPGRADING.md
       - project/OLDER_RELEASES.md
       - repository/CHANGELOG.md
+      - project/CHANGELOG_ARCHIVE.md
       - project/GLOSSARY.md
       - project/ARCHITECTURE.md
       - project/DEPLOYMENT_PROTOCOL.md
