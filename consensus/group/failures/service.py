@@ -170,10 +170,6 @@ class FailureService(Service):
         remedy = messages.halt_remedy(indexes, label, is_automatic=is_automatic)
         self._parts.state.halt_after(cause, messages.halted(indexes), remedy)
 
-    def may_have_acknowledged(self, index: int) -> bool:
-        """Return whether this member may have acknowledged a command before its last startup."""
-        return index <= self._decisions.applied_max
-
     async def record_stop(self) -> None:
         """Note that the rest of the log was not applied: the next start may vote about it.
 

@@ -7,14 +7,11 @@ import time
 from concurrent.futures import Future
 
 import pytest
-from structlog.testing import capture_logs
 
-from consensus import MethodMachine, OutcomeUnknown, command, query
-from consensus.group.failures.notes import Notes
+from consensus import MethodMachine, command, query
 from consensus.hosting import stuck_leader
 from consensus.machines.outcomes.large import idle_timeout
 from consensus.node import lifecycle
-from consensus.node.applier import Applier
 from consensus.report import GroupReport, MemberDetails, MemberView
 from tests.consensus.hosting.hosts import addresses
 from tests.waiting import wait_until_sync
@@ -81,81 +78,18 @@ def add(hosts, name, count):
     return hosts[name].status().applied_index
 
 
-def stop_behind(hosts, delays, monkeypatch, name, index):
-    """Stop a member that has received ``index``. It applies again once it has chosen its end."""
-    skip_backlog = Applier.skip_backlog
-
-    def skip(applier, must_apply):
-        skip_backlog(applier, must_apply)
-        delays.end()
-
-    wait_until_sync(lambda: hosts[name].status().engine.commit_index >= index, WAIT_S)
-    with monkeypatch.context() as patch:
-        patch.setattr(Applier, "skip_backlog", skip)
-        hosts.stop(name)
-    return Notes.read(hosts.directory / name).applied_max
-
-
-def test_a_shutdown_skips_the_backlog_and_saves_the_state(hosts, delays, monkeypatch):
+def test_a_shutdown_names_its_backlog_and_applies_all_of_it(hosts, delays, monkeypatch, caplog):
+    monkeypatch.setattr(lifecycle, "STOP_WAIT_S", 0.05)
     delays.hold("c")
-    add(hosts, "a", 1)
-    wait_until_sync(lambda: hosts["c"]._run(has_backlog), WAIT_S)
     index = add(hosts, "a", 10)
-    with capture_logs() as logs:
-        applied_max = stop_behind(hosts, delays, monkeypatch, "c", index)
-    assert "not saved" not in str(logs)
-    assert hosts.machines["c"].count <= 2
-    assert applied_max <= index - 10
-
-    hosts.start("c", hosts.members, Tally, **TIMING)
-    assert hosts["c"]._run(restored_index) == applied_max
-    hosts["c"].wait_ready()
-    assert hosts.notes["c"].read() == 12
-
-
-def test_a_shutdown_applies_a_command_that_its_caller_knows_to_be_committed(
-    hosts, delays, monkeypatch
-):
-    delays.hold("c")
-    add(hosts, "a", 5)
-
-    async def propose_until_committed(node):
-        while True:
-            with pytest.raises(OutcomeUnknown) as unknown:
-                await node.propose(Tally.encode("add"), 0.5)
-            if unknown.value.committed:
-                return
-
-    hosts["c"]._run(propose_until_committed)
-    told = hosts.notes["a"].read()
-    index = add(hosts, "a", 5)
-    assert stop_behind(hosts, delays, monkeypatch, "c", index) < index
-    assert hosts.machines["c"].count == told
-
-
-def test_a_voter_applies_the_commands_of_a_learner_before_it_stops(hosts, delays, monkeypatch):
-    members = hosts["a"].add_member("d", addresses("d")["d"], learner=True)
-    hosts.start("d", members, Tally, join=True, **TIMING)
-    hosts["d"].wait_ready()
-    delays.hold("c")
-    add(hosts, "a", 3)
-    add(hosts, "d", 1)
-    index = add(hosts, "a", 3)
-    assert stop_behind(hosts, delays, monkeypatch, "c", index) < index
-    assert hosts.machines["c"].count == 5
-
-
-def test_a_slow_shutdown_names_the_backlog(hosts, delays, monkeypatch, caplog):
-    monkeypatch.setattr(lifecycle, "SLOW_STOP_S", 0.1)
-    delays.hold("c")
-    add(hosts, "a", 1)
-    wait_until_sync(lambda: hosts["c"]._run(has_backlog), WAIT_S)
+    wait_until_sync(lambda: hosts["c"]._run(delivered_index) >= index, WAIT_S)
     stopping = threading.Thread(target=hosts.stop, args="c")
     stopping.start()
-    wait_until_sync(lambda: "the stop takes long" in caplog.text, WAIT_S)
+    wait_until_sync(lambda: "must apply earlier commands" in caplog.text, WAIT_S)
     delays.end()
     stopping.join(WAIT_S)
-    assert "must apply earlier commands" in caplog.text
+    assert hosts.machines["c"].count == 11
+    assert "not saved" not in caplog.text
 
 
 async def test_the_time_limit_of_a_shutdown_is_extended_while_commands_are_applied():
@@ -195,9 +129,5 @@ def test_a_leader_keeps_its_role_during_a_pause_or_a_switch(obstacle):
     assert stuck_leader._faster_members(report(**obstacle), 5) == set()
 
 
-async def has_backlog(node):
-    return bool(node.unapplied())
-
-
-async def restored_index(node):
-    return node.group.machine.restored_index
+async def delivered_index(node):
+    return node.group.parts.applier.delivered_index

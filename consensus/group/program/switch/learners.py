@@ -22,9 +22,6 @@ from consensus.group.program.switch.reports import SwitchReports
 from consensus.group.service import Service
 from consensus.node.layer import VOTE_PREFIX
 from consensus.node.parts import NodeParts
-from consensus.node.proposals import member_hash
-from consensus.node.voters import voters_of
-from consensus.types import Committed
 
 DRAIN_S: Final = 1.0
 
@@ -56,16 +53,6 @@ class LearnerCommands(Service):
         if rules.accepts_learner_commands(self._reports.own, is_stopping=is_stopping):
             return True
         return all(command.startswith(_ENDS_PAUSE) for command in commands)
-
-    def must_apply(self, run: Committed) -> bool:
-        """Return whether a stopping voter must apply commands because a learner proposed them.
-
-        A proposer that is no longer a member may have been a learner.
-        """
-        if not self._gate.is_enforced:
-            return False
-        voters = voters_of(self._engine)
-        return self._engine.node_id in voters and run.member not in map(member_hash, voters)
 
     async def drain(self) -> None:
         """Let a voter that is stopping apply the commands in its log before it saves its state.
