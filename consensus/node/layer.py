@@ -133,10 +133,6 @@ class Layer:
         ``finish_commands`` returns when this member acknowledges no further command.
         """
 
-    def must_apply(self, run: Committed) -> bool:
-        """Return whether a member that is behind must apply others' commands before it stops."""
-        return True
-
     def close(self) -> None:
         """Close the machine, after the engine has stopped."""
 
