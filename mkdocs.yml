@@ -103,6 +103,7 @@ nav:
               - library/TYPES.md
               - library/TABLES.md
               - library/CALLS.md
+              - library/OVERLOAD.md
               - library/TIME.md
               - library/RECIPES.md
               - library/TESTING.md
