@@ -100,7 +100,7 @@ class _NativeProvider(EngineProvider):
 
     def isolation(self) -> Problem | None:
         with contextlib.suppress(Stopped):  # the engine does not run
-            if self.engine.member.driver.closed or self._survey.has_leader:
+            if self.engine.member.is_closed or self._survey.has_leader:
                 return None
             diagnosis = self._diagnose()
             if diagnosis.is_joining:
@@ -203,7 +203,7 @@ class _NativeProvider(EngineProvider):
     def _refuse_own_group(self) -> None:
         settings = self._settings
         # The first member of a group gets ``join`` after the growth, and may be the last one left.
-        has_shrunk = bool(self.engine.member.driver.core.configuration.removed)
+        has_shrunk = self.engine.member.has_removed_members
         if self._stored and self._stored.origin == settings.name and not has_shrunk:
             raise ConfigError(
                 f"cannot join {settings.join}: {settings.directory} has the data of a group that "

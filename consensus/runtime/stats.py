@@ -71,7 +71,7 @@ class PeerTraffic:
 
 @attrs.frozen(slots=True)
 class EngineStats:
-    """Log sync durations and per-peer traffic, if the engine measures them."""
+    """The state of an engine's disk and peers. Each default means that the engine cannot tell."""
 
     log_syncs: Durations | None = None
     """How long each sync of the log to disk took; None if the engine does not measure it."""
@@ -79,3 +79,11 @@ class EngineStats:
     """The traffic with each other member, by its id; empty if the engine does not count it."""
     late_heartbeats: int = 0
     """The number of heartbeats that this member, as leader, sent at least one interval late."""
+    unsynced_s: float | None = None
+    """The age of the oldest write to the log that is not synced yet; None if there is no such
+    write. New in 0.11."""
+    members_behind: frozenset[NodeId] = frozenset()
+    """On the leader, the members that have not stored the log as it was several election timeouts
+    ago. They may be down, and may include the leader. New in 0.11."""
+    members_awaiting_snapshot: frozenset[NodeId] = frozenset()
+    """On the leader, the members that can catch up only through a snapshot. New in 0.11."""

@@ -47,6 +47,7 @@ from consensus.raft.messages import (
     InstallSnapshot,
     Propose,
 )
+from consensus.raft.progress import ProgressState
 from consensus.runtime.concurrency.steps import call_when_done, wait_step
 from consensus.runtime.logs import get_logger
 from consensus.runtime.releases import is_at_least
@@ -273,8 +274,34 @@ class RunningMember:
             log_term=core.log.last_term,
         )
 
+    @property
+    def is_closed(self) -> bool:
+        """Whether the member has stopped or halted."""
+        return self.driver.closed
+
+    @property
+    def has_removed_members(self) -> bool:
+        """Whether any member has ever been removed from the group."""
+        return bool(self.driver.core.configuration.removed)
+
     def stats(self) -> EngineStats:
-        return EngineStats(self._syncs, self.transport.traffic, self._late_heartbeats)
+        counters = self._syncs, self.transport.traffic, self._late_heartbeats
+        if self.driver.closed:
+            return EngineStats(*counters)
+        core = self.driver.core
+        tick_s = self._config.transport.election_timeout_s / core.config.election_timeout_ticks
+        members = self.peers.members if core.is_leader else ()
+        return EngineStats(
+            *counters,
+            unsynced_s=core.unsynced_ticks * tick_s if core.writes else None,
+            members_behind=frozenset(each.id for each in members if not core.keeps_up(each.id)),
+            members_awaiting_snapshot=frozenset(
+                name
+                for name, peer in core.progress.items()
+                if peer.state is ProgressState.SNAPSHOT
+                or peer.next_index <= core.log.snapshot.index
+            ),
+        )
 
     def received(self, sender: NodeId, envelope: wire.Envelope) -> None:
         if self.driver.closed:

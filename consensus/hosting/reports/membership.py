@@ -61,6 +61,12 @@ def awaits_first_connection(engine: Engine, peer: NodeId) -> bool:
     return traffic is not None and not (traffic.connected or traffic.disconnects)
 
 
+def can_answer(engine: Engine, peer: NodeId) -> bool:
+    """Return False if a peer is known to have no connection to this member."""
+    running = running_member(engine)
+    return running is None or running.transport.hears(peer)
+
+
 def lasting_failure(engine: Engine, peer: NodeId, lasting_s: float) -> str:
     """Return why this member has been unable to connect to a peer for that long; otherwise ""."""
     running = running_member(engine)
@@ -82,6 +88,6 @@ def identity_fields(engine: Engine, status: EngineStatus) -> dict[str, Any]:
 
 def running_member(engine: Engine) -> RunningMember | None:
     with contextlib.suppress(Stopped):  # it has not started
-        if isinstance(engine, NativeEngine) and not engine.member.driver.closed:
+        if isinstance(engine, NativeEngine) and not engine.member.is_closed:
             return engine.member
     return None

@@ -12,9 +12,8 @@ from typing import Final
 
 from consensus.engine import Engine
 from consensus.group.node import Node
-from consensus.hosting.reports.membership import lasting_failure, running_member
+from consensus.hosting.reports.membership import can_answer, lasting_failure
 from consensus.problems import Code, Problem, advised
-from consensus.raft.progress import ProgressState
 from consensus.report import MemberDetails, cut_off, is_slow
 from consensus.types import Member, NodeId
 
@@ -23,10 +22,8 @@ BEHIND_S: Final = 4.0
 
 
 def keeps_up(engine: Engine, name: NodeId) -> bool:
-    """Return False if this member leads, and knows that a member is behind; see ``RaftState``."""
-    running = running_member(engine)
-    core = running.driver.core if running else None
-    return core is None or not core.is_leader or core.keeps_up(name)
+    """Return False if this member leads, and knows that a member is behind."""
+    return name not in engine.stats().members_behind
 
 
 class SlowPeers:
@@ -51,8 +48,7 @@ class SlowPeers:
     ) -> Problem | None:
         """Return why a member that is not available is behind; None if it is down or knows why."""
         engine, name = self._engine(), member.id
-        running = running_member(engine)
-        if running is None or not (running.transport.hears(name) and self._is_heard(name)):
+        if not (can_answer(engine, name) and self._is_heard(name)):
             return None
         if lasting_failure(engine, name, engine.scaled_timeout_s(self._silence_s)):
             return cut_off(name, member.address)
@@ -63,12 +59,7 @@ class SlowPeers:
         is_joining = details and not details.has_state and not leader.status().paused_index
         if is_slow(details) or is_joining or (details and details.running_query):
             return None
-        core = running.driver.core
-        progress = core.progress.get(name)
-        if progress and (
-            progress.state is ProgressState.SNAPSHOT
-            or progress.next_index <= core.log.snapshot.index
-        ):
+        if name in engine.stats().members_awaiting_snapshot:
             return _awaits_snapshot(name, leader)
         cause = f"the network does not deliver the log from {engine.node_id} to {name} in time"
         remedy = "Check the bandwidth, packet loss and MTU between these members"

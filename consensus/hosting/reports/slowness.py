@@ -18,7 +18,6 @@ from time import monotonic
 from typing import Final, NamedTuple
 
 from consensus.group.node import Node
-from consensus.hosting.reports.membership import running_member
 from consensus.hosting.reports.reporter import Reporter
 from consensus.node.scheduler import MERGED_COMMANDS_MAX
 from consensus.problems import Code, Problem, advised
@@ -151,16 +150,12 @@ def _sample_of(node: Node) -> _Sample:
     applier, engine = node.group.parts.applier, node.engine
     # A pause, a restore, a deployment and a long query have their own problems.
     applies = node.group.can_lead() and not (applier.paused.is_set() or applier.is_restoring)
-    unsynced_s = None
-    if (running := running_member(engine)) and (core := running.driver.core).writes:
-        timeouts = core.unsynced_ticks / core.config.election_timeout_ticks
-        unsynced_s = timeouts * engine.election_timeout_s
     return _Sample(
         monotonic(),
         applier.delivered_index if applies else 0,
         applier.applied.index,
         sum(len(run.commands) for run in applier.scheduler.applying),
         applies and applier.scheduler.has_batches,
-        unsynced_s,
+        engine.stats().unsynced_s,
         lacks_descriptors(),
     )
