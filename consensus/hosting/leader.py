@@ -98,10 +98,11 @@ async def transfer_to_current_voter(node: Node, reason: str) -> None:
     voters = await current_voters(node.engine, without=node.engine.node_id)
     if others := successors(node, voters) or voters:
         log.warning("this member transfers its leadership", reason=reason, target=others[0])
-        # The transfer is then not an operator's, so priorities apply when this member recovers.
-        node.engine.set_machine_stalled(True)
+        timeout_s = node.engine.scaled_timeout_s(CHANGE_TIMEOUT_S)
+        node.engine.set_machine_stalled(True)  # the engine then tries another voter if this fails
         try:
-            await _try_transfer(node, others[0])
+            with contextlib.suppress(errors.ConsensusError):
+                await node.engine.transfer_automatically(others[0], timeout_s)
         finally:
             node.engine.set_machine_stalled(False)
 
@@ -115,9 +116,8 @@ async def transfer_before_stop(node: Node) -> None:
         others = await current_voters(engine, without=engine.node_id)
         chosen = successors(node, others)
         if chosen and is_quorum(len(others), len(voters_of(engine))):
-            # The transfer is then not an operator's, so priorities apply after the next start.
-            engine.set_machine_stalled(True)
-            await node.transfer_leadership(chosen[0], engine.scaled_timeout_s(STOP_TRANSFER_S))
+            engine.set_machine_stalled(True)  # so that it declines a transfer back to itself
+            await engine.transfer_automatically(chosen[0], engine.scaled_timeout_s(STOP_TRANSFER_S))
 
 
 async def _ask(node: Node, *request: str | None) -> str:
