@@ -32,7 +32,7 @@ from consensus.hosting.program.startup_warnings import report_findings, warn_abo
 from consensus.hosting.program.trial import TrialRunner, check_trial_timeout
 from consensus.hosting.reports import membership
 from consensus.hosting.reports.reporter import Reporter
-from consensus.hosting.reports.slowness import Slowness
+from consensus.hosting.reports.slowness import report_slowness
 from consensus.hosting.start.accepted_secret import AcceptedSecret
 from consensus.hosting.stuck_leader import leave_leadership_when_stuck
 from consensus.machines.adapter import adapter_of
@@ -153,7 +153,6 @@ class Runner:
         self._skip_calls = skip_calls
         self._pause_at = pause_at
         self.reporter = Reporter(self, asks_leader=node is None)
-        self._slowness = Slowness(self.reporter)
         self._leader = LeaderService(lambda: self.node, self.reporter)
         self.answers: dict[bytes, AnswerHandler] = {}
         self._new_node: Callable[..., Node] = partial(
@@ -317,7 +316,7 @@ class Runner:
             *self._repair_problems(status.engine.leader),
             *membership.problems(self.node.engine),
             *self._space.problems,
-            *self._slowness.problems,
+            *self.node.group.parts.slowness.problems(),
             *self._provider.problems.values(),
             *(Problem(Code.TASK_FAILING, f"background task failing: {it}", [it]) for it in failing),
             *(self.backups.problems() if self.backups else ()),
@@ -419,7 +418,8 @@ class Runner:
                     )
                     self._node_tasks.start("trials", trials.run)
                 self._node_tasks.start("report", self.reporter.run)
-                self._node_tasks.start("slowness", partial(self._slowness.watch, node))
+                report = partial(report_slowness, node.group.parts.slowness, self.reporter)
+                self._node_tasks.start("slowness", report)
                 if (backups := self.backups) is not None:
                     save = partial(
                         backups.run, node, self.wait_for_state, lambda: self.is_catching_up

@@ -10,6 +10,7 @@ from consensus.node.leadership import LeaderRetry
 from consensus.node.proposals import ProposalQueue
 from consensus.node.reads import LinearizableReads
 from consensus.node.run_state import RunState
+from consensus.node.slowness import Slowness
 from consensus.runtime.clock import SteadyClock
 
 
@@ -23,3 +24,4 @@ class NodeParts(NamedTuple):
     applier: Applier
     reads: LinearizableReads
     leader_retry: LeaderRetry
+    slowness: Slowness

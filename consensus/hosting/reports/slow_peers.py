@@ -1,6 +1,6 @@
 """The leader's explanation for a member that is running, but does not receive the log.
 
-A member reports its own disk, commands, CPU and file descriptors (see ``slowness``). If it is
+A member reports its own disk, commands, CPU and file descriptors (``node/slowness``). If it is
 behind without reporting any of them, the cause is between the two members.
 """
 

@@ -8,9 +8,9 @@ import attrs
 import pytest
 
 from consensus import ConsensusError
-from consensus.hosting.reports import slowness
 from consensus.hosting.reports.reporter import Reporter
-from consensus.hosting.reports.slowness import SAMPLE_S, Slowness, _Sample
+from consensus.node import slowness
+from consensus.node.slowness import SAMPLE_S, Slowness, _Sample
 from consensus.problems import Code, Problem
 from tests.consensus.group.program.switch.groups import redeploy
 from tests.consensus.group.program.switch.programs import in_memory
@@ -23,10 +23,8 @@ RATE = 1000
 def verdicts(monkeypatch, seed, backlog_s, load, *, in_one_batch=False):
     """Return for each sample of a minute whether a member with that share of load is slow."""
     chance = random.Random(seed)
-    node = SimpleNamespace(
-        engine=SimpleNamespace(node_id="a", election_timeout_s=1, scaled_timeout_s=float)
-    )
-    watch = Slowness(SimpleNamespace(is_behind_leader=lambda: False))
+    engine = SimpleNamespace(node_id="a", election_timeout_s=1, scaled_timeout_s=float)
+    watch = Slowness(engine, None)
     due, applied, found = 1, 1, []
     for number in range(int(60 / SAMPLE_S)):
         due += int(RATE * SAMPLE_S * load * chance.uniform(0.5, 1.5))
@@ -35,10 +33,10 @@ def verdicts(monkeypatch, seed, backlog_s, load, *, in_one_batch=False):
         running = backlog_s * RATE * (in_one_batch and number >= 2 and applied < backlog_s * RATE)
         shown = 1 if running else applied
         sample = _Sample(number * SAMPLE_S, due, shown, running, applied < due, None, False)
-        monkeypatch.setattr(slowness, "_sample_of", lambda _, sample=sample: sample)
-        watch._sample(node)
+        monkeypatch.setattr(slowness, "_sample_of", lambda *_, sample=sample: sample)
+        watch._sample()
         watch._timer.cancel()
-        found.append(bool(watch.problems))
+        found.append(bool(watch.cause))
     return found
 
 
