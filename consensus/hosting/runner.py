@@ -316,7 +316,6 @@ class Runner:
             *self._repair_problems(status.engine.leader),
             *membership.problems(self.node.engine),
             *self._space.problems,
-            *self.node.group.parts.slowness.problems(),
             *self._provider.problems.values(),
             *(Problem(Code.TASK_FAILING, f"background task failing: {it}", [it]) for it in failing),
             *(self.backups.problems() if self.backups else ()),

@@ -36,6 +36,7 @@ BLOCKS_MIN: Final = 3
 """A single pause of the process is over by the time that the member can report it."""
 BUSY_SHARE: Final = 0.8
 
+# The values of ``NodeStatus.slow_cause``.
 _DISK: Final = "disk"
 _COMMANDS: Final = "commands"
 _DESCRIPTORS: Final = "descriptors"
@@ -63,6 +64,17 @@ class _Sample(NamedTuple):
     unsynced_s: float | None
     """The age of the oldest write to the log; None if there is none."""
     lacks_descriptors: bool
+    batch_steps: int
+    calls: int
+    """See ``Layer.applied_calls``."""
+
+    def backlog_by_steps(self) -> int:
+        """Estimate the waiting commands, counting each step of the running batch as one command."""
+        return self.due_index - self.applied_index - min(self.batch_steps, self.running_commands)
+
+    def backlog_by_calls(self) -> int:
+        """Return the waiting commands plus an offset, so only differences are meaningful."""
+        return self.due_index - self.calls
 
 
 class Slowness:
@@ -135,14 +147,20 @@ class Slowness:
     def _is_late(self, samples: Sequence[_Sample]) -> bool:
         """Return whether a command of the first sample still waits, unless the member catches up.
 
-        A batch above the scheduler's limit has arrived in one piece, and shows no progress until
-        its end. A growing backlog also shrinks for moments, so neither case ends a problem.
+        It catches up if its backlog shrinks. The applied index stands still during a batch, so
+        steps and calls show the progress there. A batch above the scheduler's limit is excused: it
+        has arrived in one piece, and each of its steps may apply many commands.
+
+        A growing backlog also shrinks for moments, so catching up does not end a problem.
         """
         if samples[0].due_index <= samples[-1].applied_index:
             return False
-        backlogs = [each.due_index - each.applied_index for each in samples]
+        shrinks = any(
+            backlog(samples[-1]) < max(map(backlog, samples))
+            for backlog in (_Sample.backlog_by_steps, _Sample.backlog_by_calls)
+        )
         is_long = samples[-1].running_commands > MERGED_COMMANDS_MAX
-        catches_up = (is_long or backlogs[-1] < max(backlogs)) and not self.cause
+        catches_up = (is_long or shrinks) and not self.cause
         return all(each.due_index for each in samples) and not catches_up
 
     def _is_blocked(self, blocked_s: float, slow_s: float) -> bool:
@@ -163,4 +181,6 @@ def _sample_of(engine: Engine, applier: Applier) -> _Sample:
         applies and applier.scheduler.has_batches,
         engine.stats().unsynced_s,
         lacks_descriptors(),
+        applier.scheduler.batch_steps,
+        applier.layer.applied_calls(),
     )

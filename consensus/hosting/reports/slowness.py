@@ -10,11 +10,7 @@ async def report_slowness(slowness: Slowness, reporter: Reporter) -> None:
     """Supply the leader's view, and send it each new cause, until the task is cancelled."""
     slowness.is_behind_leader = reporter.is_behind_leader
     slowness.commands_hint = " (the metric raftyard_command_seconds_total)"
-    slowness.start()
-    try:
-        while await slowness.changed.wait():
-            # A regular exchange needs many turns of the loop, and each may take seconds.
-            slowness.changed.clear()
-            await reporter.refresh()
-    finally:
-        slowness.stop()
+    while await slowness.changed.wait():
+        # A regular exchange needs many turns of the loop, and each may take seconds.
+        slowness.changed.clear()
+        await reporter.refresh()

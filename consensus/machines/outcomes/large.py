@@ -62,7 +62,7 @@ async def outside_loop(is_needed: bool, function: Callable[..., T], /, *args: An
 
 
 @contextlib.asynccontextmanager
-async def idle_timeout(seconds: float, progress: Callable[[], float]) -> AsyncIterator[None]:
+async def idle_timeout(seconds: float, progress: Callable[[], object]) -> AsyncIterator[None]:
     """Like ``asyncio.timeout``, but extended while the event loop computes, as for a snapshot.
 
     It is also extended whenever the result of ``progress`` changes.

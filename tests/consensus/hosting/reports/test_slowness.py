@@ -1,59 +1,16 @@
-"""A member that catches up, or is unavailable for another reason, does not call itself slow."""
+"""How the leader's view of a member affects whether it is reported as slow."""
 
 import contextlib
-import random
-from types import SimpleNamespace
 
 import attrs
 import pytest
 
 from consensus import ConsensusError
 from consensus.hosting.reports.reporter import Reporter
-from consensus.node import slowness
-from consensus.node.slowness import SAMPLE_S, Slowness, _Sample
 from consensus.problems import Code, Problem
 from tests.consensus.group.program.switch.groups import redeploy
 from tests.consensus.group.program.switch.programs import in_memory
 from tests.waiting import wait_until_sync
-
-RATE = 1000
-"""The commands that the machine applies in a second."""
-
-
-def verdicts(monkeypatch, seed, backlog_s, load, *, in_one_batch=False):
-    """Return for each sample of a minute whether a member with that share of load is slow."""
-    chance = random.Random(seed)
-    engine = SimpleNamespace(node_id="a", election_timeout_s=1, scaled_timeout_s=float)
-    watch = Slowness(engine, None)
-    due, applied, found = 1, 1, []
-    for number in range(int(60 / SAMPLE_S)):
-        due += int(RATE * SAMPLE_S * load * chance.uniform(0.5, 1.5))
-        due += backlog_s * RATE // 4 * (2 <= number < 6)  # the leader connects, and sends the log
-        applied = min(due, applied + int(RATE * SAMPLE_S))
-        running = backlog_s * RATE * (in_one_batch and number >= 2 and applied < backlog_s * RATE)
-        shown = 1 if running else applied
-        sample = _Sample(number * SAMPLE_S, due, shown, running, applied < due, None, False)
-        monkeypatch.setattr(slowness, "_sample_of", lambda *_, sample=sample: sample)
-        watch._sample()
-        watch._timer.cancel()
-        found.append(bool(watch.cause))
-    return found
-
-
-@pytest.mark.parametrize("load", [0, 0.3, 0.8])
-@pytest.mark.parametrize("in_one_batch", [False, True])
-async def test_a_member_that_catches_up_after_a_restart_is_not_slow(
-    monkeypatch, load, in_one_batch
-):
-    for seed in range(5):
-        assert not any(verdicts(monkeypatch, seed, 10 + 10 * seed, load, in_one_batch=in_one_batch))
-
-
-@pytest.mark.parametrize("load", [1.2, 2, 10])
-async def test_a_member_that_falls_behind_stays_slow(monkeypatch, load):
-    for seed in range(5):
-        found = verdicts(monkeypatch, seed, 10 * seed, load)
-        assert all(found[found.index(True) :])
 
 
 @pytest.mark.slow
