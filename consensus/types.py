@@ -326,6 +326,8 @@ class NodeStatus:
         removed: whether it halted because the member was removed from its group.
         problems: conditions that need attention even though the node is running, such as a state
             that has diverged from the other members or cannot be stored.
+        slow_cause: "disk", "commands" or "descriptors" while the node finds itself slow, and
+            otherwise "". ``problems`` then has a ``member-slow`` warning. New in 0.11.
         paused_index: index of the command at which the node is paused, or 0. ``problems`` says why.
         versions: the schema versions of each ``MethodMachine``, by name.
     """
@@ -337,5 +339,6 @@ class NodeStatus:
     halted: str = ""
     removed: bool = False
     problems: tuple[Problem, ...] = attrs.field(default=(), converter=as_problems)
+    slow_cause: str = attrs.field(default="", kw_only=True)
     paused_index: int = 0
     versions: Mapping[str, MachineVersion] = attrs.field(factory=dict, hash=False)

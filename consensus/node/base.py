@@ -67,8 +67,13 @@ class BaseNode(NodeLifecycle):
             applied_term=self._applier.applied.term,
             pending_proposals=len(self._proposals.pending) + len(self._leader_retry.waiting),
             halted=self._state.halt_reason,
+            slow_cause=self._slowness.cause,
             removed=self._state.is_removed,
-            problems=(*self._layer.problems(), *self._proposals.flow.overload.problems()),
+            problems=(
+                *self._layer.problems(),
+                *self._proposals.flow.overload.problems(),
+                *self._slowness.problems(),
+            ),
             paused_index=self._layer.failures.paused_index,
             versions=self._layer.versions(),
         )

@@ -178,6 +178,10 @@ class Layer:
         """Return False while the layer keeps the machine from applying commands."""
         return True
 
+    def applied_calls(self) -> int:
+        """Return a count of applied commands that also grows during a batch, or 0 if unknown."""
+        return 0
+
     def needs_same_program(self) -> bool:
         """Return whether a stop must save commands that only this program can replay."""
         return False

@@ -116,6 +116,7 @@ HELP: Final = {
         "When the certificate or CA file of each `flag` expires."
     ),
     "raftyard_certificate_problems": "Certificate or CA files with each problem's `code`.",
+    "raftyard_member_slow": "For each `cause`, whether it makes this member slow.",
     "raftyard_disk_low": "Whether the disk of the data directory is nearly full.",
     "raftyard_log_lines_lost": (
         "Log lines that were dropped because an output could not be written."
@@ -152,6 +153,7 @@ class ServerCollector(Collector):
         """Yield all metrics."""
         yield from self._raft()
         yield from self._disk()
+        yield self._slowness()
         yield from self._peers()
         yield from self._store()
         yield from self._watch()
@@ -191,6 +193,13 @@ class ServerCollector(Collector):
             yield histogram("etcd_disk_wal_fsync_duration_seconds", syncs)
         commits = self._context.machine.commits
         yield histogram("etcd_disk_backend_commit_duration_seconds", commits)
+
+    def _slowness(self) -> Metric:
+        slow = gauges("raftyard_member_slow", ["cause"])
+        current = self._context.node.status().slow_cause
+        for cause in "disk", "commands", "descriptors":
+            slow.add_metric([cause], float(cause == current))
+        return slow
 
     def _peers(self) -> Iterator[Metric]:
         stats, local = self._context.node.engine.stats(), f"{self._context.identity.member_id:x}"
