@@ -385,7 +385,10 @@ def _reload_states(node: ReplayNode, reloaded: Collection[Adapter]) -> None:
 
 
 def _read_own(adapter: Adapter, chunks: Iterable[bytes], position: Position) -> Steps[ReplaceState]:
-    """Read a snapshot that this program has written. Rows stay texts, which share no objects."""
+    """Parse a snapshot that this same program wrote, and return a function that installs it.
+
+    Table rows stay serialized, so they cannot share objects with the rest of the state.
+    """
     if adapter.has_json_state:
         classes = classes_to_decode(adapter.description, adapter.description)
         chunks = replace_groups(chunks, classes, as_texts)

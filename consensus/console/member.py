@@ -77,7 +77,10 @@ def _running_index() -> int | None:
 
 
 def _copy_warning(journal: JournalWriter, logger: str, event: str, fields: dict[str, Any]) -> None:
-    """Copy a warning about the program. The terminal has the traceback of an error already."""
+    """Add a logged warning about the user's program to the journal that the console shows.
+
+    Warnings with an ``error`` field are left out, because ``_print_failure`` prints the traceback.
+    """
     if logger.startswith(_PROGRAM_LOGGERS) and "error" not in fields:
         names = [value for value in fields.values() if isinstance(value, str)]
         details = [f"{name}={value}" for name, value in fields.items()]

@@ -60,7 +60,12 @@ def _missing_machine(name: str) -> str:
 def _read_state(
     adapter: Adapter, described: Any, chunks: Iterable[bytes], position: Position
 ) -> Steps[ReplaceState]:
-    """Read a machine's section, unless the check has read it. Unchanged rows stay texts."""
+    """Parse one machine's part of a snapshot, and return a function that installs the state.
+
+    If the compatibility check at startup has already parsed this snapshot, its result is reused.
+    Table rows stay serialized unless their classes differ from ``described``, the description of
+    the program that wrote the snapshot.
+    """
     if adapter.checked_state is not None:
         # Only the first snapshot of a run can be the checked one. The machine then owns the state.
         index, prepare = adapter.checked_state

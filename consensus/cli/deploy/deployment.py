@@ -256,7 +256,7 @@ def _lacks_own_program(report: GroupReport) -> bool:
 
 
 def _doubt(result: CheckResult) -> str:
-    """Return an uncertain reason against the deployment, or ""."""
+    """Return why the deployment may be unsafe, or "". Unlike an error, ``--force`` overrides it."""
     if result.verdict is CheckOutcome.NOT_CHECKED:
         return f"the program was not checked: {result.error}"
     return result.blocker

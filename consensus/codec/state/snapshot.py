@@ -3,11 +3,16 @@
 A snapshot is written in two stages, each in steps of a few milliseconds:
 
 1. The state is frozen: copied, a batch of items at a time. A batch that cannot be copied quickly
-   and exactly is encoded at once. The state must not change before this has ended.
+   and exactly is encoded right away. The state must not change before this has ended.
 2. The batches are encoded as JSON while later commands are applied.
 
-If the first stage meets a mutable object twice, it searches the state for all such objects and
-begins again, because the first place of each is written with a number.
+A mutable object that occurs in several places is written once with a number, and elsewhere as a
+reference to that number. Most states have no such object, so the first stage assumes that. If it
+does meet an object twice, it finds all shared objects, and starts over.
+
+A *record* is an instance of a dataclass or a similar class. A batch's *weight* estimates the work
+of encoding it. A *path* names a place in the state for error messages, and its length tracks the
+depth of the JSON, so a level of nesting without a name adds "".
 """
 
 from __future__ import annotations
@@ -57,28 +62,29 @@ BATCH_BYTES: Final = fast_paths.limit(32 * 1024, large=64)
 OBJECT_BYTES: Final = 8
 """Approximate size of the text for each unit of a batch's weight."""
 STEP_BYTES_MIN: Final = 512
-"""A step of freezing continues while it has produced less, such as only brackets."""
+"""The least work in a step of freezing, so that small parts such as brackets share a step."""
 SORTED_ITEMS_MAX: Final = fast_paths.limit(1_000, off=fast_paths.NEVER, large=2)
 CHUNK_CHARACTERS: Final = 128 * 1024
 DEPTH_MAX: Final = 350
 """Deepest nesting of the text. The reader needs two frames of the stack for each level."""
 DEFERRED_DEPTH: Final = 100
-"""A record below this depth is written after the state, where that is possible."""
+"""A record that is nested deeper is replaced by a reference, and written after the state."""
 JOINED_ITEMS_MIN: Final = fast_paths.limit(256, off=fast_paths.NEVER, large=2)
-"""A list or dictionary of so many records is written as columns."""
+"""A list or dictionary with at least this many records is written as one array per field."""
 BATCH_WEIGHT_MAX: Final = fast_paths.limit(WEIGHT_MAX, large=60)
 JOINED_WEIGHT_MAX: Final = 2 * BATCH_WEIGHT_MAX
-"""Columns take less time than other batches of the same weight."""
+"""Columns are faster to encode than other batches, so their batches can be larger."""
 SLOW_FREEZE_S: Final = 0.1
 TABLE_ROWS_MIN: Final = 10_000
-"""A table is suggested for a dictionary of this size, if commands have waited for that long."""
+"""If freezing takes ``SLOW_FREEZE_S``, a warning suggests a ``Table`` for dictionaries this
+large."""
 
 _Path = tuple[str, ...]
 
 
 @attrs.frozen(slots=True)
 class _Part:
-    """A part of the JSON text: either ``text``, or frozen items of a container."""
+    """A piece of the snapshot: finished ``text``, or ``items`` or ``rows`` to encode later."""
 
     text: str = ""
     items: Callable[[], Any] | None = None
@@ -93,15 +99,16 @@ class _Part:
 
 
 _RESTART: Final = _Part()
-"""Says that the parts before it are void."""
+"""Tells the consumer to discard all earlier parts, because freezing starts over."""
 
 
 class _FoundShared(Exception):
-    """The state has an object in several places."""
+    """Ends the first attempt at freezing, because the state refers to one mutable object twice."""
 
 
 @contextlib.contextmanager
 def _errors_at(path: _Path) -> Iterator[None]:
+    """Add ``path``, the place in the state, to the message of an error in the block."""
     try:
         yield
     except (TypeError, RecursionError):
@@ -122,15 +129,18 @@ class _Encoder:
         self._codec = codec
         self._references = References(partial(empty_text, codec), codec.owner)
         self._visited: SharedObjects | None = None
-        """The objects so far, while the state is assumed to share none."""
+        """The objects that the first attempt has seen, to detect sharing. None in the second
+        attempt."""
         self._types: set[type] = set()
         self._is_compact = self._may_defer = False
         self._converted = 0
-        """The number of objects around the current one whose content a function will read."""
+        """How many enclosing objects a reader constructs from their complete content. A record
+        inside such an object cannot be deferred."""
         self.level = Level.PLAIN
-        """What the parts that were encoded so far need."""
+        """The lowest format level that a reader needs for the parts encoded so far."""
         self.may_be_unreadable = False
-        """Whether only reading the snapshot can show that it is readable."""
+        """Whether loading runs user code that could fail, so the snapshot must be read back as a
+        test."""
 
     def encode(self, part: _Part) -> Iterator[str]:
         """Yield the JSON text of a part, in pieces that take one step."""
@@ -183,6 +193,7 @@ class _Encoder:
             self._visited, self._references = None, References(partial(empty_text, codec), {})
 
     def _freeze_state(self, state: Any, step: str) -> Iterator[_Part]:
+        """Freeze the state, and then each deferred record on a line of its own."""
         yield from self._freeze(state, (), step)
         while self._references.deferred:
             yield _Part("\n")
@@ -202,6 +213,7 @@ class _Encoder:
             yield items, batch
 
     def _freeze(self, value: Any, path: _Path, step: str = ITEM) -> Iterator[_Part]:
+        """Freeze a value, or only a reference to it if it is written elsewhere."""
         references = self._references
         with _errors_at(path):
             is_deep = len(path) > DEFERRED_DEPTH and id(value) not in references.numbers
@@ -213,13 +225,14 @@ class _Encoder:
         return iter([_Part(reference)]) if reference else self._freeze_object(value, path, step)
 
     def _can_defer(self, kind: type) -> bool:
-        """Return whether nothing that is read before an instance depends on its content."""
+        """Return whether a reader can use an empty instance of this class, and fill it in later."""
         codec = self._codec
         is_record = codec.is_record(kind) and is_filled(codec, kind)
         is_possible = is_record and _is_hashed_by_identity(kind) and not self._converted
         return is_possible and self._may_defer
 
     def _freeze_object(self, value: Any, path: _Path, step: str) -> Iterator[_Part]:
+        """Freeze a value that is not part of a batch, in the format for its type."""
         codec, references = self._codec, self._references
         kind, is_shared = codec.stored_type(type(value)), id(value) in references.shared
         self._types.add(kind)
@@ -265,6 +278,7 @@ class _Encoder:
             yield _Part(references.end(value))
 
     def _has_columns(self, value: Any) -> bool:
+        """Return whether to try columns for a container: it is large, and begins with a record."""
         if not self._is_compact or len(value) < JOINED_ITEMS_MIN:
             return False
         first = next(iter(value.values() if isinstance(value, dict) else value))
@@ -289,7 +303,7 @@ class _Encoder:
     def _freeze_columns(
         self, first: Any, batch: ValueBatch, path: _Path
     ) -> Generator[_Part, None, bool]:
-        """Freeze the values of a batch as columns; return False if they have none."""
+        """Freeze a batch of records as one array per field; return whether that worked."""
         if self._has_references(batch) or not self._codec.is_record(type(first)):
             return False
         with _errors_at(path):
@@ -306,6 +320,7 @@ class _Encoder:
         return True
 
     def _has_names(self, value: dict[Any, Any]) -> Generator[_Part, None, bool]:
+        """Return whether all keys are strings, so that the dictionary can be a JSON object."""
         keys = iter(value)
         while batch := list(islice(keys, 20_000)):
             if not self._codec.are_names(batch):
@@ -314,6 +329,7 @@ class _Encoder:
         return True
 
     def _freeze_container(self, value: Any, path: _Path, step: str = ITEM) -> Iterator[_Part]:
+        """Freeze a JSON array or object: small items in batches, and large ones recursively."""
         is_object = isinstance(value, dict)
         keys, comma = iter(value), ""
         yield _Part("{" if is_object else "[")
@@ -333,7 +349,7 @@ class _Encoder:
         yield _Part("}" if is_object else "]")
 
     def _sorted(self, items: list[Any], path: _Path) -> Generator[_Part, None, list[Any]]:
-        """Return the items of a set in the order of their texts, with a merge sort in steps."""
+        """Return the items of a set sorted by their JSON, using a merge sort in steps."""
         runs = []
         for start in range(0, len(items), SORTED_ITEMS_MAX):
             run = items[start : start + SORTED_ITEMS_MAX]
@@ -353,7 +369,7 @@ class _Encoder:
         return batch.has_skipped or batch.contains_any(self._references.shared)
 
     def _freeze_items(self, items: Any, batch: ValueBatch, path: _Path) -> _Part:
-        """Freeze some items of a dictionary or list."""
+        """Copy a batch of items to encode later, or encode it now if it cannot be copied."""
         if self._has_references(batch):
             return _Part(self._items_text(items, path, self._references))
         if (frozen := frozen_copy(items, batch.types, self._codec)) is None:

@@ -171,7 +171,10 @@ class Overlay:
                 )
 
     def _read(self, order: Order) -> list[Entry]:
-        """Return an open row's entry for each index, and watch the row's indexed fields."""
+        """Compute a loaded row's entry in each index: its indexed values, followed by its key.
+
+        The command can still modify the row, so those fields are also watched for changes.
+        """
         entries = []
         for fields in self.indexes:
             entry: Entry = ()

@@ -257,7 +257,10 @@ def _forgotten() -> ErrorResult:
 
 
 def _sorted_json(machine: str, method: str, arguments: dict[str, Any]) -> str:
-    """Return the JSON of a list of the three values, with sorted keys."""
+    """Return ``[machine, method, arguments]`` as JSON with sorted keys, for a call's checksum.
+
+    Scalar arguments take a faster path, which must produce exactly the same string.
+    """
     if not SCALARS.issuperset(map(type, arguments.values())):
         return _dumps_sorted([machine, method, arguments])
     items = [f"{_quote(name)}: {dumps_scalar(arguments[name])}" for name in sorted(arguments)]

@@ -52,7 +52,11 @@ class Problems:
 
 
 def _warning(change: Change, cause: str) -> Problem:
-    """Return a problem with the remedy of its change. That of the code says how to deploy it."""
+    """Return the ``program-changed`` warning for one change to the program.
+
+    Its message says how to correct the change. Its ``remedy`` field also has the general advice for
+    this problem code, which says how to deploy the correction.
+    """
     fields = Problem(Code.PROGRAM_CHANGED, f"{cause}. {change.remedy}").to_json()
     fields["cause"] = cause
     fields["remedy"] = f"{change.remedy}. {remedy_of(Code.PROGRAM_CHANGED)}"

@@ -20,7 +20,7 @@ BALLOTS_MAX: Final = 1000
 
 
 class Decisions:
-    """The notes in ``directory``, and a ballot for each command with votes.
+    """Combines this member's notes on disk with the votes that it has read from the log.
 
     Args:
         pause_at: the index of a command before which the member pauses, or 0.
@@ -33,16 +33,18 @@ class Decisions:
         self.notes = Notes()
         self.ballots: dict[int, Ballot] = {}
         self.marked: set[int] = {pause_at} if pause_at else set()
-        """The indexes of votes, and of the commands that must pass ``hold`` and ``settle``."""
+        """The entries to apply one at a time: votes, and the commands that the ``Resolver`` must
+        see."""
         self.applied_max: float = math.inf
-        """This member has acknowledged no later command before its start."""
+        """The highest index that this member may have acknowledged before this startup."""
         self.has_lost_entries = False
-        """Whether the log was damaged at the start, so that ``applied_max`` may be too low."""
+        """Whether the log was damaged at startup, so that ``applied_max`` may be too low."""
         self.begun_index = 0
-        """The end of the latest batch. A mark up to this index may come too late to hold it."""
+        """The last index of the latest batch. It may be too late to pause before a command up to
+        here."""
         self._start_term: float = math.inf
         self._skip_votes: set[int] = set()
-        """The indexes of the operators' votes since startup."""
+        """The log indexes of the ``SKIPPED`` votes that were read since startup."""
 
     @property
     def is_open(self) -> bool:
@@ -54,7 +56,7 @@ class Decisions:
         self.notes = Notes.read(self._directory)
 
     def open_steps(self, at_start: EngineStatus, applied_index: int) -> Steps[None]:
-        """Prepare for the first command, which follows ``applied_index``."""
+        """Mark the commands after ``applied_index`` that have notes, and drop outdated notes."""
         notes, limit = self.notes, self.notes.applied_max
         self._start_term = at_start.term
         self.applied_max = at_start.log_index if limit is None else limit
@@ -76,7 +78,7 @@ class Decisions:
             yield from self.store_steps(limit if is_held else None)
 
     def store_steps(self, applied_max: int | None) -> Steps[None]:
-        """Write the notes to disk, with this ``Notes.applied_max`` if the member can know that."""
+        """Write the notes with a new ``Notes.applied_max``, or with None if the log was damaged."""
         self.notes.applied_max = None if self.has_lost_entries else applied_max
         if self._directory is not None:
             yield (written := self.files.submit(FILE.write, self._directory, self.notes.content()))
@@ -100,7 +102,7 @@ class Decisions:
         self.marked -= {each for each in self.marked if each <= index}
 
     def adopt_verdicts(self, index: int) -> None:
-        """Note that a snapshot of another member has carried out the verdicts up to ``index``."""
+        """Note the verdicts up to ``index``, because a received snapshot reflects them."""
         notes = self.notes.by_index
         for each in self.ballots:
             if each <= index and (verdict := self.verdict(each)):
@@ -111,7 +113,7 @@ class Decisions:
         self.notes.forget_before(index)
 
     def note(self, index: int) -> Note:
-        """Return the note about a command, or a new note that is not kept yet."""
+        """Return the note about a command, or an empty note that is not added to ``notes``."""
         return self.notes.by_index.get(index, Note())
 
     def verdict(self, index: int) -> Verdict | None:
@@ -129,14 +131,15 @@ class Decisions:
         return result or {"refused": "the command failed on the other members; see their logs"}
 
     def skips(self, index: int) -> int:
-        """Return how often an operator has decided about a command."""
+        """Return how many times an operator has skipped a command."""
         verdict = self.verdict(index)
         return verdict.skips if verdict else 0
 
     def needed_index(self, index: int) -> int:
-        """Return the lowest index of a state that can replace a command; 0 without a verdict.
+        """Return the index that a snapshot needs to end a pause at ``index``; 0 if undecided.
 
-        A state from before the vote on an earlier skip could include that skipped command.
+        That is the deciding vote, or a later vote that skips an earlier command. An older snapshot
+        could still contain the effect of that skipped command.
         """
         if (verdict := self.verdict(index)) is None:
             return 0
@@ -168,7 +171,7 @@ class Decisions:
         yield from self.store_steps(self.notes.applied_max)
 
     def may_vote_failed(self, entry: Entry) -> bool:
-        """Return whether a command is undecided, and no earlier run can have acknowledged it."""
+        """Return whether a command is undecided, and was not acknowledged before a restart."""
         is_first_attempt = entry.index > self.applied_max or entry.term > self._start_term
         return is_first_attempt and self.verdict(entry.index) is None
 

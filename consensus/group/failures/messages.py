@@ -34,7 +34,7 @@ def undecided(
 
 
 def unsettled(index: int) -> str:
-    """Return why a member that has not paused yet refuses a query."""
+    """Return why a query is rejected between a command's failure and the pause."""
     return f"this member answers no query until the failure vote on index {index} has finished"
 
 
@@ -48,7 +48,7 @@ def no_backup(index: int) -> str:
 
 
 def needs_state(index: int, cause: str, obstacle: str) -> Problem:
-    """Return the problem of a member whose state is not that of its group."""
+    """Return the problem of a member that needs a snapshot, because its state differs."""
     remedy = (
         f"The state transfer is blocked: {obstacle}"
         if obstacle
@@ -147,7 +147,7 @@ def halted(indexes: range) -> str:
 
 
 def halt_remedy(indexes: range, label: str, *, is_automatic: bool = False) -> str:
-    """Return what follows the text of ``halted``, for a program with this label."""
+    """Return the advice to append to the message of ``halted``, for a program with this label."""
     fix = how_to_deploy_fix(label, has_halted=True, is_automatic=is_automatic)
     if len(indexes) > 1:
         return f"{fix}. {after_halt(indexes)}"

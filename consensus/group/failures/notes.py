@@ -2,7 +2,7 @@
 
 ``failures.json`` is synced. It holds the member's votes and the verdicts, so that a replay of the
 log ends in the same state. ``applying.json`` is not synced. It names the commands at which the
-member has stopped, also if one of them has killed the process.
+member has stopped, even if one of them has killed the process.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ FILE: Final = JsonFile(
 FORMAT: Final = 1
 APPLYING_FILE: Final = JsonFile("applying.json", is_synced=False)
 OLD_NOTES_MAX: Final = 100
-"""Notes that are kept although no replay reaches their commands, to recognize repeated votes."""
+"""How many notes to keep for commands that are in a snapshot, to recognize repeated votes."""
 
 SKIP_WARNING: Final = (
     "the command may have been acknowledged. Its effect is lost, and members that have applied it "
@@ -40,10 +40,10 @@ class Note:
     """What this member knows about one command.
 
     Args:
-        voted: the member may have said that it has never applied the command.
+        voted: the member may have voted ``FAILED`` or ``ABSTAINED``, so it must await the verdict.
         effect, result: of the failed attempt; the result is None if there was none. After the
             verdict ``FAILED``, a member without an attempt has the result of another member.
-        skips: an operator has asked for the verdict with this ``Verdict.skips``.
+        skips: the number of the operator's latest request to skip it: 1 for the first, or 0.
     """
 
     voted: bool = False
@@ -82,12 +82,12 @@ class Notes:
         return {"format": FORMAT, **attrs.asdict(self)}
 
     def request_skip(self, index: int, skips: int = 0) -> None:
-        """Note an operator's request; ``skips`` is that of the latest verdict, if it is known."""
+        """Record a request to skip a command that is known to have been skipped ``skips`` times."""
         note = self.by_index.setdefault(index, Note())
         note.skips = max(skips, note.verdict.skips if note.verdict else 0) + 1
 
     def forget_before(self, index: int) -> None:
-        """Remove most of the notes about commands before ``index``."""
+        """Remove the notes about commands before ``index``, except the last ``OLD_NOTES_MAX``."""
         for old in sorted(each for each in self.by_index if each < index)[:-OLD_NOTES_MAX]:
             del self.by_index[old]
 
@@ -97,12 +97,12 @@ def _note(verdict: dict[str, Any] | None, **fields: Any) -> Note:
 
 
 def read_applying(directory: Path | None) -> range:
-    """Return the indexes of the commands at one of which the member has stopped."""
+    """Return the commands that the member was applying, or was paused at, when it last stopped."""
     return APPLYING_FILE.read(directory, lambda ends: range(ends[0], ends[1] + 1)) or range(0)
 
 
 def write_applying(directory: Path | None, indexes: range) -> None:
-    """Record the result of ``read_applying``, if the disk allows it."""
+    """Record the commands that are being applied. Errors are ignored: it is only a hint."""
     if directory is not None:
         with contextlib.suppress(OSError):
             if indexes:
@@ -137,7 +137,7 @@ def skip_entry(directory: Path | str, index: int, *, force: bool = False) -> Non
     Args:
         directory: the member's data directory.
         index: the index that the member's last message names.
-        force: also if the directory does not record that the member has stopped at this command.
+        force: skip even if the directory does not record that this command stopped the member.
 
     Raises:
         ConfigError: the member has stopped at another command, or at none.

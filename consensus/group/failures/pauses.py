@@ -1,4 +1,4 @@
-"""The command at which a member is paused, and the queries that it refuses meanwhile."""
+"""The command at which a member is paused, and the queries that it rejects meanwhile."""
 
 from __future__ import annotations
 
@@ -59,7 +59,8 @@ class Pauses:
         self._record = record
         self.current: PausedAt | None = None
         self.unsettled: set[int] = set()
-        """The commands of which a machine may have a part that the group does not keep."""
+        """The failed commands whose changes may be in the state, although the group may discard
+        them."""
 
     @property
     def index(self) -> int:
@@ -88,7 +89,7 @@ class Pauses:
         self.current = None
 
     def check_state(self) -> None:
-        """Raise ``ReadFailed`` if the member's state may not be one that the group has had."""
+        """Raise ``ReadFailed`` if a query could see changes that the group may discard."""
         if self.current is not None and not self._is_on_request(self.current):
             raise ReadFailed(self._describe(self.current).text)
         if self.unsettled:
@@ -99,7 +100,7 @@ class Pauses:
         return self._describe(self.current) if self.current else None
 
     def _is_on_request(self, paused: PausedAt) -> bool:
-        """Return whether the member has the state before ``pause_at``, which may be read."""
+        """Return whether only ``pause_at`` has caused the pause, so that queries are safe."""
         return paused.index == self._decisions.pause_at and not paused.cause
 
     def _describe(self, paused: PausedAt) -> Problem:

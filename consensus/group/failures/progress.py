@@ -1,8 +1,9 @@
 """Finds the command that kills a member's process or never returns.
 
-Such a command stops the member again at each start. While the member applies the log of its last
-run, it therefore records which commands it is applying. It applies the last commands of that log
-one by one, and also those that it has recorded before.
+Such a command stops the member again at every startup, and leaves no exception to report. So during
+a replay, the member writes the indexes of each batch to a file before it applies them. To narrow
+that down to one command, it applies the suspects one at a time: the last commands in the log, and
+those that the file named at startup.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ LAST_COMMANDS: Final = 16
 
 
 class ReplayProgress:
-    """The record in ``directory``, whose log ended at ``log_index`` when the member started.
+    """Keeps that file in ``directory`` up to date until ``log_index``, the log's end at startup.
 
     ``fix`` says how to deploy a correction of this member's program.
     """
@@ -43,7 +44,7 @@ class ReplayProgress:
             )
 
     def next_part(self, indexes: range, marked: Iterable[int]) -> range:
-        """Return the first of ``indexes`` that can be applied together; ``marked`` ones cannot."""
+        """Return the first ``indexes`` to apply together. Marked and suspect commands run alone."""
         first = indexes[0]
         starts = [max(first, each.start) for each in self._singles if each and first < each.stop]
         stop = min([indexes.stop, *starts, *(each for each in marked if each >= first)])

@@ -54,7 +54,11 @@ class RepeatedSkips:
         return True
 
     def _has_chosen_state(self, index: int) -> bool:
-        """Return True if this leader has the state, and False if no voter that answers has it."""
+        """Return whether this leader has the state with which the earlier skip continued.
+
+        False means that no reachable voter has it either. If one of them may have it, or the leader
+        has not reached the skip yet, this raises ``ReadFailed``, so that the member asks again.
+        """
         engine, paused = self._parts.engine, self._pauses.current
         status = engine.status()
         if status.leader != engine.node_id:
@@ -72,6 +76,7 @@ class RepeatedSkips:
         return False
 
     def _has_followed_verdict(self, index: int) -> bool:
+        """Return whether this member has applied enough of the log to reflect the verdict."""
         paused, verdict = self._pauses.current, self._decisions.verdict(index)
         reached_index = paused.index - 1 if paused else self._parts.applier.applied.index
         if verdict is None or verdict == self._decisions.note(index).verdict:

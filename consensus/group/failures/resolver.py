@@ -4,7 +4,7 @@ Invariants:
 
 1. A member votes ``FAILED`` or ``ABSTAINED`` only if it has certainly never acknowledged the
    command, and only after a note on disk keeps it from running the command before the verdict.
-   Silence is no vote, also that of a member that was removed after the command, unless it has
+   The group waits for every member, even one that was removed after the command, unless that one
    never connected. So the verdict ``FAILED`` never discards an acknowledged command.
 2. A member passes a command only with the effect of the verdict. Otherwise it takes the state of
    another member. So all members have the same state after the command.
@@ -15,9 +15,9 @@ Invariants:
    even if the command would succeed now.
 5. A skip replaces an earlier skip only if no voter with the chosen state answers
    (``repeated_skips``). So the commands after a skip keep their results.
-6. A skip of a deciding vote keeps a state that contradicts that vote. Only members that certainly
-   have this state continue, and their notes say how they have really passed the command. So
-   invariants 2 and 4 also hold for such a skip.
+6. An operator can skip the deciding vote itself, to keep a state that contradicts the verdict. Only
+   members that certainly have this state continue, and their notes record what they really did with
+   the command. So invariants 2 and 4 still hold.
 
 The states of a member:
 
@@ -31,8 +31,9 @@ The states of a member:
 | blocked | the next entry belongs to another program (``group/program/switch``) | a snapshot |
 
 In the last four the member is paused (``Pauses.current``), and its ``Voter`` votes or requests
-the state. A *marked* command passes ``hold`` and then ``settle``; a command that fails passes only
-``settle``; a vote passes ``read_ahead`` when it is committed, and ``vote_steps`` at its own index.
+the state. For a marked command, ``hold`` is called and then ``settle``; for a command that fails,
+only ``settle``. For a vote, ``read_ahead`` is called when it is committed, and ``vote_steps`` when
+the member reaches its index. The package's docstring defines the terms.
 """
 
 from __future__ import annotations
@@ -76,7 +77,7 @@ EffectSteps = Callable[[], Steps[str]]
 
 
 class Resolver:
-    """Decides how one member continues at commands that have failed or are skipped."""
+    """Decides what this member does at a command that has failed, or that an operator skips."""
 
     def __init__(
         self,
@@ -94,9 +95,9 @@ class Resolver:
         self._states = FailedStates(parts.engine.data_directory, decisions.files)
         self.marked = decisions.marked
         self._restored_index = 0
-        """This member has the commands up to this index from a snapshot, and has not run them."""
+        """The commands up to this index came from a snapshot, so this member did not run them."""
         self._failed_index = 0
-        """The last command that has failed here and that the member has passed."""
+        """The last command that failed on this member, and after which it has continued."""
 
     def open_steps(self, at_start: EngineStatus, applied_index: int) -> Steps[None]:
         """Prepare for the first command, which follows ``applied_index``."""
@@ -106,7 +107,7 @@ class Resolver:
         return self._decisions.open_steps(at_start, applied_index)
 
     def note_failure(self, index: int) -> None:
-        """Refuse queries from now on, because the command at ``index`` has failed."""
+        """Reject queries until the verdict, because the state may hold part of this command."""
         self._pauses.unsettled.add(index)
 
     def is_skipped(self, index: int) -> bool:
@@ -114,7 +115,7 @@ class Resolver:
         return self._decisions.skips(index) > 0
 
     def read_ahead(self, command: bytes, at_index: int) -> None:
-        """Count a committed vote."""
+        """Count a vote as soon as it is committed, and wake the member if it ends the pause."""
         vote = Vote.decode(command)
         self._decisions.count(vote, at_index)
         if vote.index == self._pauses.index and self._decisions.verdict(vote.index):
@@ -135,7 +136,7 @@ class Resolver:
         return None
 
     def block_steps(self, index: int, describe: Callable[[], Problem]) -> Steps[Pause]:
-        """Return a pause before an entry of another program; see ``unblock_steps``."""
+        """Return a pause before an entry that only another program may apply."""
         decisions = self._decisions
         # The log grows meanwhile. After a restart the member must still be able to abstain.
         yield from decisions.store_steps(int(max(decisions.applied_max, index - 1)))
@@ -157,9 +158,11 @@ class Resolver:
         return self._decisions.notes.applied_max if self.is_blocked and not has_votes else None
 
     def applied_max_at_startup(self, loaded_index: int) -> int | None:
-        """Like ``applied_max``, for a member that has received no entry since it loaded its state.
+        """Return the last command that this member may have applied before this startup.
 
-        It is also None after a crash outside a pause, and after the first entry.
+        ``loaded_index`` is the position of the state that it has loaded. The result is None
+        whenever that is uncertain: after a crash outside a pause, with later votes or a damaged
+        log, and once the first batch has begun.
         """
         notes = self._decisions.notes
         has_votes = max(notes.by_index, default=0) > loaded_index
@@ -169,7 +172,7 @@ class Resolver:
         return max(notes.applied_max, loaded_index)
 
     def unblock_steps(self) -> Steps[None]:
-        """End the pause of a blocked member without a snapshot, because the gate lets it pass."""
+        """End a pause of ``block_steps``, because the member can continue without a snapshot."""
         if not self.is_blocked:
             return
         paused = self._pauses.current
@@ -195,7 +198,7 @@ class Resolver:
 
         Args:
             apply: applies commands to the machine.
-            is_stored: the machine has passed the command, on disk, before this start.
+            is_stored: the machine's on-disk state was already past the command at startup.
             adapter: the machine, unless the command is one of the framework.
             name: the machine's name in the group.
         """
@@ -203,7 +206,7 @@ class Resolver:
         note, verdict = decisions.note(index), decisions.verdict(index)
         self.note_failure(index)
 
-        # A marked command runs if it stands, or if only running it can give the verdict's effect.
+        # Run a marked command if it still counts, or if nothing else gives the verdict's effect.
         effect, must_run = NO_EFFECT, _stands(verdict)
         if failure is None and is_stored and _stands(note.verdict):
             effect = FULL_EFFECT
@@ -253,7 +256,11 @@ class Resolver:
         return failure.result
 
     def vote_steps(self, entry: Entry) -> Steps[None]:
-        """React to a vote about a command that this member has passed."""
+        """Handle a vote's own log entry. This member has already passed the command in question.
+
+        If the command is undecided, tell the others that it was applied here. If this vote decided
+        against the command and the state may contradict that, pause until the state is replaced.
+        """
         decisions, index = self._decisions, Vote.decode(entry.command).index
         ballot = decisions.ballots.get(index)
         verdict = ballot.verdict if ballot else None
@@ -311,7 +318,7 @@ class Resolver:
     def _reproduce(
         self, entry: Entry, verdict: Verdict, effect_steps: EffectSteps, adapter: Adapter | None
     ) -> Steps[tuple[str, bool]]:
-        """Try to reach the verdict's effect without the command.
+        """Try to get the state that the group has decided on without running the command.
 
         Returns:
             the machine's effect, and whether the command must run to fail in the same way.
@@ -325,16 +332,20 @@ class Resolver:
         return effect, is_missing and may_run
 
     def _await_agreement(self, index: int, effect: str, cause: str) -> Steps[None]:
-        """Pause until the verdict has this effect. Any further step can replace that verdict."""
+        """Pause until the group has decided on ``effect``, which the command had on this member.
+
+        An operator's skip can replace the verdict, so call this again after any further ``yield``.
+        """
         yield from self._store_limit(index, effect)
         while not self._decisions.agrees(index, effect):
             yield self._pause(PausedAt(index, effect, cause, self._decisions.needed_index(index)))
 
     def _await_skip_of_vote(self, vote_index: int, index: int, verdict: Verdict) -> Steps[None]:
-        """Pause at the vote that has decided against the way in which this member passed ``index``.
+        """Pause at a vote whose verdict on ``index`` contradicts this member's state.
 
-        Usually a snapshot ends the pause. If an operator skips the vote instead, the member keeps
-        its state (invariant 6).
+        For example, this member applied command 10, and the vote at index 15 skips it. The member
+        cannot undo the command, so it waits at 15 for another member's snapshot. If there is none,
+        an operator can skip entry 15 as well, and the member keeps its state (invariant 6).
         """
         decisions = self._decisions
         own = decisions.note(index).verdict
@@ -381,7 +392,7 @@ class Resolver:
         return self.is_skipped(index) and (own is None or _stands(own) or own.effect != effect)
 
     def _keep(self, index: int, effect_steps: EffectSteps, adapter: Adapter | None) -> Steps[str]:
-        """Return the effect of a command, and save the state that a verdict may adopt."""
+        """Return a command's effect, and save the state in case the group picks it."""
         effect = yield from effect_steps()
         verdict = self._decisions.verdict(index)
         is_applied = verdict is not None and verdict.outcome is Outcome.APPLIED
@@ -390,7 +401,7 @@ class Resolver:
         return effect
 
     def _differs_from(self, verdict: Verdict, index: int) -> bool:
-        """Return whether the member may have passed a command otherwise than ``verdict`` says."""
+        """Return whether this member's state may contradict the verdict on an earlier command."""
         own = self._decisions.note(index).verdict
         if own is None:
             # A snapshot has no notes. It cannot include a command that has failed on all members,
@@ -401,7 +412,7 @@ class Resolver:
         return own.skips < verdict.skips and own.effect != verdict.effect
 
     def _pass(self, index: int, note: Note) -> Steps[None]:
-        """Store the verdict with which the member continues, before it answers any call."""
+        """Write a new verdict to disk, and only then end the pause and allow queries again."""
         decisions = self._decisions
         if (verdict := decisions.verdict(index)) != note.verdict:
             note.verdict, decisions.notes.by_index[index] = verdict, note
@@ -419,7 +430,11 @@ class Resolver:
         self._pauses.end()
 
     async def _save_state(self, index: int) -> None:
-        """Keep replays away from failed commands, and remove what only a replay needs."""
+        """Save a snapshot after a failed command, so that a restart does not have to replay it.
+
+        Then delete the saved states and old notes that only such a replay would need. Repeat until
+        the snapshot covers the latest failure.
+        """
         engine = self._parts.engine
         while True:
             try:
@@ -427,7 +442,7 @@ class Resolver:
             except ConsensusError:
                 saved_index = index  # the next failure or start removes the files
             else:
-                # With machines on disk, a start begins at the checkpoint, which follows later.
+                # On-disk machines restart from their checkpoint, which may still be older.
                 stored_index = self._parts.applier.layer.machine.position().index
                 saved_index = min(index, stored_index or index)
                 self._decisions.notes.forget_before(saved_index)
@@ -439,5 +454,5 @@ class Resolver:
 
 
 def _stands(verdict: Verdict | None) -> bool:
-    """Return whether the group has not decided against a command."""
+    """Return whether a command still counts: it has no verdict yet, or the verdict ``APPLIED``."""
     return verdict is None or verdict.outcome is Outcome.APPLIED

@@ -29,7 +29,7 @@ from consensus.types import EngineStatus, Entry
 
 
 class FailureService(Service):
-    """Leads each command that is replayed or marked through the ``Resolver``.
+    """Applies replayed and marked commands in parts, and asks the ``Resolver`` where to pause.
 
     Args:
         parts: the node.
@@ -53,20 +53,20 @@ class FailureService(Service):
         self.read_ahead = self.resolver.read_ahead
         self.restored_steps = self.resolver.restored_steps
         self.after_vote: Callable[[Entry], Steps[None]] | None = None
-        """Receives each vote that the member has passed. The machine applies no votes."""
+        """Called with each vote's log entry, which the state machine itself never receives."""
         self.gate: Gate | None = None
         self._progress: ReplayProgress | None = None
         """None until the first batch, and after ``crash``."""
         self.stopped_at = range(0)
-        """The commands of which one has halted the member."""
+        """The indexes that include the command that halted the member; empty if none did."""
 
     @cached_property
     def _at_start(self) -> EngineStatus:
-        """Where the log of the member's last run has ended. A batch can precede ``start``."""
+        """The term and the end of the log at startup. Lazy, as a batch can precede ``start``."""
         return self._parts.engine.status()
 
     def crash(self) -> None:
-        """Record nothing at the stop, like a process that is killed. The node must have halted."""
+        """Simulate a killed process by recording nothing at shutdown. The node must have halted."""
         self._progress = None
 
     def _record(self, indexes: range) -> None:
@@ -171,7 +171,7 @@ class FailureService(Service):
         self._parts.state.halt_after(cause, messages.halted(indexes), remedy)
 
     async def record_stop(self) -> None:
-        """Note that the rest of the log was not applied: the next start may vote about it.
+        """Record how far this member has applied, so that it can vote on the rest after a restart.
 
         The log can still grow until the engine has stopped. A member with a label therefore always
         writes the note, or the next release would take such entries for acknowledged commands.

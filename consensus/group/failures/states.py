@@ -1,4 +1,4 @@
-"""The states that failed commands have left in machines in memory.
+"""Saves the state of an in-memory machine as a failed command has left it.
 
 A command that has failed may succeed when the log is applied again, so a replay cannot compute the
 state that the group has decided on. It reads the file ``failed-INDEX-EFFECT.state`` instead, which
@@ -31,7 +31,7 @@ log = get_logger(__name__)
 
 
 class FailedStates:
-    """The files in ``directory``, if there is one. The thread of ``files`` does the I/O."""
+    """Saves and loads these states in the thread ``files``. Without a directory, it keeps none."""
 
     def __init__(self, directory: Path | None, files: ThreadPool) -> None:
         self._directory = directory
@@ -59,7 +59,7 @@ class FailedStates:
             log.warning("the state after a failed command was not saved", index=index, error=kind)
 
     def load_steps(self, entry: Entry, effect: str, adapter: Adapter) -> Steps[bool]:
-        """Give a machine the stored state with this effect; return whether there is one."""
+        """Restore a machine from the saved state with this effect; return whether it exists."""
         if self._directory is None:
             return False
         yield (read := self._files.submit(_read, _path(self._directory, entry.index, effect)))
@@ -86,7 +86,7 @@ class FailedStates:
         return True
 
     def remove_up_to(self, index: int) -> None:
-        """Remove the states of commands that no start applies again, and their markers."""
+        """Delete the states and markers up to ``index``, which no restart will replay."""
         with contextlib.suppress(OSError):  # a later call removes the rest
             for failed_index, path in [*self._find("state"), *self._find("outdated")]:
                 if failed_index <= index:

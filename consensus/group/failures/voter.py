@@ -41,20 +41,24 @@ log = get_logger(__name__)
 
 RETRY_S: Final = 0.1
 REPEAT_S: Final = 30.0
-"""A paused member repeats its vote so often, for members that have started since."""
+"""The interval at which a paused member repeats its vote, for members that have started since."""
 
 ASK_TIMEOUT_S: Final = 3.0
 ASK_INTERVAL_S: Final = 0.5
 STALLED_S: Final = 2.0
-"""A member with a state asks after so long without a new command. Like ``ASK_TIMEOUT_S``, it grows
-with the election timeout."""
+"""A follower that gets no command for this long asks the leader whether a vote is in progress. Like
+``ASK_TIMEOUT_S``, it grows with the election timeout."""
 
 _END_PAUSE: Final = "end the pause"
 _REPEAT_SKIP: Final = "repeat the skip"
 
 
 class _Question(LeaderRequest):
-    """A request that is not JSON: a vote or nothing follows the prefix, and a number answers."""
+    """Asks the leader which command the group is voting on, and optionally to propose a vote.
+
+    Unlike other requests, it is not JSON. The request is the prefix, followed by the encoded vote
+    if there is one. The answer is a decimal number; see ``FailureService.answer``.
+    """
 
     def decode(self, message: bytes) -> bytes:
         return message.removeprefix(self.prefix)
@@ -70,7 +74,7 @@ REQUEST: Final = _Question(QUESTION)
 
 
 class Voter:
-    """Sends the votes of one member. Its ``tasks`` run until the node stops, also after a halt."""
+    """Sends this member's votes. Its ``tasks`` run until the node stops, even after a halt."""
 
     def __init__(
         self, parts: NodeParts, decisions: Decisions, pauses: Pauses, time: GroupTime | None
@@ -85,7 +89,7 @@ class Voter:
         self.tasks = TaskSupervisor(parts.state.task_failed)
 
     def pause_began(self, paused: PausedAt) -> None:
-        """Do what ends this pause, instead of what was done for the pause before."""
+        """Cancel the tasks of the previous pause, and start to vote or to request a snapshot."""
         self.pause_ended()
         if paused.other_program is None:
             self.tasks.run_once(_END_PAUSE, partial(self._end_pause, paused))
@@ -110,7 +114,11 @@ class Voter:
         self.tasks.run_once(f"answer {index}", partial(self._vote_applied, index))
 
     def answer_earlier_ballots(self) -> None:
-        """Answer the votes about commands before a pause: the member does not reach those votes."""
+        """While paused, vote ``APPLIED`` on the undecided commands before the pause.
+
+        A running member does that when it reaches the others' votes in the log. A paused member
+        would never reach them, so two members could wait for each other.
+        """
         if self._pauses.current:
             for index in self._decisions.ballots:
                 if index < self._pauses.index and self._decisions.verdict(index) is None:
@@ -121,10 +129,13 @@ class Voter:
         self.tasks.run_once(f"during query {index}", partial(self._vote_during_query, index))
 
     async def vote_while_behind(self, log_index: int, expects_votes: bool) -> None:
-        """Vote where the leader is paused. It sends this member no snapshot before the verdict.
+        """Poll the leader for votes on commands that this member has not received, and join them.
+
+        A paused leader sends no snapshot before the verdict, and the verdict needs this member's
+        vote. Without polling, a member that needs a snapshot would never learn of the vote.
 
         Args:
-            log_index: the end of the member's log at its start.
+            log_index: the end of the member's log at startup.
             expects_votes: False if the member asks only while it has no state at all.
         """
         engine, applier, decisions = self._engine, self._parts.applier, self._decisions
@@ -200,6 +211,7 @@ class Voter:
             await asyncio.sleep(RETRY_S)
 
     async def _vote_during_query(self, index: int) -> None:
+        """Vote from the background while a long query keeps this member from reaching the votes."""
         applier = self._parts.applier
         decisions = self._decisions
         reported: set[NodeId] | None = None
@@ -219,6 +231,7 @@ class Voter:
 
     @property
     def _marks_absent_members(self) -> bool:
+        """Whether the active release lets votes mark learners and members that never connected."""
         return self._time is not None and VOTES_WITHOUT_ABSENT_MEMBERS.applies_in(
             self._time.release
         )
@@ -247,7 +260,11 @@ class Voter:
             await asyncio.sleep(RETRY_S)
 
     async def _abstain_while_paused(self) -> None:
-        """Abstain about later commands. The members that have the state may be paused at one."""
+        """While this member waits for a snapshot, abstain from the votes on later commands.
+
+        The members that could send the snapshot may be paused at such a command, waiting for this
+        member's vote.
+        """
         while (paused := self._pauses.current) and (paused.needs_state or paused.other_program):
             reached_index = paused.index - 1 if paused.other_program else paused.index
             for index, ballot in self._decisions.ballots.items():
@@ -259,12 +276,13 @@ class Voter:
             await asyncio.sleep(RETRY_S)
 
     def _may_be_behind(self, earlier_index: int) -> bool:
-        """Return whether no command has followed ``earlier_index``, and the leader can say why."""
+        """Return whether this is a follower that has received no command after
+        ``earlier_index``."""
         is_follower = self._engine.status().leader not in (None, self._engine.node_id)
         return self._parts.applier.delivered_index == earlier_index and is_follower
 
     async def _abstain(self, index: int) -> None:
-        """Promise not to apply a command before its verdict, which this member has not reached."""
+        """Vote ``ABSTAINED``, after recording on disk that the command must await its verdict."""
         decisions = self._decisions
         if index not in decisions.notes.by_index:
             decisions.notes.by_index[index] = Note(voted=True)

@@ -48,7 +48,7 @@ FULL_EFFECT: Final = "applied"
 
 
 def effect_of(hashes: Mapping[str, str], timers: int | None) -> str:
-    """Return the effect for the hashes of a machine's parts, and for ``Schedule.effect``."""
+    """Return one hash for a machine's state and timers, by which members compare failures."""
     return hashlib.sha256(repr((sorted(hashes.items()), timers)).encode()).hexdigest()[:32]
 
 
@@ -132,7 +132,8 @@ class Ballot:
         self._effects: dict[NodeId, str] = {}
         self._learners: set[NodeId] = set()
         self._never_connected: dict[NodeId, set[NodeId]] = {}
-        """For each member that has voted, the union of that field of its votes."""
+        """For each member that has voted, the removed members that it has never been connected
+        to."""
         self._unsure: set[NodeId] = set()
 
     def add(self, vote: Vote, at_index: int) -> None:

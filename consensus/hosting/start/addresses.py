@@ -1,7 +1,9 @@
-"""Members move to other addresses.
+"""Handles members that the operator has restarted with new addresses.
 
-The group's log has the addresses. One that has changed in a member's arguments since its last
-start is newer than the log: the member connects to it, and the member that has moved logs it.
+The members' addresses are stored in the log, which normally overrides the settings. But after a
+move, the group may be unable to commit anything until its members use the new addresses. So an
+address that has changed in the settings since the last startup wins: this member connects to it
+immediately, and the member that has moved proposes it as a membership change.
 """
 
 from __future__ import annotations
@@ -36,7 +38,12 @@ def logged_addresses(node: Node) -> dict[str, str]:
 def find_moved(
     settings: MemberSettings, record: HostRecord, logged: Mapping[str, str], *, forced: bool
 ) -> dict[str, str]:
-    """Return the addresses in the settings that replace those in the log."""
+    """Return the members that the operator has moved, with their new addresses.
+
+    A member has moved if its address in the settings differs from the one at the last startup, or
+    if an earlier move is still unfinished. With ``forced``, the settings are compared with the log
+    instead. A wildcard address, such as 0.0.0.0, is never a move.
+    """
     before = record.addresses
     # Without a record, only the address on which this member listens is evidence of a move.
     listens_elsewhere = settings.listen == settings.address != logged.get(settings.name)
@@ -83,7 +90,12 @@ async def log_moves(
     report: Callable[[Problem], None],
     diagnose: Callable[[], Diagnosis],
 ) -> None:
-    """Log this member's address; remove committed addresses from ``moved`` until it is empty."""
+    """Run until the group has committed every address in ``moved``.
+
+    A member proposes its own new address, and waits for the others to propose theirs. Each
+    committed address is removed from ``moved``, which ``save`` then writes to disk. Meanwhile,
+    ``report`` receives the reason for the delay.
+    """
     while moved:
         logged = logged_addresses(node)
         pending = {name: new for name, new in moved.items() if logged.get(name, new) != new}
@@ -98,7 +110,7 @@ async def log_moves(
                     await engine.request_change(steps, engine.scaled_timeout_s(REQUEST_TIMEOUT_S))
                 else:
                     await node.change_membership(steps, engine.scaled_timeout_s(REQUEST_TIMEOUT_S))
-            elif pending != moved:
+            elif pending != moved:  # the log has some of the addresses; are they committed?
                 log_index = engine.status().log_index
                 if await node.read_index() >= log_index and logged == logged_addresses(node):
                     moved.clear()
@@ -111,7 +123,7 @@ async def log_moves(
         except (errors.Halted, errors.Stopped, errors.StorageError):
             raise
         except errors.ConsensusError as error:
-            if pending:  # otherwise only the read has failed that confirms the addresses
+            if pending:  # otherwise the log has the addresses, and only the read failed
                 text = f"the group has not stored the new addresses yet: {error}"
                 diagnosis = diagnose()
                 finding = diagnosis.finding()
@@ -121,8 +133,10 @@ async def log_moves(
 
 
 def _steps(name: str, pending: Mapping[str, str], logged: Mapping[str, str]) -> list[UpdateMember]:
+    """Return the membership changes that give the member ``name`` its new address."""
     if pending[name] not in (address for other, address in logged.items() if other != name):
         return [UpdateMember(name, pending[name])]
-    # Members exchange addresses. The first steps free them; only the result of all steps is logged.
+    # Another member still has the address, as in a swap. Placeholders free the addresses first.
+    # They never reach the log, which gets only the result of all changes.
     freeing = [UpdateMember(each, f"moving.invalid:{port}") for port, each in enumerate(pending, 1)]
     return freeing + [UpdateMember(each, address) for each, address in pending.items()]
