@@ -143,6 +143,9 @@ def deep_copy(value: Any, copies: dict[int, Any]) -> Any:
 class Copier:
     """Copies values. An object that is in several places is copied once.
 
+    The recursion must not pass through C code, such as ``map``. Calls between Python functions use
+    no C stack, so they cannot crash a process that has raised its recursion limit.
+
     Args:
         copy_other: returns the copy of an object of another type than containers and records. It
             receives the object and the copies so far, like ``copy.deepcopy``.
@@ -179,7 +182,8 @@ class Copier:
             new = self.copies[key] = value.copy()
         elif kind is list or kind is deque:
             new = self.copies[key] = [] if kind is list else deque(maxlen=value.maxlen)
-            new.extend(map(self.copy, value))
+            for item in value:
+                new.append(self.copy(item))
         else:
             new = self.copies[key] = self._new_copy(value, kind)
         return new
@@ -189,7 +193,10 @@ class Copier:
 
     def _new_copy(self, value: Any, kind: Any) -> Any:
         if kind in CONTAINERS:
-            return kind(map(self.copy, value))
+            items = []
+            for item in value:
+                items.append(self.copy(item))  # noqa: PERF401 (a comprehension needs a frame)
+            return kind(items)
         if kind is Table:
             return value.__deepcopy__(self.copies)
         form = None if self._obeys_hooks and has_copy_hooks(kind) else CLASSLESS_CODEC.form_of(kind)

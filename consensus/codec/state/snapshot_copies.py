@@ -104,9 +104,13 @@ class SnapshotCopier(Copier):
         if kind in CONTAINERS:
             if kind is set and COPIES_OF_LINKED_OBJECTS.applies_in(active_release()):
                 items = self.copies[key] = set[Any]()
-                items.update(map(self.copy, value))
+                for item in value:
+                    items.add(self.copy(item))
                 return items
-            return kind(map(self.copy, value))
+            parts = []
+            for item in value:
+                parts.append(self.copy(item))  # noqa: PERF401 (a comprehension needs a frame)
+            return kind(parts)
         if kind is Table:
             return self._copy_table(value)
         form = codec.form_of(kind)

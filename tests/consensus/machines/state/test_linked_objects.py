@@ -1,5 +1,6 @@
 """Atomic commands and migrations work on every chain of objects that a snapshot can store."""
 
+import subprocess
 import sys
 import threading
 from collections import OrderedDict, deque
@@ -177,3 +178,27 @@ def test_a_new_group_runs_atomic_commands(replica_group):
     with pytest.raises(ZeroDivisionError):
         group.proxy(Chain).divide(0)
     assert group.proxy(Chain).number() == LENGTH
+
+
+WITH_RAISED_LIMIT = f"""
+import sys, threading
+import {__name__} as tests
+from consensus.codec.state.copying import Copier, deep_copy
+
+def copy_all():
+    for chain in chains:
+        copies.append(Copier(deep_copy).copy(chain.head))
+        print(tests.apply(chain, "divide", divisor=1))
+
+tests.LENGTH = 3000
+chains, copies = list(map(tests.Chain, tests.HOLDERS)), []
+sys.setrecursionlimit(100_000)
+threading.stack_size(512 * 1024)
+threading.Thread(target=copy_all).start()
+"""
+
+
+@pytest.mark.slow
+def test_a_raised_recursion_limit_does_not_overflow_the_stack():
+    output = subprocess.check_output([sys.executable, "-c", WITH_RAISED_LIMIT], text=True)
+    assert output.split() == ["3000"] * len(HOLDERS)
