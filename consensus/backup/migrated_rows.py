@@ -12,6 +12,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from itertools import islice
 from typing import Final, NamedTuple
 
+from consensus.codec.kinds.models import only_validates
 from consensus.codec.table import rowtree
 from consensus.codec.table.mapping import Table, encoded_rows
 from consensus.codec.table.rows import Rows
@@ -54,7 +55,7 @@ def wrong_row_types(before: Contents, after: Contents) -> Iterator[str]:
         old = before[adapter, name].rows if (adapter, name) in before else Rows()
         if declared is None or rows.digest == old.digest:
             continue
-        wrong = {kind for kind in _classes_in(adapter, rows) if not declared.allows(kind)}
+        wrong = {it for it in _classes_in(adapter, rows) if not declared.allows(it, only_validates)}
         if wrong and (counts := _changed_rows(adapter, before, old, rows, wrong)):
             found = " and ".join(f"{count:,} of type {kind}" for kind, count in counts.items())
             yield (

@@ -15,7 +15,7 @@ import enum
 import functools
 import inspect
 import typing
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from fractions import Fraction
@@ -116,9 +116,12 @@ class RowType:
         """Return the classes that the annotations name for the rows."""
         return {each.kind for hint in self.hints for each in self._members(hint, False)}
 
-    def allows(self, kind: type) -> bool:
-        """Return False if the annotations certainly exclude rows of a class."""
-        return any(_allows(hint, kind) for hint in self.hints)
+    def allows(self, kind: type, is_open: Callable[[type], bool]) -> bool:
+        """Return False if the annotations certainly exclude rows of a class.
+
+        ``is_open`` recognizes the annotations that stand for other classes, such as ``EmailStr``.
+        """
+        return any(_allows(hint, kind, is_open) for hint in self.hints)
 
     def inner_classes(self) -> set[type]:
         """Return the classes that the annotations name for the values in the rows, at any depth."""
@@ -207,13 +210,15 @@ class RowType:
                 yield _Member(kind, is_element)
 
 
-def _allows(hint: Any, kind: type, depth: int = 0) -> bool:
+def _allows(hint: Any, kind: type, is_open: Callable[[type], bool], depth: int = 0) -> bool:
     hint = unaliased(hint)
     origin, arguments = typing.get_origin(hint) or hint, typing.get_args(hint)
     if len(alternatives_of(hint)) > 1 or origin is typing.Literal:
         parts = map(type, arguments) if origin is typing.Literal else arguments
-        return depth > _NESTING_MAX or any(_allows(each, kind, depth + 1) for each in parts)
-    if not _is_concrete(origin):
+        return depth > _NESTING_MAX or any(
+            _allows(each, kind, is_open, depth + 1) for each in parts
+        )
+    if not _is_concrete(origin) or is_open(origin):
         return True
     if issubclass(origin, dict) and hasattr(origin, "__total__"):  # a TypedDict
         origin = dict

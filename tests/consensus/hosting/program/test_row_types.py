@@ -2,11 +2,15 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass
+from datetime import datetime
+from ipaddress import IPv4Address
 from typing import Annotated, Any, Literal, Protocol, TypedDict
 
+import pydantic
 import pytest
 
 from consensus import MethodMachine, Table, check_release, command, migration
+from consensus.codec.kinds.models import only_validates
 from consensus.codec.table.field_types import RowType
 from consensus.testing import ReplicaGroup
 
@@ -19,6 +23,10 @@ class Order:
 @dataclass
 class Gift(Order):
     pass
+
+
+class Model(pydantic.BaseModel):
+    price: int
 
 
 class Fields(TypedDict):
@@ -41,12 +49,18 @@ class Priced(Protocol):
         (Priced, Order, None),
         (Mapping[str, int], dict, None),
         (Any, list, None),
+        (pydantic.EmailStr, str, None),
+        (pydantic.AwareDatetime | None, datetime, None),
+        (pydantic.IPvAnyAddress, IPv4Address, None),
+        (pydantic.Json, dict, None),
+        (pydantic.Json[list[int]], list, None),
+        (Model, Model, dict),
         ("Unknown", list, None),
     ],
 )
 def test_what_an_annotation_allows(hint, allowed, excluded):
-    assert RowType([hint]).allows(allowed)
-    assert excluded is None or not RowType([hint]).allows(excluded)
+    assert RowType([hint]).allows(allowed, only_validates)
+    assert excluded is None or not RowType([hint]).allows(excluded, only_validates)
 
 
 class Shop(MethodMachine, label="v1"):
