@@ -136,14 +136,25 @@ class Findings:
                 self._places[change][place] -= count
         self._unsettled.clear()
 
-    def leave_to_migration(self, place: str, migration: str) -> None:
-        """Turn the warnings about old types in a place into notes."""
-        for change in self.changes_in(place):
-            if change.needs_migration:
-                count = self._places[change].pop(place)
-                self.note(f"{change.text} ({count:,} in {place}) until {migration} converts it")
-                if not self._places[change]:
-                    del self._places[change], self._kinds[change]
+    def leave_to_migration(self, place: str, text: str, unconverted: Counter[Change]) -> None:
+        """Turn the warnings about old types in a place into notes that end with ``text``.
+
+        ``unconverted`` counts the values there that the migration cannot reach.
+        """
+        for change, total in self.old_types_in(place).items():
+            if (count := total - unconverted[change]) > 0:
+                self.note(f"{change.text} ({count:,} in {place}){text}")
+            del self._places[change][place]
+            if not self._places[change]:
+                del self._places[change], self._kinds[change]
+        for change, count in unconverted.items():
+            self.add(change, place)
+            self._places[change][place] = count
+
+    def old_types_in(self, place: str) -> Counter[Change]:
+        """Count the values in a place that need a migration."""
+        changes = (each for each in self.changes_in(place) if each.needs_migration)
+        return Counter({each: max(self._places[each][place], 1) for each in changes})
 
     def is_error(self, change: Change) -> bool:
         return change in self._with(FindingSeverity.ERROR)

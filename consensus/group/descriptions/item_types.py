@@ -22,7 +22,7 @@ ItemTypes = dict[str, dict[str, list[str]]]
 """For each attribute, the names of the types of "a key", "a row", "a value" or "an item"."""
 
 _SEQUENCES: Final = (list, set, frozenset, deque)
-_KEY: Final = "a key"
+KEY: Final = "a key"
 _SHOWN_PARTS_MAX: Final = 8
 
 
@@ -94,7 +94,7 @@ def item_hints_of(machine: type) -> dict[str, dict[str, Any]]:
 
 def _roles(kind: Any) -> tuple[str, ...]:
     if isinstance(kind, type) and issubclass(kind, Mapping):
-        return _KEY, "a row" if kind is Table else "a value"
+        return KEY, "a row" if kind is Table else "a value"
     return ("an item",) if kind in _SEQUENCES else ()
 
 
@@ -102,7 +102,7 @@ def stored_items(collection: Any, role: str, codec: ValueCodec) -> Iterator[Any]
     """Return the keys or the items of a stored collection."""
     if type(collection) is Table:
         pairs = (text.split(SEPARATOR) for _, text in rowtree.items(codec.rows_of(collection).tree))
-        return (codec.for_rows().loads(key if role == _KEY else row) for key, row in pairs)
+        return (codec.for_rows().loads(key if role == KEY else row) for key, row in pairs)
     if isinstance(collection, dict):
-        return iter(collection if role == _KEY else collection.values())
+        return iter(collection if role == KEY else collection.values())
     return iter(collection if isinstance(collection, _SEQUENCES) else ())

@@ -21,6 +21,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from functools import cached_property, partial
 from pathlib import Path
@@ -31,7 +32,7 @@ import attrs
 from consensus.codec.corrections import reading_snapshot
 from consensus.codec.kinds.levels import TAG, class_names_in
 from consensus.codec.pieces import no_garbage_collection
-from consensus.errors import IncompatibleProgram, InvalidCommand, StorageError
+from consensus.errors import IncompatibleProgram, InvalidCommand, SnapshotFailed, StorageError
 from consensus.group.calls import headers
 from consensus.group.calls.records import CallRecords
 from consensus.group.descriptions.findings import Change, Findings, Impact
@@ -60,11 +61,12 @@ from consensus.group.program.stored_values import (
 )
 from consensus.group.program.switch.entries import SWITCH, LabelledCommand, read_entry, read_section
 from consensus.group.program.switch.rules import Action, SwitchStep
+from consensus.group.program.unmigrated import old_types_outside
 from consensus.group.program.versions.activation import RELEASE, ActiveRelease
 from consensus.group.snapshots import CALLS, EVENTS, VERSIONS, read_lines
 from consensus.group.time.schedule import TIME, Schedule
 from consensus.machines.calls.encoding import decode_call
-from consensus.machines.commands.migrations import migrations_of
+from consensus.machines.commands.migrations import Migration, migrations_of
 from consensus.machines.commands.versions import PREFIX, missing_version
 from consensus.machines.labels import label_of
 from consensus.machines.method_adapter import MethodAdapter
@@ -294,7 +296,7 @@ class CompatibilityCheck:
                     self.findings.add(change, kind=FindingKind.CHANGED_CODE)
 
     def check_types(self) -> None:
-        """Report stored values whose declared type has changed, unless a migration is pending.
+        """Report stored values whose declared type has changed, unless a migration converts them.
 
         Nothing else would ever convert them. Call it after ``run``.
         """
@@ -304,8 +306,8 @@ class CompatibilityCheck:
             if previous is None or adapter.own.load_state:  # that method can convert the values
                 continue
             version, migrations = previous.get("version", 1), migrations_of(type(adapter.machine))
-            if pending := [f"@migration({each})" for each in sorted(migrations) if each > version]:
-                self.findings.leave_to_migration(f"the state of {name}", " or ".join(pending))
+            if pending := {each: it for each, it in migrations.items() if each > version}:
+                self._leave_to_migrations(name, previous, pending)
             elif version >= adapter.versions.declared:
                 for change in _retyped_attributes(name, previous, self._program[name]):
                     self.findings.add(change, "")
@@ -314,6 +316,27 @@ class CompatibilityCheck:
         for change in changes:
             if change.needs_migration:
                 self.findings.escalate(change, FindingKind.OLD_TYPE)
+
+    def _leave_to_migrations(
+        self, name: str, previous: MachineDescription, pending: dict[int, Migration]
+    ) -> None:
+        """Trust a general migration with the whole state, and a row migration with its rows."""
+        findings, place = self.findings, f"the state of {name}"
+        adapter, present = self._adapters[name], self._program[name]
+        text = f" until {' or '.join(f'@migration({it})' for it in sorted(pending))} converts it"
+        of_rows = [each for each in pending.values() if isinstance(each, list)]
+        unconverted = Counter[Change]()
+        if len(of_rows) < len(pending):
+            text += ". The check trusts a general migration to do that"
+        else:
+            for change in _retyped_attributes(name, previous, present):
+                findings.add(change)
+            state = findings.states.get(adapter)
+            if (unconverted := findings.old_types_in(place)) and isinstance(state, dict):
+                tables = {each.attribute for migrations in of_rows for each in migrations}
+                with contextlib.suppress(SnapshotFailed):  # then no value is excused
+                    unconverted = old_types_outside(tables, name, adapter, state, previous, present)
+        findings.leave_to_migration(place, text, unconverted)
 
     def check_clients(self) -> None:
         """Warn of changes for which clients must be updated first. Call it after ``run``."""

@@ -11,7 +11,7 @@ from __future__ import annotations
 import enum
 import functools
 import inspect
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Container, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
 from consensus.codec import ClassTable, InvalidValue, Table, ValueCodec
@@ -23,6 +23,7 @@ from consensus.codec.references import ReadObjects
 from consensus.codec.table.rows import RowGroup
 from consensus.group.descriptions.findings import Change, Impact, file_of, or_drop
 from consensus.group.descriptions.item_types import (
+    KEY,
     has_type,
     is_one_of,
     item_hints_of,
@@ -86,11 +87,17 @@ def changed_items(
     previous: MachineDescription,
     present: MachineDescription,
     codec: ValueCodec,
+    migrated: Container[str] = (),
 ) -> Iterator[Change]:
-    """Yield a change for each stored key or item that no longer fits its attribute's annotation."""
+    """Yield a change for each stored key or item that no longer fits its attribute's annotation.
+
+    Of the tables in the ``migrated`` attributes, only the keys are checked.
+    """
     for attribute, roles in present.get("item_types", {}).items():
         previous_types = previous.get("item_types", {}).get(attribute, {}).values()
         for before, (role, after) in zip(previous_types, roles.items(), strict=False):
+            if attribute in migrated and role != KEY:
+                continue
             if before and after and not set(before) <= set(after):
                 subject = f"{role} of {machine}.{attribute}"
                 hint = item_hints_of(kind)[attribute][role]
