@@ -128,6 +128,9 @@ ROUTES = {
         "kind = type(self)\nCHANGE<kind.data$>", "READ<Machine$.data$>", IN_CLASS
     ),
     "class: computed name": Text(
+        "value = getattr(self, 'data' + str($))\nCHANGE<value>", "READ<self.data$>", IN_CLASS
+    ),
+    "class: constant name": Text(
         "value = getattr(self, 'data' + '$')\nCHANGE<value>", "READ<self.data$>", IN_CLASS
     ),
     "class: helper function": Text(
@@ -159,8 +162,13 @@ ROUTES = {
     "module: local import": Text(
         "from helpers import put$\nput$(n)", "READ<helpers.data$>", helpers=FUNCTION
     ),
-    "module: among many": Text(
+    "module: constant name": Text(
         "value = getattr(helpers, 'data$')\nCHANGE<value>",
+        "READ<helpers.data$>",
+        helpers="data$ = NEW",
+    ),
+    "module: among many": Text(
+        "value = getattr(helpers, 'data' + str($))\nCHANGE<value>",
         "READ<helpers.data$>",
         helpers="data$ = NEW\nglobals().update((f'a{i}', [0] * 40) for i in range(1000))",
     ),

@@ -83,6 +83,7 @@ class MachineObserver(AdapterObserver):
         self._counters: list[Variable] = []
         """The numbers in a compiled class that have changed, perhaps not in a command."""
         self._comparisons_left = 0
+        self._has_logged_limit = False
         self.needs_log = False
         """Whether the log has data that a snapshot would lack."""
         self.unused: list[str] = []
@@ -98,7 +99,7 @@ class MachineObserver(AdapterObserver):
             )
             self.run_query = partial(checking.run_query, adapter, report)
         self._usual_run = self.run_command
-        self._warn_of_opaque_variables()
+        self._log_what_is_not_watched()
 
     def command(self, method: Method, call: Call) -> ErrorResult | None:
         stats = self._adapter.stats[method.name]
@@ -218,30 +219,47 @@ class MachineObserver(AdapterObserver):
             if variable.place == "class":
                 self._keep_log_for(variable)
             elif variable.place == "instance":
-                log.warning(
-                    f"{variable.label} has changed, but the methods that store the state do not "
-                    "use it, so a restart loses the change. Unless it is a cache, store it"
+                self._warn(
+                    variable,
+                    "has changed, but the methods that store the state do not name it, so a "
+                    "restart may lose the change. If it is state, store it",
                 )
             else:
-                log.warning(
-                    f"{variable.label} has changed, and commands of {self._name} use it. It is "
-                    "neither replicated nor stored, so a restart loses the change. Unless it is a "
-                    "cache, keep it in an attribute that __init__ creates"
+                self._warn(
+                    variable,
+                    f"has changed, and {self._use_of(variable)}. It is neither replicated nor "
+                    "stored, so a restart loses the change. If it is state, keep it in an "
+                    "attribute that __init__ creates",
                 )
                 if self._is_compiled_counter(variable):
                     self._counters.append(variable)
                     self._comparisons_left = _COMPARED_COMMANDS
                     self.run_command = self._run_and_compare
-        self._warn_of_opaque_variables()
+        self._log_what_is_not_watched()
 
-    def _warn_of_opaque_variables(self) -> None:
+    def _log_what_is_not_watched(self) -> None:
         for variable, kind in self._outside.newly_opaque():
-            log.warning(
-                f"{variable.label} holds a {kind.__name__} object, and commands of {self._name} "
-                "use it. It is neither replicated, stored nor watched, so a restart loses its "
-                "changes. If commands change it, keep the data in an attribute that __init__ "
-                "creates"
+            self._warn(
+                variable,
+                f"holds a {kind.__name__} object, and {self._use_of(variable)}. It is neither "
+                "replicated, stored nor watched. If commands change it, keep the data in an "
+                "attribute that __init__ creates",
             )
+        if self._outside.has_reached_limit and not self._has_logged_limit:
+            self._has_logged_limit = True
+            log.info(
+                f"the search for variables that commands of {self._name} may use has reached its "
+                "limit. Only the variables closest to the commands are watched for changes that a "
+                "restart would lose"
+            )
+
+    def _use_of(self, variable: Variable) -> str:
+        verb = "use" if self._outside.is_known_use(variable) else "may use"
+        return f"commands of {self._name} {verb} it"
+
+    def _warn(self, variable: Variable, text: str) -> None:
+        if (label := variable.label) not in self._adapter.table.not_state:
+            log.warning(f'{label} {text}. Otherwise add "{label}" to {self._name}.__not_state__')
 
     def _keep_log_for(self, variable: Variable) -> None:
         self.needs_log = True

@@ -24,6 +24,7 @@ _MODULES: Final = frozenset(
     | {"structlog", "loguru", "prometheus_client", "opentelemetry", "statsd", "datadog"}
     | {"__future__", "typing", "typing_extensions", "_struct", "string", "json", "decimal"}
     | {"consensus", "attr", "dataclasses", "django", "msgspec", "pydantic", "pydantic_core"}
+    | {"jinja2.environment", "jinja2.sandbox", "jsonschema", "babel.numbers", "babel.dates"}
 )
 """Locks, loggers, metrics, and objects that only describe or convert values."""
 
@@ -35,6 +36,12 @@ def holds_no_data(kind: Any) -> bool:
         kind is object
         or issubclass(kind, _CLASSES)
         or kind.__hash__ not in (None, object.__hash__)
-        or any("__call__" in vars(base) for base in kind.__mro__)
+        or _is_like_function(kind)
         or (type(module) is str and not _MODULES.isdisjoint([module, package_of(module)]))
     )
+
+
+def _is_like_function(kind: type) -> bool:
+    """An object that can be closed, such as an SQLite connection, is more than a function."""
+    names = {name for base in kind.__mro__ for name in ("__call__", "close") if name in vars(base)}
+    return names == {"__call__"}

@@ -15,9 +15,9 @@ import random
 import zlib
 from array import array
 from collections import deque
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable
 from types import BuiltinMethodType, MethodWrapperType, SimpleNamespace
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from consensus.codec import SCALARS
 from consensus.codec.kinds.records import caches_of, stored_attributes
@@ -31,6 +31,14 @@ _ALL_ATTRIBUTES: Final = frozenset({"vars", "__dict__", "super", "getattr", "asd
 """A function with one of these names may use attributes that it does not name."""
 
 
+class Sample(NamedTuple):
+    """Facts about a value and some of the objects in it."""
+
+    facts: list[Any]
+    objects: list[tuple[Any, Any]]
+    """Those that are not scalars, each with its fact."""
+
+
 class Watch:
     """Compares samples of the objects in variables. ``look`` is a function like ``look_into``."""
 
@@ -40,6 +48,9 @@ class Watch:
 
     def add(self, variables: Iterable[Variable]) -> None:
         self._unchanged += [(each, self._summary(each)) for each in variables]
+
+    def add_sampled(self, variable: Variable, sample: Sample | None) -> None:
+        self._unchanged.append((variable, sample.facts if sample else None))
 
     def accept_changes(self) -> None:
         """Compare with the current values from now on."""
@@ -64,18 +75,22 @@ class Watch:
                 break
         return changed
 
-    def sample(self, value: Any) -> Iterator[tuple[Any, Any]]:
-        """Yield a value and some of the objects in it, each with a fact."""
-        pending = [value]
+    def sample(self, value: Any) -> Sample:
+        pending, sample = [value], Sample([], [])
         for each in itertools.islice(pending, OBJECTS_MAX):  # grows with the objects inside
-            fact, inside = self._look(each)
-            yield each, fact
-            pending += inside
+            if type(each) in SCALARS:
+                sample.facts.append(each)
+            else:
+                fact, inside = self._look(each)
+                sample.facts.append(fact)
+                sample.objects.append((each, fact))
+                pending += inside
+        return sample
 
     def _summary(self, variable: Variable) -> list[Any] | None:
         """Return facts about a sample of a variable's objects; None if a thread interferes."""
         with contextlib.suppress(Exception):
-            return [fact for _, fact in self.sample(variable.value())]
+            return self.sample(variable.value()).facts
         return None
 
 
@@ -115,14 +130,14 @@ def look_into(value: Any, machine: type) -> tuple[Any, list[Any]]:
         return id(value), [value.__self__]
     is_collection = issubclass(kind, Collection) and not issubclass(kind, type | enum.Enum)
     if kind is SimpleNamespace or is_collection or is_own_class(kind, machine):
-        return look_at_attributes(value)
+        return look_at_attributes(value, caches_of(kind))
     return id(value), []
 
 
-def look_at_attributes(value: Any) -> tuple[Any, list[Any]]:
-    """Return the result of ``look_into`` for an ordinary object."""
+def look_at_attributes(value: Any, caches: frozenset[str]) -> tuple[Any, list[Any]]:
+    """Return the result of ``look_into`` for an ordinary object, given its ``caches_of``."""
     attributes = stored_attributes(value)
-    names = sorted(attributes.keys() - caches_of(type(value)))
+    names = sorted(attributes.keys() - caches)
     return (id(value), names), [attributes[name] for name in names]
 
 

@@ -15,12 +15,15 @@ from typing import Any, Final
 
 from consensus.codec import SCALARS
 from consensus.codec.kinds.classes import own_bases
+from consensus.codec.kinds.records import caches_of
 from consensus.codec.state.children import BASE_CONTAINERS
 from consensus.codec.table.mapping import Table
+from consensus.group.checks.known_uses import known_uses
 from consensus.group.checks.opaque import holds_no_data
 from consensus.group.checks.outside import (
     OBJECTS_MAX,
     OutsideVariables,
+    Sample,
     Watch,
     look_at_attributes,
     look_into,
@@ -52,6 +55,7 @@ class UnstoredVariables:
 
     def __init__(self, machine: Any, commands: Collection[str], hooks: Collection[str]) -> None:
         self._machine = machine
+        self._commands = commands
         self._kind = kind = type(machine)
         self._narrow = OutsideVariables(machine, commands, hooks)
         self._way_to_look = functools.lru_cache(maxsize=1024)(self._choose_way_to_look)
@@ -64,19 +68,37 @@ class UnstoredVariables:
         self._stores_class = "super" in named or {"dump_state", "snapshot"}.isdisjoint(hooks)
         self._watched: set[tuple[str, int]] = set()
         self._reported: set[tuple[str, int]] = set()
-        self._unexamined: list[Variable] = []
+        self._opaque: list[tuple[Variable, type]] = []
+        self._samples: dict[int, Sample] = {}
+        """Those of the running search, by the ``id`` of their first object."""
         self._module_count = len(sys.modules)
         self._search = WideSearch(machine, commands, self._objects_in)
         self._watch_new_variables()
+
+    @property
+    def has_reached_limit(self) -> bool:
+        """Whether the program is too large for the wide search."""
+        return self._search.has_reached_limit
+
+    def is_known_use(self, variable: Variable) -> bool:
+        """Return False if the search only assumes that commands use a variable."""
+        return (variable.owner_id, variable.name) in self._known_uses
+
+    @functools.cached_property
+    def _known_uses(self) -> set[tuple[int, str]]:
+        return known_uses(self._machine, self._commands, self._search.functions)
 
     def _watch_new_variables(self) -> None:
         found = self._not_stored(self._search.variables())
         new = [each for each in found if each.key not in self._watched]
         self._watched.update(each.key for each in new)
-        self._unexamined += new
         bases = set(map(id, own_bases(self._kind)))
-        self._in_class.add(each for each in new if each.owner_id in bases)
-        self._wide.add(each for each in new if each.owner_id not in bases)
+        for each in new:
+            sample = self._sample_of(each.value())
+            (self._in_class if each.owner_id in bases else self._wide).add_sampled(each, sample)
+            objects = sample.objects if sample else []
+            self._opaque += [(each, type(it)) for it, fact in objects if fact is _OPAQUE][:1]
+        self._samples.clear()
 
     def _not_stored(self, variables: list[Variable]) -> list[Variable]:
         """Leave out what a snapshot stores. For a stored class attribute, take its first value."""
@@ -107,10 +129,13 @@ class UnstoredVariables:
 
         Unless ``is_complete``, those outside the machine's class take turns in a large program.
         """
-        changed = [each for each in self._narrow.newly_changed() if each.place != "other"]
+        narrow = self._narrow.newly_changed()
+        changed = [each for each in narrow if each.place != "other"]
         further = self._in_class.newly_changed(unless=self._is_stored_now)
         further += self._wide.newly_changed(budget=math.inf if is_complete else _OBJECTS_PER_CHECK)
         further += self._not_stored(self._search.new_attributes())
+        if self.has_reached_limit:
+            further += self._not_stored([each for each in narrow if each.key not in self._watched])
         self._reported.update(each.key for each in changed)
         changed += [each for each in further if each.key not in self._reported]
         self._reported.update(each.key for each in changed)
@@ -122,18 +147,18 @@ class UnstoredVariables:
 
     def newly_opaque(self) -> list[tuple[Variable, type]]:
         """Return the variables in which a change would go unnoticed, each with the type in it."""
-        found = []
-        while self._unexamined:
-            variable = self._unexamined.pop()
-            with contextlib.suppress(Exception):
-                sample = self._wide.sample(variable.value())
-                found += [(variable, type(each)) for each, fact in sample if fact is _OPAQUE][:1]
-        return found[::-1]
+        found, self._opaque = self._opaque, []
+        return found
+
+    def _sample_of(self, value: Any) -> Sample | None:
+        if id(value) not in self._samples:
+            with contextlib.suppress(Exception):  # another thread may change it
+                self._samples[id(value)] = self._wide.sample(value)
+        return self._samples.get(id(value))
 
     def _objects_in(self, value: Any) -> list[Any]:
-        with contextlib.suppress(Exception):  # another thread may change it
-            return [each for each, _ in self._wide.sample(value)]
-        return [value]
+        sample = self._sample_of(value)
+        return [each for each, _ in sample.objects] if sample else [value]
 
     def _look_into(self, value: Any) -> tuple[Any, list[Any]]:
         kind: Any = type(value)
@@ -146,10 +171,10 @@ class UnstoredVariables:
         if kind is MappingProxyType:
             return lambda value: (len(value), list(itertools.islice(value.values(), OBJECTS_MAX)))
         if is_own_class(kind, self._kind, is_watched_code):
-            return look_at_attributes
+            return functools.partial(look_at_attributes, caches=caches_of(kind))
         if holds_no_data(kind):
             # The fact keeps the value, so that no successor gets its ``id``.
             return lambda value: ((id(value), value), [])
         if issubclass(kind, Collection) and kind.__dictoffset__:
-            return look_at_attributes
+            return functools.partial(look_at_attributes, caches=caches_of(kind))
         return lambda _: (_OPAQUE, [])

@@ -8,6 +8,9 @@ There are two searches. The *narrow* one follows only functions and classes that
 directly. Its findings stop rollouts and migrations, so widening it would stop programs that work.
 The *wide* one leads only to warnings. It also assumes that a command can meet an instance of any
 class that the machine knows, and that code which cannot be read uses every name.
+
+The wide search runs in the event loop, so its work is limited. It goes breadth first, and follows
+names before it makes assumptions, so that it omits what commands are least likely to use.
 """
 
 from __future__ import annotations
@@ -18,15 +21,24 @@ import functools
 import gc
 import logging
 import sys
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
-from types import BuiltinMethodType, FunctionType, MethodType, MethodWrapperType, ModuleType
+from collections.abc import Callable, Collection, Iterator, Mapping
+from types import (
+    BuiltinMethodType,
+    CodeType,
+    FunctionType,
+    MethodType,
+    MethodWrapperType,
+    ModuleType,
+)
 from typing import Any, Final, Literal, NamedTuple
 
 from consensus.codec import SCALARS
 from consensus.codec.kinds.classes import own_bases
 from consensus.codec.kinds.defaults import declared_defaults
 from consensus.codec.kinds.modules import has_stable_commands, is_in_distribution, package_of
+from consensus.codec.kinds.records import fields_of
 from consensus.machines.source.code import (
+    constant_names,
     functions_of,
     is_own_code,
     is_shipped_code,
@@ -48,6 +60,10 @@ _NOT_VARIABLES: Final = ("__", "_raftyard", "_abc_", "_dflt_")
 """The last is for a default factory in the ``__init__`` of a dataclass; see ``_factories``."""
 _BOUND_BUILT_INS: Final = (BuiltinMethodType, MethodWrapperType)
 _CACHED_FUNCTION: Final = type(functools.cache(len))
+VARIABLES_MAX: Final = 1500
+"""The wide search ends here. Each further collection or object in a variable counts as half."""
+_BYTECODE_MAX: Final = 30_000
+"""The bytes that it reads besides the commands' ``own_functions``: about 150 functions."""
 
 
 class Variable(NamedTuple):
@@ -179,11 +195,14 @@ class WideSearch:
     Args:
         machine: the machine.
         commands: the names of its commands.
-        sample: returns a value and some of the objects in it.
+        sample: returns a value and some of the objects in it, except for scalars.
+
+    Attributes:
+        has_reached_limit: whether it has omitted a variable or a function.
     """
 
     def __init__(
-        self, machine: Any, commands: Collection[str], sample: Callable[[Any], Iterable[Any]]
+        self, machine: Any, commands: Collection[str], sample: Callable[[Any], list[Any]]
     ) -> None:
         self._machine = kind = type(machine)
         self._sample = sample
@@ -194,15 +213,25 @@ class WideSearch:
         """Each with the names that it has had so far."""
         self._seen: dict[int, Any] = {}
         self._variables: dict[tuple[str, int], Variable] = {}
+        self._attributes: set[tuple[int, str, bool, int]] = set()
+        """The attributes that an earlier round has handled."""
+        self._operations: dict[CodeType, list[tuple[str, str]]] = {}
         self._imports: set[str] = set()
         """The modules that the imports inside functions may mean."""
         self._imported_size = 0
         self._pending: list[Any] = []
+        self._variables_left: float = VARIABLES_MAX
+        self._bytecode_left = _BYTECODE_MAX
+        self.has_reached_limit = False
+        self.functions: set[FunctionType] = set()
+        """The functions that it has read."""
         bases = [base for base in own_bases(kind) if not has_stable_commands(base.__module__)]
         if not (bases and commands):
             return
-        self._pending += kind._raftyard_methods.codec.classes.by_name().values()
         self._pending += own_functions(kind, commands)
+        # The narrow search has read these already, and ``names_in`` has a cache.
+        self._bytecode_left += sum(_size_of(each.__code__) for each in self._pending)
+        self._pending += kind._raftyard_methods.codec.classes.by_name().values()
         self._pending += map(type, sample(dict(vars(machine))))
         for function in own_functions(kind, ["__init__"]):
             self._pending += [
@@ -235,7 +264,7 @@ class WideSearch:
         variable = _attribute(owner, name)
         if name in self._names or self._has_compiled_code:
             return variable
-        return variable._replace(label=f"an attribute of {owner.__name__} with a computed name")
+        return variable._replace(label=f"a dynamic attribute of {owner.__name__}")
 
     def follow_imports(self) -> bool:
         """Continue the search, if a module that a function imports has appeared or has grown."""
@@ -250,36 +279,73 @@ class WideSearch:
 
     def _run(self) -> None:
         """Alternate, because a new function has new names, and a new name leads to functions."""
-        while True:
-            while self._pending:
-                if id(value := self._pending.pop()) not in self._seen:
+        while self._pending:
+            values, self._pending = self._pending, []
+            for value in values:
+                if id(value) not in self._seen:
                     self._seen[id(value)] = value
                     with contextlib.suppress(Exception):  # no object may prevent the start
                         self._follow(value)
-            for owner, _ in self._owners:
-                is_class = issubclass(type(owner), type)
-                for name, value in vars(owner).copy().items():
-                    if _is_of_program(name):
-                        if self._uses_all_names or name in self._names:
-                            self._add_attribute(owner, name, value)
-                    elif is_class and self._is_implicit(owner, name):
-                        self._pending += functions_of(value)
-            if all(id(value) in self._seen for value in self._pending):
-                return
+            for extend in self._add_named, self._add_unnamed, self._add_implicit:
+                for owner, _ in self._owners:
+                    if members := vars(owner).copy():
+                        extend(owner, members)
+                self._pending = [each for each in self._pending if id(each) not in self._seen]
+                if self._pending:
+                    break
+
+    def _add_named(self, owner: Any, members: dict[str, Any]) -> None:
+        for name in sorted(filter(_is_of_program, self._names.intersection(members))):
+            self._add_attribute(owner, name, members[name])
+
+    def _add_implicit(self, owner: Any, members: dict[str, Any]) -> None:
+        if issubclass(type(owner), type):
+            for name, value in members.items():
+                if not _is_of_program(name) and self._is_implicit(owner, name):
+                    self._pending += functions_of(value)
+
+    def _add_unnamed(self, owner: Any, members: dict[str, Any]) -> None:
+        if self._uses_all_names and not self.has_reached_limit:
+            for name in filter(_is_of_program, members):
+                self._add_attribute(owner, name, members[name])
 
     def _is_implicit(self, owner: type, name: str) -> bool:
         """Return whether a command may call a special method, such as ``__call__``."""
         return name != "__init__" or name in self._names or owner not in self._machine.__mro__
 
     def _add_attribute(self, owner: Any, name: str, value: Any) -> None:
-        if name in self._assigned or not issubclass(type(value), type | ModuleType):
+        if (key := (id(owner), name, name in self._assigned, id(value))) in self._attributes:
+            return
+        self._attributes.add(key)
+        if self._is_unstored_descriptor(owner, name, type(value)):
+            # Inside a tuple, the descriptor counts as data.
+            self._add(_attribute(owner, name)._replace(namespace={name: (value,)}))
+        elif name in self._assigned or not issubclass(type(value), type | ModuleType):
             self._add(_attribute(owner, name))
-        else:  # most names of a compiled module are such definitions, and each check would cost
+        elif id(value) not in self._seen and self._take_variable():
+            # Most names of a compiled module are such definitions, and each check would cost.
             self._pending.append(value)
 
+    def _is_unstored_descriptor(self, owner: Any, name: str, kind: type) -> bool:
+        """A descriptor of the program may hold values. Snapshots have them only for a field."""
+        return (
+            hasattr(kind, "__set__")
+            and issubclass(type(owner), type)
+            and self._is_own(_globals_of(kind))
+            and name not in fields_of(owner)
+        )
+
     def _add(self, variable: Variable) -> None:
-        if self._variables.setdefault(variable.key, variable) is variable:
-            self._pending += self._sample(variable.value())
+        if variable.key not in self._variables and self._take_variable():
+            self._variables[variable.key] = variable
+            self._pending += (objects := self._sample(variable.value()))
+            self._variables_left -= len(objects[1:]) / 2
+
+    def _take_variable(self) -> bool:
+        """Count one variable, and return whether it is within the limit."""
+        self._variables_left -= 1
+        self.has_reached_limit |= self._variables_left < 0
+        return self._variables_left >= 0
 
     def _is_own(self, module: Mapping[str, Any]) -> bool:
         name = module.get("__name__")
@@ -332,8 +398,15 @@ class WideSearch:
         self._pending.append(vars(function).get("__wrapped__"))
         if not self._is_own(module):
             return
+        if code not in self._operations:  # the wrappers of one decorator share their code
+            if (size := _size_of(code)) > self._bytecode_left:
+                self.has_reached_limit = True
+                return
+            self._bytecode_left -= size
+            self._operations[code] = _operations_in(code)
+        self.functions.add(function)
         self._add_function(function)
-        for operation, name, _ in names_in(code):
+        for operation, name in self._operations[code]:
             if operation.endswith("_GLOBAL"):
                 self._add(_global(module, name))
             elif operation == "IMPORT_NAME":
@@ -361,6 +434,22 @@ class WideSearch:
             for name in namespace:
                 label = f"{name} in {function.__qualname__}"
                 self._add(Variable(label, namespace, name, owner_id=id(function)))
+
+
+def _size_of(code: CodeType) -> int:
+    return len(code.co_code) + sum(_size_of(it) for it in code.co_consts if type(it) is CodeType)
+
+
+def _operations_in(code: CodeType) -> list[tuple[str, str]]:
+    """Return the operations on names, with ``getattr(user, "mail")`` read as ``user.mail``."""
+    found = dict.fromkeys(each[:2] for each in names_in(code))
+    for function, operation in ("getattr", "LOAD_ATTR"), ("setattr", "STORE_ATTR"):
+        if ("LOAD_GLOBAL", function) in found:
+            names = constant_names(code, function)
+            found |= {(operation, name): None for name in names if name}
+            if None not in names:
+                del found["LOAD_GLOBAL", function]
+    return list(found)
 
 
 def _is_of_program(name: str) -> bool:

@@ -118,7 +118,7 @@ class Method:
         types = _checked_types(signature, complete_hints_of(function))
         all_types = _checked_types(signature, uncovered_hints_of(function))
         parameters = list(signature.parameters.values())[1:]
-        parts = (each.partition(".") for each in _dropped_names(owner))
+        parts = (each.partition(".") for each in _declared_names(owner, "__dropped__"))
         dropped = [
             each for command, _, each in parts if each and command in (name, *mark.former_names)
         ]
@@ -267,7 +267,10 @@ class MethodTable:
 
     def __init__(self, machine: type, *, json_only: bool = False) -> None:
         self.machine = machine
-        self.dropped = _dropped_names(machine)
+        self.dropped = _declared_names(machine, "__dropped__")
+        """Removed attributes, commands and classes, and after a dot their parts."""
+        self.not_state = _declared_names(machine, "__not_state__")
+        """The variables that get no warning although snapshots omit them."""
         classes = ClassTable(machine)
         self.codec = ValueCodec(classes)
         """For logged calls, results, events, and the state of a class without overrides."""
@@ -430,16 +433,14 @@ def _json_types(annotation: Any) -> tuple[type, ...]:
     return _ANY_TYPE
 
 
-def _dropped_names(machine: type) -> frozenset[str]:
-    """Return ``__dropped__``: the parts of the program that were removed on purpose.
-
-    It names attributes, commands and classes, and after a dot their arguments, fields and members.
+def _declared_names(machine: type, attribute: str) -> frozenset[str]:
+    """Return the names in a class attribute such as ``__dropped__``.
 
     Raises:
         TypeError: the declaration is not a collection of names.
     """
-    declared = getattr(machine, "__dropped__", ())
+    declared = getattr(machine, attribute, ())
     is_collection = isinstance(declared, tuple | list | set | frozenset)
     if not is_collection or not all(isinstance(name, str) for name in declared):
-        raise TypeError(f'{machine.__name__}.__dropped__ is a list of names, as ["Person.mail"] is')
+        raise TypeError(f'{machine.__name__}.{attribute} is a list of names, as ["Person.mail"] is')
     return frozenset(declared)

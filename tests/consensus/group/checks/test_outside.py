@@ -10,6 +10,7 @@ import os
 import queue
 import random
 import re
+import sqlite3
 import subprocess
 import sys
 import threading
@@ -21,6 +22,9 @@ from structlog.testing import capture_logs
 from consensus import MethodMachine, Node, command
 from consensus.engines.local import LocalEngine
 from consensus.group.checks.unstored import UnstoredVariables
+from consensus.group.checks.variables import VARIABLES_MAX
+from consensus.machines.source.code import names_in
+from tests.message_limits import WORDS_MAX
 
 ORDERS = {"tea": []}
 RATES = {"tea": 1}
@@ -84,6 +88,7 @@ async def warnings_of(action, base=MethodMachine):
             assert "failed" not in str((await node.propose(Shop.encode("act"))).result)
             problems = node.status().problems
     texts = [each["event"] for each in logs if each["log_level"] == "warning"]
+    assert all(len(text.split()) <= WORDS_MAX for text in texts)
     return list(problems), [text for text in texts if text not in problems]
 
 
@@ -280,11 +285,87 @@ def test_a_routine_check_examines_only_a_part_of_a_large_program(monkeypatch):
     for number in range(25):  # an unrelated import does not repeat the search
         monkeypatch.setitem(sys.modules, f"unrelated{number}", types.ModuleType("unrelated"))
         changed += check()
-        assert len(looked_at) < 1200
+        assert len(looked_at) < 50
     assert changed == ["list599"]
     program.list000.append(1)
     program.list300.append(1)
     assert sorted(check(is_complete=True)) == ["list000", "list300"]
+
+
+@pytest.mark.parametrize(
+    "line", ["data{0} = []", "def get{0}(): return {0}" + " + total" * 20], ids=["data", "code"]
+)
+async def test_the_wide_search_ends_at_a_limit_and_keeps_what_commands_name(line):
+    program = types.ModuleType(f"{__name__}.program")
+    exec("\n".join(map(line.format, range(VARIABLES_MAX + 500))) + "\nlast = []", vars(program))
+
+    class Shop(MethodMachine):
+        @command
+        def add(self, name: str):
+            program.last.append(getattr(program, name, 1))
+
+    read = names_in.cache_info().misses
+    assert len(UnstoredVariables(Shop(), ["add"], [])._watched) <= VARIABLES_MAX
+    assert names_in.cache_info().misses - read < 300
+    with capture_logs() as logs:
+        async with Node(Shop(), LocalEngine()) as node:
+            await node.propose(Shop.encode("add", name="tea"))
+    assert str(logs).count("has reached its limit") == 1
+    assert "program.last has changed" in str(logs)
+
+
+async def test_the_limit_does_not_apply_to_the_narrow_search(monkeypatch):
+    monkeypatch.setattr("consensus.group.checks.variables.VARIABLES_MAX", 0)
+    (problem,), (warning,) = await warnings_of(lambda self: count() or self.names.update(a=1))
+    assert "Shop.names has changed" in problem and "total has changed" in warning
+
+
+async def test_a_declaration_silences_one_warning_but_no_problem():
+    class Declaring(Converting):
+        __not_state__ = (f"{__name__}.JOBS", "Invoice.count", "Shop.forgotten", "Shop.names")
+
+    def act(self):
+        JOBS.put(Invoice())
+        self.forgotten.append(count())
+        self.names.update(a=1)
+
+    (problem,), (warning,) = await warnings_of(act, Declaring)
+    assert "Shop.names has changed" in problem
+    assert warning.endswith(f'add "{__name__}.total" to Shop.__not_state__')
+    with pytest.raises(TypeError, match="__not_state__ is a list of names"):
+        type("Shop", (MethodMachine,), {"__not_state__": "shop.CACHE"})
+
+
+async def test_an_sqlite_connection_gets_a_warning_although_it_is_callable():
+    database = sqlite3.connect(":memory:")
+    _, (warning,) = await warnings_of(lambda self: database.commit())
+    database.close()
+    assert "holds a Connection object" in warning
+
+
+async def test_a_value_in_a_descriptor_gets_a_warning_unless_it_is_stored_as_a_field():
+    class Outside:
+        def __init__(self):
+            self.values = {}
+
+        def __get__(self, instance, owner):
+            return self.values.get(id(instance), 0)
+
+        def __set__(self, instance, value):
+            self.values[id(instance)] = value
+
+    class Account:
+        balance = Outside()
+
+    @dataclasses.dataclass
+    class Card:
+        balance: int = Outside()
+
+    def act(self):
+        Account().balance = Card().balance = 1
+
+    _, warnings = await warnings_of(act)
+    assert [each.split()[0] for each in warnings] == ["Account.balance"]
 
 
 BEGINNERS_TEST = """
