@@ -140,10 +140,18 @@ class Dialer:
         self.dials[task] = dial
         task.add_done_callback(self.dials.pop)
 
-    def abort(self) -> None:
-        """Cancel the dials, and close all connections."""
+    def is_connected(self) -> bool:
+        """Return whether a call would get a link, even if no further dial succeeded."""
+        return (self.successor or self.current() or self._answering()) is not None
+
+    def cancel_dials(self) -> None:
+        """Cancel the dials. The calls that wait for them continue immediately."""
         for task in self.dials:
             task.cancel()
+
+    def abort(self) -> None:
+        """Cancel the dials, and close all connections."""
+        self.cancel_dials()
         for link in (self.link, self.successor, *self._replaced):
             if isinstance(link, ClientConnection):
                 link.transport.abort()

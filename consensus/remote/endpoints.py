@@ -142,6 +142,23 @@ class Endpoints(Route):
         if self._current.place == place:  # once for all calls that fail together
             self._current.place = (place + 1) % len(self._config.endpoints)
 
+    def _end_search(self, place: int) -> None:
+        """Use the endpoint whose dial has succeeded first, even if the calls have moved past it.
+
+        A member with a backlog of handshakes is as silent as a frozen one, so the client has also
+        dialled the next members. Those dials are cancelled before they cost a handshake each.
+
+        A dial that only replaces a connection does not count. Its member may be refusing calls, and
+        would keep the client from ever reaching a more distant member.
+        """
+        found, current = self._dialers[place], self._dialers[self._current.place]
+        if found.is_connected() or current.is_connected():
+            return
+        self._current.place = place
+        for dialer in self._dialers:
+            if dialer is not found:
+                dialer.cancel_dials()
+
     def _find_successor(self, place: int, needs_service: bool) -> bool:
         successor = self._dialers[place].successor
         if (
@@ -164,6 +181,7 @@ class Endpoints(Route):
             async with asyncio.timeout(timeout_s):
                 return await self._connect(place, dial, timeout_s)
         except OSError as error:
+            error.__traceback__ = None  # its frames form a cycle that would keep the TLS buffer
             return await self.diagnose(self._config.endpoints[place], error, began_s)
         except (ValueError, ConsensusError) as error:  # a malformed name, or a member that stops
             return Failure(Reason.UNREACHABLE, f"cannot be reached: {error}")
@@ -185,6 +203,8 @@ class Endpoints(Route):
         with contextlib.suppress(OSError):  # the handshake reports a connection that was reset
             dial.address = connection.address = connected.getpeername()[0]
         if await connection.open(connected, tls, host):
+            if connection.serves():
+                self._end_search(place)
             return connection
         return HttpLink(self.http, endpoint, CONNECT_TIMEOUT_S + time.monotonic() - began_s)
 

@@ -22,22 +22,34 @@ ATTEMPTS_PER_ADDRESS: Final = 12
 """Enough for the whole timeout of a peer with TLS, so that the end of a partition is seen soon."""
 
 
+class ClosedTransport(asyncio.Transport):
+    """Replaces the transport of a lost connection.
+
+    A TLS transport keeps a buffer of 256 KiB. Protocols are in reference cycles, so that buffer
+    would stay until a full garbage collection, which is rare in a process with a large state.
+    """
+
+    def is_closing(self) -> bool:
+        return True
+
+    def can_write_eof(self) -> bool:
+        return False
+
+    def get_write_buffer_size(self) -> int:
+        return 0
+
+    def close(self) -> None:
+        pass
+
+    abort = pause_reading = resume_reading = close
+
+
 async def open_socket(addresses: Sequence[str], port: int, timeout_s: float) -> socket.socket:
     """Return a socket that is connected to the first of some IP addresses that answers.
 
     A silent address is tried again before TCP's first retransmission, which comes after a second.
     """
-    failed: dict[str, OSError] = {}
-
-    async def attempt(ip: str) -> socket.socket:
-        if ip not in failed:
-            try:
-                return await _connect_socket(ip, port)
-            except OSError as error:
-                failed[ip] = error
-        raise failed[ip]
-
-    attempts = [partial(attempt, ip) for ip in addresses] * ATTEMPTS_PER_ADDRESS
+    attempts = [partial(_connect_socket, ip, port) for ip in addresses] * ATTEMPTS_PER_ADDRESS
     try:
         async with asyncio.timeout(timeout_s + ATTEMPT_DELAY_S * (len(addresses) - 1)):
             return await first_success(attempts, ATTEMPT_DELAY_S, socket.socket.close)
@@ -66,12 +78,13 @@ async def first_success(
     """Return the first result. Each attempt starts after a failure, or ``delay_s`` after the last.
 
     Args:
+        attempts: may contain a function several times. It is not called again once it has failed.
         discard: closes the results of other attempts that succeeded.
     """
     if len(attempts) == 1:
         return await attempts[0]()
     waiting = list(attempts)
-    running: list[asyncio.Task[T]] = []
+    running: dict[asyncio.Task[T], object] = {}
     errors: list[BaseException] = []
 
     def discard_result(task: asyncio.Task[T]) -> None:
@@ -81,14 +94,16 @@ async def first_success(
     try:
         while waiting or running:
             if waiting:
-                running.append(asyncio.create_task(waiting.pop(0)()))
+                attempt = waiting.pop(0)
+                running[asyncio.create_task(attempt())] = attempt
             timeout_s = delay_s if waiting else None
             await asyncio.wait(running, timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED)
             for task in [task for task in running if task.done()]:
-                running.remove(task)
+                ended = running.pop(task)
                 if (error := task.exception()) is None:
                     return task.result()
                 errors.append(error)
+                waiting = [each for each in waiting if each is not ended]
     except asyncio.CancelledError:
         for task in running:
             task.cancel()

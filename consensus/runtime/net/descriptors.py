@@ -20,7 +20,7 @@ from consensus.runtime.system import forksafety
 from consensus.runtime.system.host import descriptor_limit
 from consensus.runtime.system.host import raise_fd_limit as raise_fd_limit
 from consensus.runtime.system.loops import Readiness
-from consensus.runtime.system.sockets import descriptors_in_use
+from consensus.runtime.system.sockets import descriptors_in_use, has_hung_up
 
 log = get_logger("consensus.runtime.descriptors")
 
@@ -29,6 +29,10 @@ RESERVED: Final = 150
 limit. Connections to the peer port may use half of them."""
 ACCEPTS_MAX: Final = 64
 """Connections that one port accepts in one event-loop iteration."""
+NEW_HANDSHAKES_MAX: Final = 8
+"""TLS handshakes that one port begins in one event-loop iteration. Each takes about 5 ms, and a
+command needs several iterations. When all clients of a failed member arrive together, they wait in
+the socket's backlog, so that those already connected get their answers and do not dial again."""
 HANDSHAKES_MAX: Final = 512
 """Unfinished TLS handshakes of one port. A further handshake ends the oldest one."""
 HANDSHAKE_TIMEOUT_S: Final = 30.0
@@ -121,7 +125,10 @@ class Acceptor:
             self._readiness.start()
 
     def _accept(self) -> None:
+        handshakes = 0
         for _ in range(ACCEPTS_MAX):
+            if handshakes >= NEW_HANDSHAKES_MAX:
+                return
             try:
                 connection, address = self._bound.accept()
             except (BlockingIOError, ConnectionError):
@@ -134,6 +141,11 @@ class Acceptor:
             if self._hand_off(descriptor) or not may_keep(descriptor, is_peer=self._is_peer):
                 connection.close()
                 continue
+            if self._tls is not None:
+                if has_hung_up(connection):  # the client has given up, or another dial was faster
+                    connection.close()
+                    continue
+                handshakes += 1
             if len(self._starting) >= HANDSHAKES_MAX:
                 oldest = next(iter(self._starting))
                 del self._starting[oldest]
@@ -155,6 +167,7 @@ class Acceptor:
                 self.tls_failed_s = time.monotonic()
                 if isinstance(address, tuple):
                     self.on_tls_failure(address[0])
+            error.__traceback__ = None  # its frames form a cycle that would keep the TLS buffer
             connection.close()
         else:
             report_connection(transport)

@@ -10,13 +10,16 @@ import select
 import socket
 import sys
 from collections.abc import Callable
-from typing import Any
+from typing import Any, Final
 
 from consensus.runtime.system import IS_LINUX, IS_WINDOWS
 
 with contextlib.suppress(ImportError):
     import fcntl
     import termios
+
+_CLOSED_STATES: Final = (b"\x07", b"\x08")
+"""Linux's ``TCP_CLOSE`` and ``TCP_CLOSE_WAIT``, as the first byte of ``TCP_INFO``."""
 
 
 def set_option(connection: Any, level: int, name: str, value: int | bytes) -> None:
@@ -56,6 +59,17 @@ def unacknowledged_bytes(descriptor: int) -> int:
         with contextlib.suppress(OSError):
             fcntl.ioctl(descriptor, termios.TIOCOUTQ, size)
     return int.from_bytes(size, sys.byteorder)
+
+
+def has_hung_up(connection: socket.socket) -> bool:
+    """Return whether the other side has closed a connection, even if its data is still unread.
+
+    Only Linux tells it; other systems give False.
+    """
+    if IS_LINUX:
+        with contextlib.suppress(OSError):  # a Unix socket
+            return connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 1) in _CLOSED_STATES
+    return False
 
 
 def socket_waiter(find: Callable[[str, str], Any]) -> Callable[[int, bool, float], bool]:
