@@ -114,9 +114,13 @@ async def _stays_open(connected: socket.socket, silence_s: float) -> bool:
 
 
 async def _ends_at_request(connected: socket.socket, tls: ssl.SSLContext | None, host: str) -> bool:
-    reader, writer = await asyncio.open_connection(
-        sock=connected.dup(), ssl=tls, server_hostname=host if tls else None
-    )
+    try:
+        reader, writer = await asyncio.open_connection(
+            sock=connected.dup(), ssl=tls, server_hostname=host if tls else None
+        )
+    except OSError as error:
+        error.__traceback__ = None  # its frames form a cycle that would keep the TLS buffer
+        raise
     try:
         writer.write(b"GET /livez HTTP/1.1\r\nHost: raftyard\r\n\r\n")
         return not await reader.read(1)

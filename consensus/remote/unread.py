@@ -9,7 +9,7 @@ from typing import Any, Final, cast
 from consensus.errors import QueueFull
 from consensus.remote.frames import DEAD_HOST_S
 from consensus.runtime.net import request_limits
-from consensus.runtime.net.connections import reset, set_tcp_timeout
+from consensus.runtime.net.connections import ClosedTransport, reset, set_tcp_timeout
 from consensus.runtime.net.request_limits import request_memory
 from consensus.runtime.system.sockets import unacknowledged_bytes
 
@@ -80,6 +80,7 @@ class AnswerBuffer(asyncio.Protocol, asyncio.Transport):
     def connection_lost(self, exc: Exception | None) -> None:
         self._discard()
         self._protocol.connection_lost(exc)
+        self._transport = ClosedTransport()
 
     def pause_writing(self) -> None:
         self._is_full = True
