@@ -1,0 +1,1 @@
+"""The cost of many members, watchers and lock holders."""
