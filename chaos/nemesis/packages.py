@@ -214,6 +214,11 @@ _PACKAGES: Final = (
         ),
     ),
     _package(
+        "power-loss-all",
+        "SIGKILL of all members, and loss of all unsynced writes",
+        Variant("disk.power_loss", _ALL, {"leaves": ("all",)}),
+    ),
+    _package(
         "disk-errors",
         "fsync and reads fail, the disk is full",
         Variant("disk.sync_error"),
@@ -280,7 +285,7 @@ def draw_plan(names: Sequence[str], seconds: float, seed: int, lacking: frozense
 
     Args:
         names: packages, which alternate; none gives an empty plan.
-        seconds: duration of the load; all faults but the first end before it.
+        seconds: duration of the load; only the first turn of each package may end after it.
         lacking: features that are not available; variants that want them are left out.
     """
     rng = Random(f"{seed}/plan")
@@ -293,7 +298,7 @@ def draw_plan(names: Sequence[str], seconds: float, seed: int, lacking: frozense
         own_turn = turn // len(packages)
         drawn = _draw(package, own_turn, at_s, rng, lacking, first=not own_turn)
         ends = max((fault.at_s + fault.for_s for fault in drawn), default=seconds + 1)
-        if not drawn or (faults and ends > seconds):
+        if not drawn or (own_turn and ends > seconds):
             break
         faults.extend(drawn)
         at_s = ends + rng.uniform(*PAUSE_S)

@@ -42,14 +42,16 @@ class Nemesis:
 
     Args:
         seconds: duration of the load. Faults that wait for the cluster to serve may be delayed; if
-            one would not end in time, it and all later ones are skipped, except for the first.
-            None: no fault is skipped.
+            one would not end in time, it and all later ones are skipped. None: no fault is
+            skipped.
         availability: checks the members during and after each fault, which may prolong it.
         error_paths: directs calls at the first isolation and at the first pause of a leader that
             overlap no other fault; see ``aims``.
         rollout: advances before the first fault and before each fault that waits for the cluster
             to serve, because no other fault is active then. It finishes after the last fault.
         callers: make the calls of bursts; needed only for a plan with a burst.
+        required_turns: the number of initial turns that are never skipped. A turn is a fault that
+            waits for the cluster to serve, together with the faults that overlap it.
     """
 
     def __init__(
@@ -62,6 +64,7 @@ class Nemesis:
         error_paths: ErrorPaths | None = None,
         rollout: Rollout | None = None,
         callers: BurstCallers | None = None,
+        required_turns: int = 1,
     ) -> None:
         self._cluster = cluster
         self._plan = plan
@@ -71,6 +74,9 @@ class Nemesis:
         self._error_paths = error_paths
         self._rollout = rollout
         self._callers = callers
+        self._turns = [n for n, fault in enumerate(plan.faults, 1) if n == 1 or fault.when_serving]
+        """The number of the first fault of each turn."""
+        self._optional_turns = self._turns[required_turns:]
         self._used_aims: set[type[Aim]] = set()
         self._prolonged_s = 0.0
         """The time that aims have added, which does not count towards ``seconds``."""
@@ -100,7 +106,8 @@ class Nemesis:
                         start = max(start, time.monotonic() + PAUSE_S[0])
                     delay_s = start - began - fault.at_s
                     ends = start + fault.for_s - self._prolonged_s
-                    if number > 1 and self._seconds and ends > began + self._seconds:
+                    is_late = self._seconds and ends > began + self._seconds
+                    if is_late and number in self._optional_turns:
                         break
                 await _sleep_until(start, tasks)
                 delay_s += await self._advance_rollout(number)
@@ -115,11 +122,8 @@ class Nemesis:
 
     async def _advance_rollout(self, number: int) -> float:
         """Make the restarts that precede a fault, and return how long they have delayed it."""
-        if self._rollout is None:
-            return 0.0
-        faults = enumerate(self._plan.faults, start=1)
-        turns = [each for each, fault in faults if each == 1 or fault.when_serving]
-        if number not in turns:
+        turns = self._turns
+        if self._rollout is None or number not in turns:
             return 0.0
         began = time.monotonic()
         is_restarting = await self._rollout.before_fault(turns.index(number) + 1, len(turns))

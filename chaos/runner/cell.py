@@ -68,7 +68,7 @@ class CellOptions:
     Args:
         target: the server to test.
         faults: the names of fault packages (see ``chaos.nemesis.packages``), which take turns.
-            Leave it empty for a control run without faults.
+            Each is injected at least once. Leave it empty for a control run without faults.
         seconds: minimum duration of the load.
         seed: the random seed for the fault plan and the clients' choices.
         cluster: number of members, their timing, and the proxy server.
@@ -152,12 +152,20 @@ class CellOptions:
         if not no_disks:
             lacking -= {Feature.LOSSY_DISK}
         plan = self.given_plan or draw_plan(self.faults, self.seconds, self.seed, lacking)
-        needed = (plan.wants if plan.faults else wanted) | find_workload(self.workload).wants
+        omitted = [
+            name
+            for name in (() if self.given_plan else self.faults)
+            if not draw_plan([name], 0, self.seed, lacking).faults
+        ]
+        needed = plan.wants.union(
+            find_workload(self.workload).wants, *(PACKAGES[name].wants for name in omitted)
+        )
         missing = needed & lacking
         if missing:
             names = ", and ".join(sorted(feature.value for feature in missing))
             reason = f" ({no_disks})" if Feature.LOSSY_DISK in missing else ""
-            raise TargetUnavailable(f"{self.name} on {self.target.name} needs {names}{reason}")
+            subject = "+".join(omitted) or self.name
+            raise TargetUnavailable(f"{subject} on {self.target.name} needs {names}{reason}")
         if Feature.SLOW_COMMANDS in needed and not find_workload(self.workload)._can_burst:
             raise TargetUnavailable(
                 f"the workload {self.workload} cannot make the thousands of concurrent calls of a "
@@ -433,7 +441,8 @@ async def _run_load(
     paths = error_paths_of(workload)
     callers = BurstCallers(workload)
     seconds = None if complete else options.seconds
-    nemesis = Nemesis(cluster, plan, recorder, seconds, monitor, paths, rollout, callers)
+    turns = len(options.faults)
+    nemesis = Nemesis(cluster, plan, recorder, seconds, monitor, paths, rollout, callers, turns)
     clients = asyncio.create_task(_guarded(workload.run))
     observer = asyncio.create_task(observe_members(cluster, recorder))
     tasks: list[asyncio.Future[Any]] = [clients, observer]

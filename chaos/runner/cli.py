@@ -216,7 +216,7 @@ def _proxy_program(choice: str) -> str | None:
     "--seconds",
     type=click.FloatRange(min=2, max=3600),
     default=10.0,
-    help="Duration of the load in each cell.",
+    help="Duration of the load in each cell. It is extended until each package has been injected.",
 )
 @click.option("--seed", type=int, help="Random seed [default: random].")
 @click.option("--nodes", type=click.IntRange(3, NODES_MAX), default=3)
@@ -371,8 +371,6 @@ def run(
     console.say(f"target {label}, seed {seed}, histories and logs: {out}")
     try:
         cells, skipped = _possible_cells(cells)
-        for reason in skipped:
-            console.say(f"skipped: {reason}")
         results = asyncio.run(_run_cells(cells, out, console))
     except (
         *(TargetUnavailable, ClusterFailed, ProcessFailed, ProxyServerError),
@@ -384,6 +382,8 @@ def run(
     except Exception as error:  # Python would exit with the code for a violation
         _fail(f"the run failed with {describe_error(error)}", as_json)
     verdict = worst(result.verdict for result in results)
+    if skipped and min_share:  # A skipped cell has achieved none of its faults.
+        verdict = worst([verdict, Verdict.INVALID])
     if as_json:
         document = {
             "target": chosen.name,
@@ -397,7 +397,7 @@ def run(
         }
         click.echo(json.dumps(document, ensure_ascii=False, indent=2))
     else:
-        console.summary(results, chosen.engine, verdict, replay)
+        console.summary(results, chosen.engine, verdict, replay, skipped)
     sys.exit(EXIT_CODES[verdict])
 
 

@@ -66,7 +66,12 @@ class Console:
         self._console.print(f"{'verdict':<18} {_coloured(report.verdict)}")
 
     def summary(
-        self, results: Sequence[CellResult], engine: str, verdict: Verdict, replay: str
+        self,
+        results: Sequence[CellResult],
+        engine: str,
+        verdict: Verdict,
+        replay: str,
+        skipped: Sequence[str],
     ) -> None:
         """Print a table of all cells, what the engine claims, and the command to repeat the run."""
         table = Table(box=rich.box.SIMPLE_HEAD, pad_edge=False)
@@ -87,6 +92,8 @@ class Console:
         self._methods([result.report for result in results])
         self._claims(engine)
         self._console.print(f"verdict {_coloured(verdict)}")
+        for reason in skipped:
+            self.say(f"skipped: {reason}")
         if replay:
             self.say(f"repeat: {replay}")
         for result in results:

@@ -112,7 +112,7 @@ def check_cell(
         result = _run_scenario(options, _new_directory(out), faults)
     else:
         names = tuple(re.findall(r"[^+,\s]+", faults))
-        plan = _complete_plan(options, names) if names else None
+        plan = _draw_long_faults(options, names) if names else None
         directory = _new_directory(out)
         selection = "--faults ''"
         if plan is not None:
@@ -128,18 +128,12 @@ def check_cell(
     return result
 
 
-def _complete_plan(options: CellOptions, names: tuple[str, ...]) -> Plan:
-    """Draw a plan in which each package has a turn, even if that takes more time."""
+def _draw_long_faults(options: CellOptions, names: tuple[str, ...]) -> Plan:
+    """Draw a plan whose faults last at least ``FAULT_SECONDS_MIN``."""
     for name in names:
         if name not in PACKAGES:
             raise ValueError(f"{name!r} is not a package of faults: {', '.join(PACKAGES)}")
-        attrs.evolve(options, faults=(name,)).plan()  # It refuses a package that cannot be drawn.
-    seconds = options.seconds
-    while True:
-        plan = attrs.evolve(options, faults=names, seconds=seconds).plan()
-        if sum(fault.when_serving for fault in plan.faults) >= len(names):
-            break
-        seconds += 1
+    plan = attrs.evolve(options, faults=names).plan()
     faults = [
         attrs.evolve(fault, for_s=max(fault.for_s, FAULT_SECONDS_MIN)) for fault in plan.faults
     ]

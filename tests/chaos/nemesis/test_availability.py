@@ -60,7 +60,18 @@ def test_cells_that_need_namespaces_are_skipped_without_privileges(monkeypatch):
     result = CliRunner().invoke(main, ["run", "--faults", "dead-hosts,kill", "--json"])
     assert ran == ["control", "kill"]
     assert "they need root" in json.loads(result.output)["skipped"][0]
+    result = CliRunner().invoke(main, ["run", "--faults", "dead-hosts,kill"])
+    assert result.exit_code == 2
+    assert "verdict inconclusive\nskipped: dead-hosts needs" in result.output
+    result = CliRunner().invoke(main, ["run", "--faults", "dead-hosts,kill", "--min-share", "0"])
+    assert result.exit_code == 0
     assert CliRunner().invoke(main, ["run", "--faults", "dead-hosts"]).exit_code == 2
+
+
+@pytest.mark.parametrize("faults", [("kill", "membership"), ("membership", "kill")])
+def test_an_unsupported_package_is_named(faults):
+    with pytest.raises(TargetUnavailable, match=r"^membership on kvstore"):
+        CellOptions(KvstoreTarget("pysyncobj"), faults, 2, 1).plan()
 
 
 def test_hosts_have_no_proxies_between_members():

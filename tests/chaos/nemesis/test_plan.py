@@ -191,6 +191,13 @@ def test_first_fault_of_each_package_affects_the_leader() -> None:
         assert [fault.target for fault in plan.faults[:2]] == ["leader", "leader"]
 
 
+def test_a_short_plan_has_the_first_turn_of_every_package() -> None:
+    names = ["kill", "partition", "power-loss"]
+    for seed in range(20):
+        short, long = (draw_plan(names, seconds, seed, NOTHING_LACKS) for seconds in (2.0, 60.0))
+        assert short.faults == long.faults[:3]
+
+
 def test_no_package_is_an_empty_plan() -> None:
     assert draw_plan([], 60.0, 1, NOTHING_LACKS) == Plan(seed=1)
 

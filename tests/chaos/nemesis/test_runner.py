@@ -60,15 +60,17 @@ async def cluster(pingers: Cluster) -> AsyncIterator[Cluster]:
 
 
 async def carry_out(
-    cluster: Cluster, text: str, path: Path, seconds: float | None = None
+    cluster: Cluster, text: str, path: Path, seconds: float | None = None, turns: int = 1
 ) -> list[FaultEvent]:
     with Recorder(path, {}) as recorder:
-        await Nemesis(cluster, parse_plan(text), recorder, seconds).run()
+        await Nemesis(cluster, parse_plan(text), recorder, seconds, required_turns=turns).run()
         return recorder.fault_events
 
 
-async def test_faults_overlap_or_wait(cluster: Cluster, tmp_path: Path) -> None:
-    events = await carry_out(cluster, OVERLAPPING, tmp_path / "history")
+async def test_required_faults_overlap_or_wait_even_if_late(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    events = await carry_out(cluster, OVERLAPPING, tmp_path / "history", seconds=0.5, turns=2)
     by_fault = {
         number: [event for event in events if event.number == number] for number in (1, 2, 3)
     }
