@@ -12,6 +12,7 @@ import contextlib
 import datetime
 import dis
 import functools
+import inspect
 import itertools
 import math
 import os
@@ -21,6 +22,7 @@ import socket
 import sys
 import time
 import uuid
+import weakref
 from collections.abc import Callable, Container, Iterator
 from types import CodeType, FrameType
 from typing import Any, Final
@@ -70,6 +72,7 @@ _LOGGING_MODULES: Final = (
     *("sentry_sdk.client.", "sentry_sdk.scope."),
 )
 """They call the program's handlers, formatters and filters, whose results no command gets."""
+_GC_CALLBACK_KEYS: Final = frozenset({"generation", "collected", "uncollectable"})
 _GLOBAL_GENERATOR: Final = random.random.__self__  # type: ignore[attr-defined]
 
 
@@ -90,7 +93,7 @@ def watch_calls(machine: type, events_max: float = math.inf) -> Iterator[list[st
         while caller and _package(caller) in _PASSING_PACKAGES and not _is_own(caller, machine):
             name = caller.f_code.co_name
             caller = caller.f_back
-        if caller is None or not _is_own(caller, machine) or _is_logging(caller):
+        if caller is None or not _is_own(caller, machine) or _is_incidental(caller):
             return
         # One call can match twice, as ``uuid4`` does with the ``urandom`` inside it.
         if (place := _place(caller, machine)) not in places:
@@ -143,13 +146,39 @@ def _is_own(frame: FrameType, machine: type) -> bool:
     return is_own_code(frame.f_globals, machine) and not has_stable_commands(_package(frame))
 
 
-def _is_logging(frame: FrameType | None) -> bool:
-    """Return whether a library for logging is between a frame and the start of the command."""
+def _is_incidental(frame: FrameType | None) -> bool:
+    """Return whether a frame runs during the command, but returns no result to it.
+
+    If such code does change the state, the comparison of two runs can still detect that.
+    """
+    if isinstance(sys.exception(), GeneratorExit):  # the cleanup of an unfinished generator
+        return True
     while frame is not None and _package(frame) != "consensus":
-        if f"{frame.f_globals.get('__name__')}.".startswith(_LOGGING_MODULES):
+        is_logging = f"{frame.f_globals.get('__name__')}.".startswith(_LOGGING_MODULES)
+        if is_logging or _is_interruption(frame):
             return True
         frame = frame.f_back
     return False
+
+
+def _is_interruption(frame: FrameType) -> bool:
+    """Return whether the interpreter called a function as a finalizer, callback or signal handler.
+
+    On the stack, such a call looks as if the interrupted code had made it. Callbacks can be any
+    callable, so they are recognized by the argument that the interpreter passes to them.
+    """
+    if frame.f_code.co_name == "__del__":
+        return True
+    names, rest, _, values = inspect.getargvalues(frame)
+    arguments: list[Any] = [values.get(name) for name in names]
+    if rest and type(values.get(rest)) is tuple:
+        arguments += values[rest]
+    return any(
+        (type(each) is FrameType and each is frame.f_back)  # a signal handler
+        or (type(each) is dict and each.keys() >= _GC_CALLBACK_KEYS)
+        or (issubclass(type(each), weakref.ref) and weakref.ref.__call__(each) is None)
+        for each in arguments
+    )
 
 
 def _place(frame: FrameType, machine: type) -> str:
