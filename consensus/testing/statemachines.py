@@ -15,7 +15,7 @@ import importlib
 import os
 import subprocess
 import time
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
@@ -24,17 +24,19 @@ from unittest import mock
 import pytest
 
 from consensus.engines.local import LocalEngine, LocalLog
-from consensus.errors import InvalidCommand
+from consensus.errors import DataDamaged, InvalidCommand
 from consensus.group.node import Node
 from consensus.hosting.program.child import run_in_child
 from consensus.machines.adapter import Adapter, adapter_of
 from consensus.machines.state.attributes import get_state
 from consensus.runtime.system.processes import KILLED_STATUS, SIGKILL
 from consensus.statemachine import SNAPSHOT_CHUNK_BYTES_MAX, StateMachine, read_chunks, run_steps
+from consensus.testing.crashes import killed_after_writes
 from consensus.types import Entry, Position, Proposal, ProposalId
 
 CHILD_TIMEOUT_S: Final = 60.0
-KILLS_MAX: Final = 4  # number of steps at which a restore is killed
+KILLS_MAX: Final = 4  # number of steps at which a restore or a command is killed
+RESTORES_MAX: Final = 20  # number of commands after which a snapshot is restored
 STEPS_MAX: Final = 200
 
 CLOCK_MS: Final = 1_700_000_000_000
@@ -129,7 +131,8 @@ class StateMachineContract(abc.ABC):
     def commands(self) -> list[bytes]:
         """Return at least four commands that together change every part of the state.
 
-        Include some invalid commands.
+        Include some invalid commands, one that is not idempotent, and one that deletes something.
+        If no query shows a part of the state, include a later command that depends on that part.
         """
 
     @abc.abstractmethod
@@ -241,10 +244,7 @@ class StateMachineContract(abc.ABC):
                 self._machine(tmp_path, f"target{applied}", applied) as target,
             ):
                 restore(target, chunks_of(source), position_of(last))
-                same = target.state_hash() == source.state_hash()
-                assert same, _describe_difference("has another state_hash", target, source)
-                same = self._answers(target) == self._answers(source)
-                assert same, _describe_difference("answers queries differently", target, source)
+                self._check_restored(target, source, "(snapshot after the last command)")
                 if target.position().index:
                     same = target.position() == position_of(last)
                     assert same, "restore_steps must save its position together with the state"
@@ -252,6 +252,35 @@ class StateMachineContract(abc.ABC):
                 target.apply_batch(more)
                 same = target.state_hash() == ahead.state_hash()
                 assert same, _describe_difference("diverges on later commands", target, ahead)
+
+    def test_a_restore_between_commands_changes_nothing(self, tmp_path: Path) -> None:
+        """After a restore in the middle of the log, the remaining commands have the same results.
+
+        This finds omitted state that neither the queries nor the hash of a snapshot show.
+        """
+        entries = entries_of(self.commands())
+        cuts = range(1, len(entries), len(entries) // (RESTORES_MAX + 1) + 1)
+        for cut in cuts:
+            with (
+                self._machine(tmp_path, f"source{cut}", cut) as source,
+                self._machine(tmp_path, f"twin{cut}", cut) as twin,
+                self._machine(tmp_path, f"empty{cut}", 0) as empty,
+                self._machine(tmp_path, f"behind{cut}", cut - 1) as behind,
+            ):
+                chunks, when = chunks_of(source), f"(snapshot after command {cut})"
+                for target in empty, behind:
+                    restore(target, chunks, position_of(entries[cut - 1]))
+                    self._check_restored(target, source, when)
+                for entry in entries[cut:]:
+                    expected = source.apply_batch([entry])
+                    is_comparable = twin.apply_batch([entry]) == expected
+                    for target in empty, behind:
+                        found = target.apply_batch([entry])
+                        assert not is_comparable or found == expected, _describe_difference(
+                            f"has another result for {entry.command!r} {when}", target, source
+                        )
+                for target in empty, behind:
+                    self._check_restored(target, source, f"after the last command {when}")
 
     def test_a_snapshot_is_frozen(self, tmp_path: Path) -> None:
         """Later commands do not change a snapshot, however late and often it is read."""
@@ -305,7 +334,10 @@ class StateMachineContract(abc.ABC):
         self._skip_unless_durable(tmp_path)
         for number in sorted({steps * kill // KILLS_MAX for kill in range(KILLS_MAX + 1)}):
             directory = _directory(tmp_path, f"killed{number}")
-            assert self._run_child(directory, kill_at=number) in ("killed", "done")
+            assert self._run_child(directory, work=partial(_kill_restore, number)) in (
+                "killed",
+                "done",
+            )
             with self._machine(tmp_path, directory.name, 0) as machine:
                 _check_old_or_new(machine, hashes, f"killed at step {number} of {steps}")
 
@@ -323,6 +355,31 @@ class StateMachineContract(abc.ABC):
             assert same, WRONG_POSITION if at.index else NO_POSITION
         self._skip_unless_durable(tmp_path)
         assert at in map(position_of, entries), f"{at}: {WRONG_POSITION}"
+
+    def test_a_killed_command_takes_effect_once(self, tmp_path: Path) -> None:
+        """After a kill during or after a command, resuming from the position gives the right state.
+
+        The operating system keeps unsynced writes of a killed process, so this tests no syncing.
+        """
+        self._skip_unless_durable(tmp_path)
+        index = self._find_not_idempotent(tmp_path)
+        entries = entries_of(self.commands()[:index])
+        with self._machine(tmp_path, "expected", index) as expected:
+            wanted = expected.state_hash()
+        for writes in range(1, KILLS_MAX + 1):
+            directory = _directory(tmp_path, f"killed{writes}")
+            outcome = self._run_child(directory, work=partial(_kill_command, index, writes))
+            # A node rebuilds a machine that reports its own data as damaged.
+            with (
+                contextlib.suppress(DataDamaged),
+                self._machine(tmp_path, directory.name, 0) as again,
+            ):
+                if remaining := entries[again.position().index :]:
+                    again.apply_batch(remaining)
+                same = again.state_hash() == wanted
+                assert same, f"after a kill in {entries[-1].command!r}, {WRONG_POSITION}"
+            if outcome == "done":
+                break
 
     def test_discarding_empties_it(self, tmp_path: Path) -> None:
         """A discarded state machine is empty and at index 0, even after it is reopened."""
@@ -384,6 +441,27 @@ class StateMachineContract(abc.ABC):
     def _answers(self, machine: StateMachine) -> list[Any]:
         return [machine.query(request) for request in self.queries()]
 
+    def _check_restored(self, target: Adapter, source: Adapter, when: str) -> None:
+        same = target.state_hash() == source.state_hash()
+        assert same, _describe_difference(f"has another state_hash {when}", target, source)
+        same = self._answers(target) == self._answers(source)
+        assert same, _describe_difference(f"answers queries differently {when}", target, source)
+
+    def _find_not_idempotent(self, tmp_path: Path) -> int:
+        """Return the index of the first command that changes the state if repeated, or the last."""
+        with self._machine(tmp_path, "repeating", 0) as machine:
+            for index, command in enumerate(self.commands(), 1):
+                first, second = entries_of([command, command], 2 * index - 1)
+                machine.apply_batch([first])
+                once = machine.state_hash()
+                try:
+                    machine.apply_batch([second._replace(clock_ms=first.clock_ms)])
+                except Exception:  # the application may never send this command twice in a row
+                    return index
+                if machine.state_hash() != once:
+                    return index
+        return len(self.commands())
+
     def _two_states(self, tmp_path: Path) -> tuple[list[bytes], Position, int, Mapping[bytes, int]]:
         """Compare the states after the first command and after all.
 
@@ -414,17 +492,21 @@ class StateMachineContract(abc.ABC):
         return NOT_DETERMINISTIC
 
     def _run_child(
-        self, directory: Path, host: Mapping[str, str] = ONE_HOST, kill_at: int | None = None
+        self, directory: Path, host: Mapping[str, str] = ONE_HOST, work: _Work | None = None
     ) -> str:
-        """Return the result of ``_apply_or_restore`` in another process, or "killed"."""
+        """Return the result of ``work`` or ``_apply_all`` in another process, or "killed"."""
         suite = type(self)
-        work = partial(_apply_or_restore, suite.__module__, suite.__qualname__, directory, kill_at)
+        main = partial(_child, suite.__module__, suite.__qualname__, work or _apply_all, directory)
         start = partial(subprocess.Popen, env={**os.environ, **host})
         try:
-            return run_in_child(work, CHILD_TIMEOUT_S, start)
+            return run_in_child(main, CHILD_TIMEOUT_S, start)
         except subprocess.CalledProcessError as ended:
             assert ended.returncode == KILLED_STATUS, "a child process has failed; see its stderr"
             return "killed"
+
+
+_Work = Callable[[StateMachineContract, Path, str], str]
+"""The task of a child process. It gets the parent and the name of the machine's directory."""
 
 
 def _directory(tmp_path: Path, name: str) -> Path:
@@ -486,18 +568,35 @@ def _plain_attributes(adapter: Adapter) -> dict[str, Any]:
     return {name: value for name, value in attributes.items() if isinstance(value, plain)}
 
 
-def _apply_or_restore(module: str, qualname: str, path: Path, kill_at: int | None, _: Path) -> str:
-    """Apply all commands and return the hash; or restore a snapshot, and be killed at a step."""
+def _child(module: str, qualname: str, work: _Work, path: Path, _: Path) -> str:
     # Before the import of the machine's module. Only root can change a process's host name.
     mock.patch("socket.gethostname", return_value=os.environ["HOSTNAME"]).start()
     kind: Any = importlib.import_module(module)
     for part in qualname.split("."):
         kind = getattr(kind, part)
-    suite: StateMachineContract = kind()
-    parent, name = path.parent, path.name
-    if kill_at is None:
-        with suite._machine(parent, name) as machine:
-            return machine.state_hash().hex()
+    return work(kind(), path.parent, path.name)
+
+
+def _apply_all(suite: StateMachineContract, parent: Path, name: str) -> str:
+    with suite._machine(parent, name) as machine:
+        return machine.state_hash().hex()
+
+
+_NEVER_CLOSED: Final = contextlib.ExitStack()
+"""Keeps a machine open until its child process exits, which it does without any cleanup."""
+
+
+def _kill_command(
+    index: int, writes: int, suite: StateMachineContract, parent: Path, name: str
+) -> str:
+    machine = _NEVER_CLOSED.enter_context(suite._machine(parent, name, index - 1))
+    entry = entries_of(suite.commands())[index - 1]
+    with killed_after_writes(parent / name, writes):
+        machine.apply_batch([entry])
+    return "done"
+
+
+def _kill_restore(kill_at: int, suite: StateMachineContract, parent: Path, name: str) -> str:
     with suite._machine(parent, f"source-of-{name}") as source:
         chunks = chunks_of(source)
     with suite._machine(parent, name, 1):
