@@ -282,8 +282,8 @@ class DataDirectory:
 def other_engine_reason(path: Path, found: object, expected: object) -> str:
     """Return the error for a directory of engine ``found``, with the way to change the engine."""
     advice = (
-        "To change the engine, then run `raftyard backup save FILE`, and restore that "
-        "backup into new directories on all members"
+        "Or restore a backup into new directories: from `raftyard backup save`, or for a bare "
+        "Node, from `raftyard backup extract --machine` on the most up-to-date member"
         if expected == "native"
         else "Only the native engine can restore a backup"
     )

@@ -149,7 +149,7 @@ async def test_directory_of_another_engine_is_refused(tmp_path: Path) -> None:
     await other.stop()
     text = await refused(engine(tmp_path))
     assert "was written by the pysyncobj engine; this is the native engine" in text
-    assert "`raftyard backup save FILE`, and restore that backup" in text
+    assert "restore a backup into new directories: from `raftyard backup save`" in text
 
 
 async def test_directory_of_another_cluster_is_refused(tmp_path: Path) -> None:
