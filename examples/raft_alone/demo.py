@@ -24,7 +24,7 @@ async def running(kind, members):
 async def main(kind, *addresses):
     async with running(kind, dict(zip("abc", addresses, strict=True))) as (a, b, _):
         applied = await a.propose(b"set colour blue", timeout_s=30)
-        print("previous:", applied.result)
+        print("version:", applied.result)
         print("b reads:", await b.query(b"colour", timeout_s=30))
         await asyncio.gather(*(b.propose(b"set key%d x" % n, timeout_s=30) for n in range(300)))
 

@@ -5,13 +5,13 @@ from consensus import BytesSnapshot, Position, StateMachine
 SCHEMA = """
 PRAGMA journal_mode = WAL;
 PRAGMA synchronous = FULL;
-CREATE TABLE IF NOT EXISTS items (key BLOB PRIMARY KEY, value BLOB);
+CREATE TABLE IF NOT EXISTS items (key BLOB PRIMARY KEY, value BLOB, version INTEGER);
 CREATE TABLE IF NOT EXISTS position (id PRIMARY KEY, log_index, term, clock_ms, group_id);
 """
 
 
 class Store(StateMachine):
-    """Commands are `set KEY VALUE` and `del KEY`. Both return the previous value."""
+    """Commands are `set KEY VALUE` and `del KEY`. Both return the key's new version."""
 
     def open_storage(self, directory):
         self.db = sqlite3.connect(directory / "store.db")
@@ -34,14 +34,15 @@ class Store(StateMachine):
     def _run(self, command):
         match command.split():
             case [b"set", key, value]:
-                previous = self.query(key)
-                self.db.execute("REPLACE INTO items VALUES (?, ?)", (key, value))
+                row = self.db.execute("SELECT version FROM items WHERE key = ?", (key,)).fetchone()
+                version = row[0] + 1 if row else 1
+                self.db.execute("REPLACE INTO items VALUES (?, ?, ?)", (key, value, version))
+                return version
             case [b"del", key]:
-                previous = self.query(key)
                 self.db.execute("DELETE FROM items WHERE key = ?", (key,))
+                return 0
             case _:
                 return b"ERROR unknown command"  # an exception would halt the member
-        return previous
 
     def query(self, request):
         row = self.db.execute("SELECT value FROM items WHERE key = ?", (request,)).fetchone()
@@ -56,15 +57,15 @@ class Store(StateMachine):
         self.db.execute("REPLACE INTO position VALUES (1, ?, ?, ?, ?)", row)
 
     def snapshot(self):
-        rows = self.db.execute("SELECT key, value FROM items ORDER BY key")
-        return BytesSnapshot(b"".join(b"%s %s\n" % row for row in rows))
+        rows = self.db.execute("SELECT key, value, version FROM items ORDER BY key")
+        return BytesSnapshot(b"".join(b"%s %s %d\n" % row for row in rows))
 
     def restore_steps(self, chunks, position):
         rows = [line.split() for line in b"".join(chunks).splitlines()]
         yield  # lets the node do other work
         with self.db:  # a crash leaves the old state or the new one
             self.db.execute("DELETE FROM items")
-            self.db.executemany("INSERT INTO items VALUES (?, ?)", rows)
+            self.db.executemany("INSERT INTO items VALUES (?, ?, CAST(? AS INTEGER))", rows)
             self._save(position)
 
     def restore(self, data):

@@ -8,7 +8,7 @@ class TestStore(StateMachineContract):
         return Store()
 
     def commands(self):
-        return [b"set a 1", b"set b 2", b"nonsense", b"set a 3", b"del b", b"set c 4"]
+        return [b"set a 1", b"set b 2", b"nonsense", b"set a 3", b"del b", b"set a 4"]
 
     def queries(self):
-        return [b"a", b"b", b"c"]
+        return [b"a", b"b"]

@@ -11,6 +11,7 @@
 from __future__ import annotations
 
 import contextlib
+import inspect
 import logging
 import sys
 import warnings
@@ -20,6 +21,7 @@ from typing import Any
 
 from consensus.testing.lifecycle.arguments import Strategies
 from consensus.testing.lifecycle.history import History, Setup, Step, Violation
+from consensus.testing.lifecycle.registry import describe_operations
 from consensus.testing.lifecycle.search import Lifecycle, Result
 from consensus.testing.lifecycle.subject import Release, Subject
 
@@ -33,6 +35,8 @@ __all__ = [
     "Violation",
     "check_lifecycle",
 ]
+
+Step.__doc__ = f"{inspect.getdoc(Step)}\n\nThe operations are:\n\n{describe_operations()}"
 
 
 def check_lifecycle(

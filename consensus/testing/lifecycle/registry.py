@@ -96,6 +96,12 @@ def operation(
     return register
 
 
+def describe_operations() -> str:
+    """Return a list of the registered operations, with the first line of each docstring."""
+    lines = (f"- ``{name}``: {each.function.__doc__}" for name, each in OPERATIONS.items())
+    return "\n".join(line.splitlines()[0] for line in lines)
+
+
 def invariant(function: Invariant) -> Invariant:
     """Check a function when all faults have ended: after the last step, and before a restore."""
     INVARIANTS.append(function)
