@@ -276,8 +276,7 @@ class Voter:
             await asyncio.sleep(RETRY_S)
 
     def _may_be_behind(self, earlier_index: int) -> bool:
-        """Return whether this is a follower that has received no command after
-        ``earlier_index``."""
+        """Return whether this is a follower that has got no command after ``earlier_index``."""
         is_follower = self._engine.status().leader not in (None, self._engine.node_id)
         return self._parts.applier.delivered_index == earlier_index and is_follower
 
