@@ -43,7 +43,8 @@ async def test_a_stopping_leader_chooses_the_best_voter_that_is_up_to_date():
     status = Mock(role=types.Role.LEADER, node_id="leader", members=members)
     engine = Mock(node_id="leader", status=lambda: status, match_indexes=lambda: indexes)
     engine.scaled_timeout_s.return_value = 0
-    node = Mock(engine=engine, transfer_leadership=AsyncMock())
+    engine.transfer_automatically = AsyncMock()
+    node = Mock(engine=engine)
     node.status.return_value = Mock(halted="", engine=status)
     await Server._transfer_leadership(Mock(node=node))
-    assert node.transfer_leadership.call_args.args[0] == "preferred"
+    assert engine.transfer_automatically.call_args.args[0] == "preferred"

@@ -1,15 +1,20 @@
 """How the leader's view of a member affects whether it is reported as slow."""
 
 import contextlib
+import time
 
 import attrs
 import pytest
 
-from consensus import ConsensusError
+from consensus import ConsensusError, Member, Node
+from consensus.hosting.reports import slow_peers
 from consensus.hosting.reports.reporter import Reporter
 from consensus.problems import Code, Problem
+from consensus.runtime.stats import EngineStats, PeerTraffic
+from consensus.testing import RecordingMachine
 from tests.consensus.group.program.switch.groups import redeploy
 from tests.consensus.group.program.switch.programs import in_memory
+from tests.consensus.node.scripted import ScriptedEngine
 from tests.waiting import wait_until_sync
 
 
@@ -54,3 +59,21 @@ def test_the_leaders_finding_is_shown_once_and_in_its_place(replica_group, monke
 
     monkeypatch.setattr(Reporter, "_member", with_finding)
     wait_until_sync(is_shown_once, 60)
+
+
+@pytest.mark.parametrize(
+    ("behind", "awaiting", "cause"),
+    [("", "", None), ("b", "", "the network does not deliver"), ("b", "b", "waits for a snapshot")],
+)
+def test_any_engine_can_supply_the_leaders_view(monkeypatch, behind, awaiting, cause):
+    monkeypatch.setattr(slow_peers, "BEHIND_S", 0)
+    engine = ScriptedEngine()
+    engine.stats = lambda: EngineStats(
+        peers={"b": PeerTraffic(received_s=time.monotonic())},
+        members_behind=frozenset(behind),
+        members_awaiting_snapshot=frozenset(awaiting),
+    )
+    peers = slow_peers.SlowPeers(lambda: engine, 60)
+    peers.observe()
+    problem = peers.problem(Member("b", ""), None, Node(RecordingMachine(), engine))
+    assert cause in problem.text if cause else problem is None

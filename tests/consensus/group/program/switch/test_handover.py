@@ -359,7 +359,7 @@ def test_a_stopping_leader_chooses_a_member_with_its_label(replica_group):
     async def first_target(node):
         engine = node.engine
         with mock.patch.object(
-            engine, "transfer_leadership", wraps=engine.transfer_leadership
+            engine, "transfer_automatically", wraps=engine.transfer_automatically
         ) as spy:
             await transfer_before_stop(node)
         return spy.call_args_list[0].args[0]
