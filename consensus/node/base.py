@@ -53,14 +53,22 @@ from consensus.types import (
 )
 
 PROPOSALS_PENDING_MAX: Final = 20_000
-"""Pending proposals of one node. Further ones are refused with ``QueueFull``."""
+"""Pending requests of one node. Further ones are refused with ``QueueFull``. A request is one
+proposal, or a whole batch from a proxy."""
+BATCHED_MAX: Final = 100_000
+"""So many commands can be pending without counting as requests. A proxy would only keep retrying
+them, and take the room of callers that do not retry."""
 
 
 class BaseNode(NodeLifecycle):
     """The calls of a node: proposals, reads, snapshots and changes of the group."""
 
+    _batched = 0
+    """The pending commands that do not count as requests; see ``BATCHED_MAX``."""
+
     def status(self) -> NodeStatus:
         """Return the status of this node and what it knows about its group."""
+        flow = self._proposals.flow
         return NodeStatus(
             engine=self.engine.status(),
             applied_index=self._applier.applied.index,
@@ -71,11 +79,15 @@ class BaseNode(NodeLifecycle):
             removed=self._state.is_removed,
             problems=(
                 *self._layer.problems(),
-                *self._proposals.flow.overload.problems(),
+                *flow.overload.problems(),
                 *self._slowness.problems(),
             ),
             paused_index=self._layer.failures.paused_index,
             versions=self._layer.versions(),
+            waiting_commands=len(flow.waiting),
+            window=self._proposals.window.size,
+            rejected_commands=flow.overload.rejected["command"],
+            rejected_queries=flow.overload.rejected["query"],
         )
 
     def watch_status(self) -> AsyncIterator[EngineStatus]:
@@ -188,7 +200,7 @@ class BaseNode(NodeLifecycle):
         return await self._leader_retry.run(repeat, dropped, ends_s, ends_s - timeout_s + leader_s)
 
     def _check_room(self, command: bytes, accepted: int) -> None:
-        """Raise ``QueueFull`` if ``PROPOSALS_PENDING_MAX`` commands already await their results.
+        """Raise ``QueueFull`` if ``PROPOSALS_PENDING_MAX`` requests already await their results.
 
         The count includes ``accepted``: the commands that the caller submits together with
         ``command``, and that have passed this check but are not queued yet. Commands that never
@@ -197,6 +209,7 @@ class BaseNode(NodeLifecycle):
         """
         flow = self._proposals.flow
         pending = len(self._proposals.pending) + len(self._leader_retry.waiting) + accepted
+        pending -= self._batched
         if pending < PROPOSALS_PENDING_MAX:
             return
         if pending >= 2 * PROPOSALS_PENDING_MAX or not flow.kinds.never_waits(command):
@@ -209,6 +222,7 @@ class BaseNode(NodeLifecycle):
         timeout_s: float = PROPOSE_TIMEOUT_S,
         *,
         _spare_s: float = 0.0,
+        _is_one_request: bool = False,
     ) -> list[Applied | ConsensusError]:
         """Propose several commands without retries, and return a result or an error for each.
 
@@ -224,8 +238,16 @@ class BaseNode(NodeLifecycle):
         proposals = self._proposals
         room = PROPOSALS_PENDING_MAX - len(proposals.pending) - len(self._leader_retry.waiting)
         limit = self._command_bytes_max
+        batched = min(len(commands) - 1, BATCHED_MAX - self._batched) if _is_one_request else 0
+        room += self._batched + batched
         if not refused and 0 < len(commands) <= room and max(map(len, commands)) <= limit:
-            return await proposals.propose_for_callers(commands, timeout_s, self._loop, _spare_s)
+            self._batched += batched
+            try:
+                return await proposals.propose_for_callers(
+                    commands, timeout_s, self._loop, _spare_s
+                )
+            finally:
+                self._batched -= batched
         accepted: list[bytes] = []
         for place, command in enumerate(commands):
             if place in refused:

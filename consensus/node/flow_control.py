@@ -13,9 +13,9 @@ Invariants:
    retried. Otherwise they would overtake its retry.
 4. To *shed* a command is to skip it because it has little time left. Without that, the first
    command in the queue would always be about to time out, and no caller would get a result. The
-   member sheds only once a command has failed or can no longer succeed, so a burst is not shed
-   while it fits into its timeout. Shedding itself prolongs the shedding, because each interruption
-   would end in another window of unknown outcomes.
+   member sheds a command only once another with a similar or longer timeout has missed it, or can
+   no longer succeed. So a burst is not shed while it fits into its timeout. Shedding prolongs
+   itself, because each interruption would end in another window of unknown outcomes.
 5. A command that was shed fails only at its deadline. An earlier error would make its caller retry.
 """
 
@@ -31,11 +31,12 @@ from typing import Final
 
 from consensus.engine import Engine
 from consensus.errors import ConsensusError, NotLeader, ProposalDropped, QueueFull
-from consensus.node.overload import SHEDDING_S, Overload
+from consensus.node.overload import SIMILAR, Overload
 from consensus.node.window import APPLY_S, SENT_S, Window
+from consensus.runtime.timeouts import PROPOSE_TIMEOUT_S
 from consensus.types import Committed, NodeId
 
-WAITING_BYTES_MAX: Final = 64 << 20
+WAITING_BYTES_MAX: Final = 256 << 20
 POLL_S: Final = 0.05
 """While commands wait, the member checks this often whether it can send them."""
 NEW_LEADER_S: Final = 0.25
@@ -43,10 +44,15 @@ NEW_LEADER_S: Final = 0.25
 PROGRESS_S: Final = 2.0
 """A member that has applied none of its own commands for this long is waiting for its group."""
 MARGIN_S: Final = 1.0
-"""A command is shed if it has less time left than this plus twice the latency of a command."""
+"""A command is shed if it has less time left than this plus twice the latency of a command. For a
+timeout below the default, the margin is smaller in proportion."""
+RECENT_SHARE: Final = 0.25
+"""No command is shed in this first part of its timeout, so a member works with any timeout."""
+LOST_SHARE: Final = 0.9
+"""A command can no longer succeed if it has less than this share of the latency left."""
 BUSY_SHARE: Final = 0.85
-"""While a member sheds commands, its machine works for this share of the time. A member that is
-behind catches up only during the rest."""
+"""While a member sheds commands and another is behind, its machine works for this share of the
+time. An on-disk machine would otherwise never be idle, and the other member would stay behind."""
 REST_S_MAX: Final = 2.0
 """A member rests at most this long, even if other members keep its machine busy."""
 
@@ -96,6 +102,9 @@ class FlowControl:
         self._wake = wake
         self.kinds = CommandKinds()
         self.overload = Overload()
+        self.is_other_behind: Callable[[int], bool] = lambda applied_index: True
+        """Returns whether another member may need time to catch up. Only a host, which has their
+        reports, can tell that none does."""
         self.waiting: OrderedDict[int, bytes] = OrderedDict()
         self._arrivals: dict[int, tuple[float, float]] = {}
         """When each waiting command arrived, and its timeout."""
@@ -122,8 +131,8 @@ class FlowControl:
         window.review(now_s)
         if not self.waiting and len(new) < window.room():
             window.expect(len(new), self.kinds.expected_s(new.values()))
-            if len(new) < window.room():
-                window.note_sending(len(new), next(reversed(new), 0), now_s)
+            if len(new) < window.room() and window.fitting_bytes(new.values()) == len(new):
+                window.note_sending(new, now_s)
                 return new
         if not self._has_leader(now_s):
             return new  # the engine drops them, so that their callers can go elsewhere
@@ -136,7 +145,7 @@ class FlowControl:
             text = f"more than {WAITING_BYTES_MAX >> 20} MiB of commands are waiting on this member"
             self._pop([last := next(reversed(self.waiting))])
             self._fail(last, QueueFull(text))
-        window.note_sending(len(taken) + len(urgent), next(reversed(taken or urgent), 0), now_s)
+        window.note_sending(urgent | taken, now_s)
         window.overtaking.update(urgent)
         return dict(sorted((taken | urgent).items())) if taken and urgent else taken or urgent
 
@@ -177,38 +186,42 @@ class FlowControl:
         window = self._window
         if window.room() <= 0 or (self.rest_s() and now_s < self._sent_s + REST_S_MAX):
             return {}
-        if self.is_shedding or self._is_first_lost(now_s):
-            self._shed_late(window.room(), now_s)
+        if timeout_s := max(self.overload.shed_timeout_s(), self._lost_timeout_s(now_s)):
+            self._shed_late(window.room(), timeout_s, now_s)
         first = [*islice(self.waiting.values(), window.room())]
         window.expect(len(first), self.kinds.expected_s(first))
         self._sent_s = now_s
-        return self._pop([*islice(self.waiting, max(0, window.room()))])
+        commands = min(max(0, window.room()), window.fitting_bytes(first))
+        return self._pop([*islice(self.waiting, commands)])
 
-    def _is_first_lost(self, now_s: float) -> bool:
-        """Return whether the first waiting command would time out even if it were sent now."""
-        if not self.waiting:
-            return False
-        since_s, timeout_s = self._arrivals[next(iter(self.waiting))]
+    def _lost_timeout_s(self, now_s: float) -> float:
+        """Return the longest timeout to shed if the first command is too late to succeed, or 0."""
+        since_s, timeout_s = self._first_arrival()
         # One slow command can distort a measured latency, so use the lower of the last two.
-        return since_s + timeout_s - now_s < 0.9 * min(*self._window.latencies_s, MARGIN_S)
+        needed_s = LOST_SHARE * min(*self._window.latencies_s, MARGIN_S)
+        return SIMILAR * timeout_s if since_s + timeout_s - now_s < needed_s else 0.0
 
-    def _shed_late(self, wanted: int, now_s: float) -> None:
+    def _first_arrival(self) -> tuple[float, float]:
+        return self._arrivals[next(iter(self.waiting))] if self.waiting else (math.inf, math.inf)
+
+    def _shed_late(self, wanted: int, timeout_s_max: float, now_s: float) -> None:
         """Skip the commands at the front of the queue that have too little time left to succeed.
 
-        The scan ends once it has found ``wanted`` commands to keep.
+        Commands with a timeout above ``timeout_s_max`` are kept. The scan ends once it has found
+        ``wanted`` commands to keep.
         """
-        needed_s, late = MARGIN_S + 2 * self._window.latencies_s[-1], list[int]()
+        latency_s, late = self._window.latencies_s[-1], list[int]()
         for place, (sequence, command) in enumerate(self.waiting.items()):
             if place - len(late) == wanted:
                 break
             since_s, timeout_s = self._arrivals[sequence]
-            # Recent commands are never shed, so the member keeps working with any timeout.
-            is_late = now_s > since_s + max(timeout_s - needed_s, timeout_s / 4)
-            if is_late and not self.kinds.is_never_shed(command):
+            needed_s = MARGIN_S * min(1, timeout_s / PROPOSE_TIMEOUT_S) + 2 * latency_s
+            is_late = now_s > since_s + max(timeout_s - needed_s, RECENT_SHARE * timeout_s)
+            if is_late and timeout_s <= timeout_s_max and not self.kinds.is_never_shed(command):
                 late.append(sequence)
         if late:
+            self.overload.note_missed(max(self._arrivals[each][1] for each in late))
             self.shed.update(self._pop(late))
-            self.overload.sheds_until_s = now_s + SHEDDING_S
 
     def _add(self, commands: dict[int, bytes], timeouts_s: Mapping[int, float]) -> None:
         """Append commands to the queue, without a Python loop, because bursts can be large.
@@ -233,12 +246,12 @@ class FlowControl:
 
     def waited_s(self) -> float:
         """Return for how long the first waiting command has waited."""
-        return monotonic() - self._arrivals[next(iter(self.waiting))][0] if self.waiting else 0.0
+        return max(0.0, monotonic() - self._first_arrival()[0])
 
     @property
     def is_shedding(self) -> bool:
-        """Whether the member has rejected or shed a command within the last ``SHEDDING_S``."""
-        return monotonic() < self.overload.sheds_until_s
+        """Whether the queue has recently been too long for the timeout of its first command."""
+        return self._first_arrival()[1] <= self.overload.shed_timeout_s()
 
     @property
     def is_progressing(self) -> bool:
@@ -262,7 +275,7 @@ class FlowControl:
         if not self.waiting:
             return
         now_s = monotonic()
-        if now_s < self.overload.sheds_until_s:
+        if self.is_shedding and self.is_other_behind(batch[-1].last_index):
             # Each batch adds its duration and its share of rest. The limits keep the balance to
             # about one window, so that all members that shed commands rest at the same time.
             began_s = max(self._rest_until_s, now_s - seconds - APPLY_S)
@@ -287,7 +300,7 @@ class FlowControl:
         if sequence in self.shed:
             self.overload.note_rejection()
         elif arrival and monotonic() > arrival[0] + APPLY_S and self.is_busy:
-            self.overload.note_cancellation()
+            self.overload.note_cancellation(arrival[1])
         self.remove(sequence)
 
     def remove(self, sequence: int) -> bool:
@@ -309,6 +322,7 @@ class FlowControl:
             return None
         if was_shed or self.is_busy:
             self.overload.note_rejection()
+            self.overload.note_missed(timeout_s)
             return QueueFull(
                 f"the member is overloaded: the command waited for {timeout_s:g} s behind other "
                 "commands, and was not applied"

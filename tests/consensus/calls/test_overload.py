@@ -5,6 +5,7 @@ The commands sleep, which fixes the capacity on every host. The tests count the 
 
 import asyncio
 import contextlib
+import re
 import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
@@ -24,10 +25,12 @@ from consensus import (
     query,
     with_options,
 )
+from consensus.node import base
 from consensus.problems import Code
 from consensus.testing import ReplicaGroup
 from statemachines import Database, Locks, Queue, consume, hold, subscribe
 from statemachines.sqlite import dbapi
+from tests.consensus.node.workloads import Workload
 from tests.waiting import wait_until
 
 pytestmark = pytest.mark.slow
@@ -47,6 +50,10 @@ class Mill(MethodMachine):
     def work(self, number: int) -> None:
         time.sleep(COMMAND_S)
         self.done.append(number)
+
+    @command
+    def spend(self, seconds: float, data: str) -> None:
+        time.sleep(seconds)
 
     @command
     def cheap(self) -> int:
@@ -189,6 +196,29 @@ async def test_the_status_and_the_metrics_report_the_overload(group):
         metrics = (await session.get(f"http://{group.client_address('a')}/metrics")).text
         assert (await session.get(f"http://{group.client_address('a')}/readyz")).is_success
     assert f'raftyard_calls_rejected_total{{kind="command"}} {outcomes["QueueFull"]}.0' in metrics
+    assert "raftyard_commands_waiting 0.0" in metrics
+    assert re.search(r"^raftyard_window_commands [1-9]", metrics, re.MULTILINE)
+
+
+async def test_workloads_that_fit_into_their_timeouts_have_no_failures(group):
+    """A sample of the simulated workloads, with the room that a busy host needs."""
+    mill, node = group.proxy(Mill, member="a"), node_of(group, "a")
+
+    def call(seconds, timeout_s, size=0):
+        return outcome_of(with_options(mill, timeout_s=timeout_s).spend.aio(seconds, "x" * size))
+
+    for seed in 8, 19, 32:
+        workload = Workload.generate(seed, room=10, commits_s=[0.5] * 5)
+        before = node.status().rejected_commands
+        assert (await workload.run(call)).keys() == {"returned"}, workload
+        assert node.status().rejected_commands - before <= workload.impatient_calls, workload
+
+
+async def test_a_gather_beyond_the_limit_on_requests_is_no_overload(group, monkeypatch):
+    monkeypatch.setattr(base, "PROPOSALS_PENDING_MAX", 500)
+    for mill in group.proxy(Mill, member="a"), proxy(group.client("a"), Mill, timeout_s=60):
+        await asyncio.gather(*(mill.cheap.aio() for _ in range(3000)))
+    assert node_of(group, "a").status().rejected_commands == 0
 
 
 async def test_calls_alternate_with_timers_that_are_due_together(group):

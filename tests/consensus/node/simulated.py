@@ -8,9 +8,12 @@ from collections import Counter
 from concurrent.futures import Future
 from unittest import mock
 
-from consensus import BytesSnapshot, Committed, ConsensusError, Node, StateMachine
+from consensus import BytesSnapshot, Committed, ConsensusError, Node, QueueFull, StateMachine
 from consensus.node import flow_control, overload, proposals, window
 from tests.consensus.node.scripted import ScriptedEngine
+
+UNCOMMITTED_BYTES_MAX = 64 << 20
+"""Beyond this, the native engine drops commands too."""
 
 
 class SimulatedLoop(asyncio.SelectorEventLoop):
@@ -50,6 +53,10 @@ def simulated(test):
     return run
 
 
+def cost_of(command):
+    return float(command[:50].split()[1])
+
+
 class Worker(StateMachine):
     """A command is a name and the seconds that it takes. Each batch takes ``batch_s`` more."""
 
@@ -57,14 +64,14 @@ class Worker(StateMachine):
         self.batch_s, self.busy_s, self.applied = batch_s, 0.0, []
 
     def apply_steps(self, entries):
-        seconds = self.batch_s + sum(float(each.command.split()[1]) for each in entries)
+        seconds = self.batch_s + sum(cost_of(each.command) for each in entries)
         asyncio.get_running_loop().call_later(seconds, (done := Future()).set_result, None)
         yield done
         self.busy_s += seconds
         return [self.apply(each) for each in entries]
 
     def apply(self, entry):
-        self.applied.append(entry.command.split()[0].decode())
+        self.applied.append(entry.command[:50].split()[0].decode())
 
     def query(self, request):
         return None
@@ -87,11 +94,20 @@ class DelayingEngine(ScriptedEngine):
 
     def __init__(self, group):
         super().__init__()
-        self.group = group
+        self.group, self._bytes = group, 0
 
     def propose(self, proposals):
         super().propose(proposals)
-        asyncio.get_running_loop().call_later(self.group.commit_s, self.group.commit, proposals)
+        size = sum(len(each.command) for each in proposals)
+        if self._bytes + size > UNCOMMITTED_BYTES_MAX:
+            self.refuse(QueueFull("too many bytes are not committed"))
+            return
+        self._bytes += size
+        asyncio.get_running_loop().call_later(self.group.commit_s, self._commit, proposals, size)
+
+    def _commit(self, proposals, size):
+        self._bytes -= size
+        self.group.commit(proposals)
 
 
 class Group:
@@ -113,6 +129,11 @@ class Group:
     async def __aexit__(self, *_):
         await self._stack.aclose()
 
+    def reveal_costs(self):
+        """Let the members know each cost in advance, as if it had a method of its own."""
+        for node in self.nodes:
+            node._proposals.flow.kinds.expected_s = lambda commands: sum(map(cost_of, commands))
+
     def commit(self, proposals):
         run = Committed.of(1, self.index + 1, proposals)
         self.index = run.last_index
@@ -123,12 +144,13 @@ class Group:
     def now_s(self):
         return time.monotonic() - self.began_s
 
-    async def call(self, seconds, timeout_s=7.0, member=0, kind="work"):
+    async def call(self, seconds, timeout_s=7.0, member=0, kind="work", size=0):
         """Return "Applied", or the name of the error."""
         self._calls += 1
         name = f"{kind}{self._calls}"
+        command = f"{name} {seconds}".encode().ljust(size)
         try:
-            outcome = await self.nodes[member].propose(f"{name} {seconds}".encode(), timeout_s)
+            outcome = await self.nodes[member].propose(command, timeout_s)
         except ConsensusError as error:
             outcome = error
         self.outcomes[name], self.ends_s[name] = type(outcome).__name__, self.now_s

@@ -123,16 +123,65 @@ async def test_the_commands_behind_a_lost_one_return_to_their_caller_with_it():
         assert await member.sent() == []
 
 
-@pytest.mark.parametrize(("cancelled", "is_overloaded"), [(1, False), (100, True)])
+@pytest.mark.parametrize(
+    ("times", "calls", "is_overloaded"), [(1, 1000, False), (20, 1, False), (20, 4, True)]
+)
 @simulated
-async def test_only_many_cancellations_count_as_an_overload(cancelled, is_overloaded):
+async def test_only_lasting_cancellations_count_as_an_overload(times, calls, is_overloaded):
     async with Group() as group:
         burst = asyncio.ensure_future(group.gather(130, 0.05))
-        await asyncio.sleep(1)
-        with pytest.raises(TimeoutError):
-            await asyncio.wait_for(group.gather(cancelled, 0, timeout_s=60), 3.5)
+        await asyncio.sleep(5 - times / 5)
+        for _ in range(times):
+            with pytest.raises(TimeoutError):
+                await asyncio.wait_for(group.gather(calls, 0), 0.2)
         assert bool(group.nodes[0].status().problems) == is_overloaded
         assert (await burst == {"Applied": 130}) != is_overloaded
+
+
+@simulated
+async def test_callers_that_cancel_shortly_before_their_timeout_get_results():
+    async with Group() as group:
+        calls = []
+        for _ in range(1500):
+            calls.append(asyncio.ensure_future(asyncio.wait_for(group.call(0.1), 6.2)))
+            await asyncio.sleep(0.02)
+        await asyncio.gather(*calls, return_exceptions=True)
+        assert group.rate(15, 30) > 7
+
+
+@simulated
+async def test_a_full_queue_does_not_shed_the_commands_in_it(monkeypatch):
+    monkeypatch.setattr(node_module, "PROPOSALS_PENDING_MAX", 130)
+    async with Group() as group:
+        burst = asyncio.ensure_future(group.gather(130, 0.05))
+        await asyncio.sleep(5)
+        assert (await group.gather(200, 0))["QueueFull"]
+        assert await burst == {"Applied": 130}
+
+
+@simulated
+async def test_the_batches_of_proxies_leave_room_for_other_callers(monkeypatch):
+    monkeypatch.setattr(node_module, "PROPOSALS_PENDING_MAX", 20)
+    monkeypatch.setattr(node_module, "BATCHED_MAX", 100)
+    async with Group() as group:
+        (node,) = group.nodes
+
+        def batch():
+            return node.propose_batch([b"work 0"] * 50, _is_one_request=True)
+
+        for _ in range(2):  # the room is returned
+            *fitting, single, last = await asyncio.gather(batch(), batch(), group.call(0), batch())
+            assert {type(each).__name__ for them in fitting for each in them} == {single}
+            assert (single, type(last[-1])) == ("Applied", QueueFull)
+
+
+@simulated
+async def test_the_status_shows_the_queue_and_the_window():
+    async with Stalled() as member:
+        member.propose(b"next 0")
+        await asyncio.sleep(0.01)
+        status = member.node.status()
+        assert (status.waiting_commands, status.window, status.rejected_commands) == (1, START, 0)
 
 
 @pytest.mark.slow_variants
@@ -144,7 +193,7 @@ async def test_only_many_cancellations_count_as_an_overload(cancelled, is_overlo
 async def test_renewals_do_not_starve_slow_commands(rate, commit_s, count, seconds):
     async with Group(1, commit_s) as group:
         proposals = group.nodes[0]._proposals
-        proposals.flow.kinds.expected_s = lambda each: sum(float(it.split()[1]) for it in each)
+        group.reveal_costs()
         renewals = asyncio.create_task(group.offer(rate, 8, 0, kind="renew"))
         await asyncio.sleep(1.001)
         assert await group.gather(count, seconds) == {"Applied": count}
@@ -231,7 +280,7 @@ async def test_the_status_has_a_warning_until_ten_seconds_after_the_last_rejecti
         (node,), outcomes = group.nodes, await group.gather(1000, 0.05)
         assert [each.code for each in node.status().problems] == [Code.OVERLOADED]
         assert node.status().problems[0].is_warning
-        assert node._proposals.flow.overload.rejected["command"] == outcomes["QueueFull"] > 800
+        assert node.status().rejected_commands == outcomes["QueueFull"] > 800
         await asyncio.sleep(10.1)
         assert node.status().problems == ()
 
@@ -241,6 +290,7 @@ async def test_a_shutdown_sends_the_waiting_commands_of_a_burst():
     async with Group() as group:
         burst = asyncio.ensure_future(group.gather(300, 0.01))
         await asyncio.sleep(0.1)
+        assert await group.call(0, timeout_s=0.3) == "QueueFull"
         await group.nodes[0].stop()
         assert group.index == 300
         await burst
@@ -249,11 +299,11 @@ async def test_a_shutdown_sends_the_waiting_commands_of_a_burst():
 @simulated
 async def test_an_overloaded_member_rejects_its_waiting_commands_at_a_shutdown():
     async with Group() as group:
-        burst = asyncio.ensure_future(group.gather(1000, 0.05, timeout_s=60))
-        assert await group.gather(100, 0.05, timeout_s=1) != {"Applied": 100}
+        load = asyncio.ensure_future(group.offer(200, 9, 0.05))
+        await asyncio.sleep(9.1)
         began_s = group.now_s
         await group.nodes[0].stop()
-        assert (await burst)["ProposalDropped"] > 900
+        assert (await load)["ProposalDropped"] > 900
         assert group.now_s < began_s + 1
 
 

@@ -87,6 +87,8 @@ async def test_a_write_is_rejected_before_its_deadline(member, wide_margin, put)
     metrics = (await member.http.get("/metrics")).text.splitlines()
     assert "raftyard_proposals_rejected_total 1.0" in metrics  # it has not queued again
     assert "etcd_server_proposals_failed_total 1.0" in metrics
+    assert "raftyard_commands_waiting 0.0" in metrics
+    assert f"raftyard_window_commands {member.server.node.status().window}.0" in metrics
 
 
 async def test_the_gateway_and_v2_report_too_many_requests(member, wide_margin):
