@@ -330,6 +330,10 @@ class NodeStatus:
             otherwise "". ``problems`` then has a ``member-slow`` warning. New in 0.11.
         paused_index: index of the command at which the node is paused, or 0. ``problems`` says why.
         versions: the schema versions of each ``MethodMachine``, by name.
+        waiting_commands: the number of commands that wait to be logged, because the window is full.
+        window: how many of its own commands the member currently logs ahead of applying them.
+        rejected_commands: how many commands the node has rejected because it was overloaded.
+        rejected_queries: how many queries it has skipped for that reason.
     """
 
     engine: EngineStatus
@@ -342,3 +346,7 @@ class NodeStatus:
     slow_cause: str = attrs.field(default="", kw_only=True)
     paused_index: int = 0
     versions: Mapping[str, MachineVersion] = attrs.field(factory=dict, hash=False)
+    waiting_commands: int = 0
+    window: int = 0
+    rejected_commands: int = 0
+    rejected_queries: int = 0

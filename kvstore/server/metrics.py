@@ -87,6 +87,8 @@ HELP: Final = {
     "etcd_debugging_mvcc_watch_stream_total": "Total number of watch streams.",
     "etcd_debugging_mvcc_watcher_total": "Total number of watchers.",
     "etcd_debugging_mvcc_events": "Total number of events sent by this member.",
+    "raftyard_commands_waiting": "Writes that wait to be logged, because the window is full.",
+    "raftyard_window_commands": "How many writes this member logs ahead of applying them.",
     "raftyard_proposals_rejected": (
         "Writes that this member has rejected without applying them, because it was overloaded."
     ),
@@ -179,8 +181,9 @@ class ServerCollector(Collector):
         yield gauge("etcd_server_health_failures", context.health_failures)
         yield counter("etcd_server_slow_apply", context.machine.slow_applies)
         yield counter("etcd_server_proposals_failed", context.proposals_failed)
-        rejected = context.node._proposals.flow.overload.rejected["command"]
-        yield counter("raftyard_proposals_rejected", rejected)
+        yield counter("raftyard_proposals_rejected", status.rejected_commands)
+        yield gauge("raftyard_commands_waiting", status.waiting_commands)
+        yield gauge("raftyard_window_commands", status.window)
         yield label("etcd_server_id", "server_id", f"{context.identity.member_id:x}")
         yield label("etcd_server_version", "server_version", ETCD_VERSION)
         cluster = cluster_version(context).rpartition(".")[0]

@@ -23,6 +23,7 @@ from consensus.group.program.switch.rules import latest_state
 from consensus.group.service import LeaderRequest
 from consensus.hosting.reports import idle
 from consensus.hosting.reports.failing_timers import failing_timers
+from consensus.hosting.reports.lagging import LaggingMembers
 from consensus.hosting.reports.membership import (
     awaits_first_connection,
     lasting_failure,
@@ -87,6 +88,11 @@ class Reporter:
     async def run(self) -> None:
         """Exchange details with the leader and observe the consumers, until cancelled."""
         self._started_s = monotonic()
+        if self._asks_leader:
+            lagging = LaggingMembers(
+                lambda: ((at_s, each.applied_index) for at_s, each in self._heard.values())
+            )
+            self._runner.node.group.parts.proposals.flow.is_other_behind = lagging.is_any_behind
         with self._watches.checking():
             await self._keep_current()
 
