@@ -25,6 +25,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import zlib
 from collections.abc import Iterable
 from typing import Any, Final, NamedTuple, Protocol
 
@@ -67,17 +68,42 @@ class AppliedState(Protocol):
     def postpone(self, by_ms: int) -> None: ...
 
 
+_ZLIB_MARK: Final = b"x"
+"""The first byte of a zlib stream. No JSON begins with it."""
+_ZLIB_LEVEL: Final = 3
+
+
 class LeaderRequest(NamedTuple):
-    """A kind of request to the leader. A request and its answer are JSON between two marks."""
+    """A kind of request to the leader. A request and its answer are JSON between two marks.
+
+    Once all members run the release ``compressed_since``, the JSON is compressed with zlib. The
+    answer then uses the request's JSON as its dictionary, because it repeats much of it.
+    """
 
     prefix: bytes
     suffix: bytes = b""
+    compressed_since: str = ""
 
-    def encode(self, content: Any) -> bytes:
+    def encode(self, content: Any, request: bytes = b"") -> bytes:
+        """Return a message. The answer to a ``request`` is compressed if the request was."""
+        if request.startswith(self.prefix + _ZLIB_MARK):
+            return self._compress(content, self._json(request))
         return self.prefix + json.dumps(content).encode() + self.suffix
 
-    def decode(self, message: bytes) -> Any:
-        return json.loads(message.removeprefix(self.prefix).removesuffix(self.suffix))
+    def decode(self, message: bytes, request: bytes = b"") -> Any:
+        """Return the content of a request, or of the answer to ``request``."""
+        return json.loads(self._json(message, self._json(request)))
+
+    def _compress(self, content: Any, dictionary: bytes = b"") -> bytes:
+        stream = zlib.compressobj(_ZLIB_LEVEL, zdict=dictionary)
+        data = stream.compress(json.dumps(content).encode()) + stream.flush()
+        return self.prefix + data + self.suffix
+
+    def _json(self, message: bytes, dictionary: bytes = b"") -> bytes:
+        data = message.removeprefix(self.prefix).removesuffix(self.suffix)
+        if data.startswith(_ZLIB_MARK):
+            return zlib.decompressobj(zdict=dictionary).decompress(data)
+        return data
 
     async def ask(self, engine: Engine, content: Any, timeout_s: float) -> Any:
         """Return the content of the leader's answer.
@@ -86,15 +112,17 @@ class LeaderRequest(NamedTuple):
             Unsupported: the leader does not run the service, because its machine is a plain one.
             NotLeader, ReadFailed: there was no answer in time.
         """
+        compresses = self.compressed_since and engine.all_members_run(self.compressed_since)
+        request = self._compress(content) if compresses else self.encode(content)
         try:
-            answer = await engine.ask_leader(self.encode(content), timeout_s)
+            answer = await engine.ask_leader(request, timeout_s)
         except ReadFailed as error:
             if reason_of(error) != NOT_HANDLED:
                 raise
             answer = b""
         if not answer.startswith(self.prefix):
             raise Unsupported("the leader has a plain StateMachine, and no answer to this request")
-        return self.decode(answer)
+        return self.decode(answer, request)
 
 
 CLOCK_REQUEST: Final = LeaderRequest(b'\xffRYm{"reports":{},"upgraded":true,"clock":', b"}")
@@ -160,7 +188,7 @@ async def answer_request(services: Iterable[Service], request: bytes) -> bytes |
     """Return the answer of the first service that knows a request; None if it is the program's."""
     for service in services:
         if (kind := service.request) and request.startswith(kind.prefix):
-            return kind.encode(await service.answer(kind.decode(request)))
+            return kind.encode(await service.answer(kind.decode(request)), request)
     if request.startswith(CLOCK_REQUEST.prefix):  # the program's handler must not see it
         raise ReadFailed(NO_HANDLER)
     return None

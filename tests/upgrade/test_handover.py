@@ -1,4 +1,4 @@
-"""An operator's switch finishes in a group whose members run both releases."""
+"""A switch and a rollout finish in a group whose members run both releases."""
 
 import contextlib
 import os
@@ -9,6 +9,7 @@ import pytest
 
 from consensus.launcher.ports import free_addresses
 from tests.upgrade.releases import PRESENT, PREVIOUS_COMMIT, RELEASE_0_8, released
+from tests.waiting import wait_until_sync
 
 PROGRAM = """
 import sys
@@ -16,7 +17,7 @@ from consensus import MethodMachine, Replica, command
 
 label, directory, own, *members = sys.argv[1:]
 
-class Shop(MethodMachine, label=label):
+class Shop(MethodMachine, label=label, auto_switch=label.startswith("auto")):
     def __init__(self):
         self.sales = []
 
@@ -40,10 +41,8 @@ replica.stop()
 """
 
 
-@pytest.mark.slow
-@pytest.mark.timeout(300)
-@pytest.mark.parametrize("commit", [RELEASE_0_8, PREVIOUS_COMMIT])
-def test_a_leader_of_an_earlier_release_supplies_the_state(tmp_path, commit):
+@pytest.fixture
+def start(tmp_path):
     addresses = free_addresses(3)
 
     def start(number, release, label):
@@ -61,18 +60,52 @@ def test_a_leader_of_an_earlier_release_supplies_the_state(tmp_path, commit):
         assert process.stdout.readline() == "started\n"
         return process
 
-    def ask(member, line):
-        print(line, file=member.stdin, flush=True)
-        return member.stdout.readline().strip()
-
     with contextlib.ExitStack() as stack:
-        old = start(0, released(commit), "v1")
-        others = [start(number, PRESENT, "v1") for number in (1, 2)]
-        assert ask(old, "shop.sell()") == "v1"
-        for number in (1, 2):
-            others[number - 1].communicate(timeout=60)
-            others[number - 1] = start(number, PRESENT, "v2")
-        assert ask(old, "shop.sell()") == "v1 v1"
-        assert ask(old, "lead_and_begin_switch('v2')") == "True"
-        assert ask(others[0], "shop.sell()") == "v1 v1 v2"
-        assert ask(others[1], "shop.sell()") == "v1 v1 v2 v2"
+        yield start
+
+
+def ask(member, line):
+    print(line, file=member.stdin, flush=True)
+    return member.stdout.readline().strip()
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize("commit", [RELEASE_0_8, PREVIOUS_COMMIT])
+def test_a_leader_of_an_earlier_release_supplies_the_state(start, commit):
+    old = start(0, released(commit), "v1")
+    others = [start(number, PRESENT, "v1") for number in (1, 2)]
+    assert ask(old, "shop.sell()") == "v1"
+    for number in (1, 2):
+        others[number - 1].communicate(timeout=60)
+        others[number - 1] = start(number, PRESENT, "v2")
+    assert ask(old, "shop.sell()") == "v1 v1"
+    assert ask(old, "lead_and_begin_switch('v2')") == "True"
+    assert ask(others[0], "shop.sell()") == "v1 v1 v2"
+    assert ask(others[1], "shop.sell()") == "v1 v1 v2 v2"
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize("old_number", [0, 2])
+def test_a_rollout_finishes_with_a_member_of_the_previous_release(start, old_number):
+    """The last member to restart leads the switch, because only it still has the old program."""
+
+    def wait_for(member, state):
+        try:
+            wait_until_sync(lambda: ask(member, f"replica.health().{state}") == "True", 90, state)
+        finally:
+            print(ask(member, "replica.health()"))
+
+    releases = [released(PREVIOUS_COMMIT) if it == old_number else PRESENT for it in range(3)]
+    members = [start(number, release, "auto1") for number, release in enumerate(releases)]
+    for member in members:
+        wait_for(member, "serving")
+    assert ask(members[0], "shop.sell()") == "auto1"
+    for number, release in enumerate(releases):
+        members[number].communicate(timeout=60)
+        members[number] = start(number, release, "auto2")
+        wait_for(members[number], "ready")
+    for count, member in enumerate(members, 1):
+        wait_for(member, "serving")
+        assert ask(member, "shop.sell()") == "auto1" + " auto2" * count

@@ -150,7 +150,7 @@ class Monitor(Service):
         """Take the reports that a member knows, and return those that the leader knows."""
         self._table.receive(request)
         self.exchange.update()
-        return self._table.message(request.get("ranks"))
+        return self._table.message(request.get("ranks"), request.get("digests"))
 
     def close(self) -> None:
         """Write no further files, and end all waits for an exchange."""

@@ -151,7 +151,8 @@ def _stored_attributes(adapter: MethodAdapter) -> Any:
 
 def _current_names(method: Method) -> dict[str, str]:
     """Return the present name of each argument, by every name that the method accepts."""
-    return {**{name: name for name in method.by_name}, **method.mark.former_arguments}
+    names = sorted(method.by_name)  # equal programs get equal digests in all processes
+    return {**{name: name for name in names}, **method.mark.former_arguments}
 
 
 def _describe_command(machine: type, method: Method) -> CommandDescription:

@@ -30,9 +30,14 @@ class StateDifferences:
         own = hashes[table.node_id] = dict(table.own["hashes"])
         programs = table.programs()
         cause = _CHANGED_PROGRAM if table.has_mixed_programs() else _NOT_DETERMINISTIC
+        by_index: dict[int, dict[NodeId, StateHashes]] = {}
         for name in table.others:
             if index := max(own.keys() & hashes[name].keys(), default=0):
-                at_index = {member: each[index] for member, each in hashes.items() if index in each}
+                if index not in by_index:
+                    by_index[index] = {
+                        k: each[index] for k, each in hashes.items() if index in each
+                    }
+                at_index = by_index[index]
                 self.compared_index = max(self.compared_index, index)
                 self._found_at[name] = index
                 self._found[name] = {
@@ -64,6 +69,8 @@ def _differing(
     one: NodeId,
     other: NodeId,
 ) -> list[tuple[str, str]]:
+    if hashes[one] == hashes[other]:
+        return []
     differing = []
     for machine in sorted(hashes[one].keys() & hashes[other].keys()):
         if not hash_equally(*(layouts_of(programs[each], machine) for each in (one, other))):
@@ -109,6 +116,8 @@ def code_differences(table: ReportTable) -> dict[str, Problem]:
     """Return a problem for each member that has this member's label, but other code."""
     problems = {}
     for member, report in table.with_own_label().items():
+        if report["program"] == table.own["program"]:
+            continue
         changed = list(changed_commands(table.own["program"], report["program"]))
         if changed:
             machine, method = changed[0]

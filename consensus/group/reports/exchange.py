@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import math
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from typing import Final
 
 from consensus.engine import Engine
@@ -33,6 +33,7 @@ class Exchange:
         self._next_round = asyncio.Event()
         self._was_answered = False
         self._leader_has: Ranks = {}
+        self._leader_digests: Collection[str] = ()
         self.known = asyncio.Event()
         """Set after the first exchange with a leader."""
         self.uniform = False
@@ -100,18 +101,18 @@ class Exchange:
         timeout_s = min(TIMEOUT_S, RETRY_S + (time.monotonic() - self.started_s) / 4)
         timeout_s = self._engine.scaled_timeout_s(timeout_s)
         try:
-            if not await self._send(self._leader_has, timeout_s):
-                await self._send({}, timeout_s)
+            if not await self._send(self._leader_has, self._leader_digests, timeout_s):
+                await self._send({}, (), timeout_s)
         except ConsensusError:
             return False
         return True
 
-    async def _send(self, known: Ranks, timeout_s: float) -> bool:
-        """Return whether the leader has the reports that were left out. A new leader may not."""
-        message = self.table.message(known)
+    async def _send(self, known: Ranks, digests: Collection[str], timeout_s: float) -> bool:
+        """Return whether the leader has everything that was left out. A new leader may not."""
+        message = self.table.message(known, digests)
         answer = await REQUEST.ask(self._engine, message, timeout_s)
         self.table.receive(answer)
-        self._leader_has = answer.get("ranks", {})
+        self._leader_has, self._leader_digests = answer.get("ranks", {}), answer.get("digests", ())
         return all(name in message["reports"] for name in newer(message["ranks"], self._leader_has))
 
     def close(self) -> None:

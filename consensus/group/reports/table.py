@@ -6,6 +6,10 @@ call later.
 
 A message lists the ranks of the sender's reports, so that the other side can leave out those that
 have not changed. Release 0.8 lists none, and therefore receives all reports.
+
+A message also lists the ``digests`` of the parts of those reports, so that the other side can send
+``short`` reports instead of whole ones. Release 0.10 lists none, and ignores short reports that
+were meant for the previous leader. The ranks in its answer then show what it is missing.
 """
 
 from __future__ import annotations
@@ -17,12 +21,13 @@ from pathlib import Path
 from typing import Any, Final, NotRequired, TypedDict
 
 from consensus.group.descriptions.programs import Program
+from consensus.group.reports.digests import ReportParts
 from consensus.group.service import LeaderRequest
 from consensus.storage.json_file import JsonFile
 from consensus.types import NodeId
 
 FILE: Final = JsonFile("group.json")
-REQUEST: Final = LeaderRequest(b"\xffRYm")
+REQUEST: Final = LeaderRequest(b"\xffRYm", compressed_since="0.11")
 
 REPORTED_HASHES: Final = 8
 """A report has so many hashes, or all since the state was loaded."""
@@ -73,6 +78,7 @@ class ReportTable:
         self.node_id = node_id
         self.own = MemberReport(version=time.time_ns(), program={}, hashes=[], trace=[])
         self.others: dict[NodeId, MemberReport] = {}
+        self._parts = ReportParts()
         self._heard_s: dict[NodeId, float] = {}
         """When each member has last sent a message itself."""
         self.original: Program | None = None
@@ -138,14 +144,25 @@ class ReportTable:
             **more,
         }
 
-    def message(self, known: Ranks | None = None) -> dict[str, Any]:
-        """Return the message for a member that already has the reports with the ``known`` ranks."""
+    def message(
+        self, known: Ranks | None = None, digests: Collection[str] | None = None
+    ) -> dict[str, Any]:
+        """Return the message for a member that has listed the ``known`` ranks and ``digests``."""
         reports = self._reports()
+        self._parts.update(reports.values())
         ranks = {name: _rank(report) for name, report in reports.items()}
         sent = {name: reports[name] for name in newer(ranks, known or {})}
-        if sent:  # release 0.8 takes the last report for the sender's
-            sent[self.node_id] = self.own
-        return {"reports": sent, "ranks": ranks}
+        message: dict[str, Any] = {
+            "reports": {},
+            "ranks": ranks,
+            "digests": [*self._parts.by_digest],
+        }
+        if digests:
+            digests = set(digests)
+            message["short"] = {name: self._parts.shorten(it, digests) for name, it in sent.items()}
+        elif sent:  # release 0.8 takes the last report for the sender's
+            message["reports"] = {**sent, self.node_id: self.own}
+        return message
 
     def keep_only(self, members: Collection[NodeId]) -> None:
         self.others = {name: report for name, report in self.others.items() if name in members}
@@ -155,7 +172,11 @@ class ReportTable:
 
     def receive(self, table: Mapping[str, Any]) -> None:
         """Take the newer reports of another member's ``message``. The sender's is the last."""
-        for name, report in table["reports"].items():
+        reports = {**table["reports"]}
+        for name, short in table.get("short", {}).items():
+            if whole := self._parts.expand(short):  # otherwise the ranks show that it is missing
+                reports[name] = whole
+        for name, report in reports.items():
             if not report.keys() >= {"version", "program", "hashes", "trace"}:
                 raise ValueError("a report is incomplete")
             if name == self.node_id:
