@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import json
 from bisect import bisect_left, bisect_right
-from typing import Any, Final
+from typing import Any, ClassVar, Final
 
 import attrs
 
 from consensus import Refused, command, query
+from consensus.calls.wakeups import BY_KEY, signal
 from statemachines.checks import check_integer, check_text, check_value
 from statemachines.rows import Rows, RowsMachine
 
@@ -57,6 +58,8 @@ class Map(RowsMachine):
     created again. An unchanged version therefore means that nothing has changed, and
     ``compare_and_set`` succeeds only in that case.
     """
+
+    _raftyard_wakeups: ClassVar = {"get": (BY_KEY, ("key",))}
 
     def reset(self) -> None:
         self._items: dict[str, Item] = {}
@@ -108,17 +111,24 @@ class Map(RowsMachine):
             del self._keys[bisect_left(self._keys, key)]
             self._size -= _size(key, item)
             self._version += 1
+            signal(self, key)
         return {"deleted": deleted, "version": self._version}
 
     @query
     def get(self, key: str) -> dict[str, Any] | None:
-        """Return the ``key``, its ``value`` and its ``version``, or None for a missing key."""
+        """Return the ``key``, its ``value`` and its ``version``, or None for a missing key.
+
+        A watch of this query costs nothing when other keys change, unless you subclass ``Map``.
+        """
         check_text("key", key, KEY_BYTES_MAX)
         return self._row(key) if key in self._items else None
 
     @query
     def items(self, prefix: str = "", after: str = "", limit: int = PAGE_MAX) -> dict[str, Any]:
         """Return the items whose keys begin with ``prefix``, in order.
+
+        The result includes the version of the whole map. A watch of this query therefore yields a
+        result whenever any key changes, even one with another prefix.
 
         Args:
             prefix: the key prefix. An empty prefix selects all items.
@@ -182,3 +192,4 @@ class Map(RowsMachine):
         self._size = total
         self._version = item.version
         self._items[key] = item
+        signal(self, key)

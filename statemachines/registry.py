@@ -107,7 +107,11 @@ class ServiceRegistry(TimedMachine):
 
     @query
     def discover(self, service: str) -> dict[str, Any]:
-        """Return the ``instances`` of a service sorted by name, and the registry's ``version``."""
+        """Return the ``instances`` of a service sorted by name, and the registry's ``version``.
+
+        The version covers all services. A watch of this query therefore yields a result whenever
+        an instance of any service is registered or removed.
+        """
         check_text("service", service)
         return {
             "instances": [

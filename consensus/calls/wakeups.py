@@ -4,10 +4,13 @@ An ordinary watch repeats its query after each change of its machine. A machine 
 rules for its queries in the class attribute ``_raftyard_wakeups``:
 
 - ``SIGNALLED``: the query is repeated after a command has called ``signal`` with its arguments.
+- ``BY_KEY``: the same, for a query that users watch. Like ordinary watches, these share runs and
+  count towards the member's limit. A subclass does not inherit this rule, because its own commands
+  could change the result without a signal.
 - ``IN_LINE``: the query returns how many items were claimed so far, and how many are free. The
   member answers one watch for each free item, the oldest watch first.
 
-Neither rule is part of the replicated state.
+No rule is part of the replicated state.
 """
 
 from __future__ import annotations
@@ -16,6 +19,7 @@ from collections.abc import Callable
 from typing import Final
 
 SIGNALLED: Final = "signalled"
+BY_KEY: Final = "by key"
 IN_LINE: Final = "in line"
 
 SignalKey = tuple[int, tuple[str, ...]]
@@ -25,5 +29,6 @@ listeners: Final[dict[SignalKey, set[Callable[[], object]]]] = {}
 
 def signal(machine: object, *arguments: str) -> None:
     """Repeat the signalled queries with these arguments. Any thread of ``machine`` may call it."""
-    for wake in tuple(listeners.get((id(machine), arguments), ())):
-        wake()
+    if listeners:
+        for wake in tuple(listeners.get((id(machine), arguments), ())):
+            wake()

@@ -30,6 +30,7 @@ from consensus.codec.corrections import reading_snapshot, snapshot_reading_steps
 from consensus.group.calls import headers
 from consensus.group.checks.capture import StateCapture
 from consensus.group.checks.kept_log import KeptLog
+from consensus.group.events.consumers import CONSUMERS
 from consensus.group.events.history import EventHistory
 from consensus.group.failures.votes import NO_EFFECT, UNKNOWN_EFFECT, effect_of
 from consensus.group.runs import PLAIN_CODEC, Run, RunBuilder
@@ -115,6 +116,11 @@ class GroupMachine(StateMachine):
         """The applied index after the last change of each machine."""
         self.changes: defaultdict[str, asyncio.Event] = defaultdict(asyncio.Event)
         """An event for each machine whose next change somebody waits for."""
+        self.emissions: defaultdict[str, asyncio.Event] = defaultdict(asyncio.Event)
+        """Like ``changes``, but only set if the machine has emitted events or was replaced."""
+        self._emitters: set[str] = set()
+        """The machines that have emitted events since ``applied_index`` last advanced. Subscribers
+        are woken after it advances, so that their positions are not ahead of the member's."""
         self.restored_index = 0
         self.was_used = False
         """Whether there was a command or query since the last hash."""
@@ -343,6 +349,9 @@ class GroupMachine(StateMachine):
         """
         _, self.applied_index, self._applied_ms, _ = last
         self.was_used = True
+        while self._emitters:
+            if emitted := self.emissions.pop(self._emitters.pop(), None):
+                emitted.set()
         for name, run in runs:
             self.changed_at[name] = last.index
             if name in self.changes:
@@ -364,6 +373,7 @@ class GroupMachine(StateMachine):
             self.due_changed.set()
         if events := [text for text in texts if not text.startswith(CHANGE)]:
             self.events.add(name, index, events, self.time.group_id)
+            self._emitters.add(name)
 
     def postpone(self, by_ms: int) -> None:
         """Delay timers and expiries by ``by_ms``, because ``Entry.clock_ms`` has jumped."""
@@ -510,7 +520,8 @@ class GroupMachine(StateMachine):
         """Reset the indexes and notify the services, after the whole state has been replaced."""
         self._begun_index = self.restored_index = position.index
         last = Entry(position.term, position.index, position.clock_ms, b"")
-        self._applied_runs([(name, []) for name in self._router.adapters], last)
+        self._emitters.update(self._router.adapters)
+        self._applied_runs([(name, []) for name in (*self._router.adapters, CONSUMERS)], last)
         self.due_changed.set()
         for service in self._services:
             service.state_replaced()

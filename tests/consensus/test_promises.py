@@ -68,15 +68,16 @@ def test_streams_do_not_go_back_on_a_member_that_is_behind(replica_group, consis
     group.partition(behind)
     ledger.book("a")
     with ledger.balance.watch("a") as balances, events(ledger, after=0) as bookings:
-        assert balances.get(WAIT_S) == 2
+        equal = ledger.balance.watch("a")
+        assert balances.get(WAIT_S) == equal.get(WAIT_S) == 2
         assert [bookings.get(WAIT_S).value.balance for _ in range(2)] == [1, 2]
         serving = behind
-        for stream in balances, bookings:
+        for stream in balances, equal, bookings:
             with pytest.raises(TimeoutError):
                 stream.get(BRIEF_S)
         group.heal()
         ledger.book("a")
-        assert balances.get(WAIT_S) == bookings.get(WAIT_S).value.balance == 3
+        assert balances.get(WAIT_S) == equal.get(WAIT_S) == bookings.get(WAIT_S).value.balance == 3
 
 
 class Announcing:

@@ -43,13 +43,13 @@ async def post_together(feed, numbers):
 @pytest.fixture
 def waits(monkeypatch):
     """Apply batches in small parts, and end a poll that spins instead of blocking its member."""
-    counter, wait_changed = itertools.count(), GroupMember.wait_changed
+    counter, wait_emitted = itertools.count(), GroupMember.wait_emitted
 
     def counted(*arguments):
         assert next(counter) < WAITS_MAX
-        return wait_changed(*arguments)
+        return wait_emitted(*arguments)
 
-    monkeypatch.setattr(GroupMember, "wait_changed", counted)
+    monkeypatch.setattr(GroupMember, "wait_emitted", counted)
     monkeypatch.setattr(GroupMachine, "part_entries", 2)
     monkeypatch.setattr(scheduler, "SLICE_S", 0)
     return counter

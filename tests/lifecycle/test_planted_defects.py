@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import random
 from typing import Any
 
@@ -189,12 +190,16 @@ def test_a_member_that_is_ready_without_data_is_found(monkeypatch: pytest.Monkey
 
 
 def test_a_watch_that_goes_back_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    def with_old_values(stream: Stream[int]) -> Any:
+    """It is the second of two equal watches."""
+    numbers = itertools.count()
+
+    def second_goes_back(stream: Stream[int]) -> Any:
+        is_second = next(numbers) == 1
         while True:
             value = stream.get()
-            yield from [value, 0] if value else [value]
+            yield from [value, 0] if value and is_second else [value]
 
-    monkeypatch.setattr(Stream, "__iter__", with_old_values)
+    monkeypatch.setattr(Stream, "__iter__", second_goes_back)
     steps = Step("watch", **READ), Step("command", **ADD, timeout_s=30)
     assert verdict(Subject(Counter), *steps) == "watch goes back"
 

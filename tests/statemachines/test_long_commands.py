@@ -204,14 +204,15 @@ async def test_a_waiting_loop_does_not_block_a_member_that_applies_a_batch_in_pa
 ):
     async with Node(MachineSet(Queue=Queue(), Bell=Bell()), LocalEngine()) as node:
         jobs, bell, waits = proxy(node, Queue), proxy(node, Bell), []
-        wait_changed = node.group.wait_changed
+        name = "wait_changed" if waits_for == "job" else "wait_emitted"
+        wait = getattr(node.group, name)
 
         async def counted(*arguments):
             waits.append(arguments)
             assert len(waits) < 1000, "a loop never waits"
-            return await wait_changed(*arguments)
+            return await wait(*arguments)
 
-        monkeypatch.setattr(node.group, "wait_changed", counted)
+        monkeypatch.setattr(node.group, name, counted)
         monkeypatch.setattr(scheduler, "SLICE_S", 0)
         node.group.machine.part_entries = 1
         loop = aiter(consume(jobs) if waits_for == "job" else subscribe(bell, name="a"))

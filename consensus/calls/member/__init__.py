@@ -2,7 +2,7 @@
 
 - ``link`` passes commands and queries to the node.
 - ``queries`` batches the queries of other threads.
-- ``polls`` and ``wakeups`` answer watches, events and status changes.
+- ``polls``, ``watches`` and ``wakeups`` answer watches, events and status changes.
 """
 
 from typing import TYPE_CHECKING

@@ -10,63 +10,25 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
-import math
-import time
 from collections import defaultdict
-from functools import partial
-from typing import Any, Final, NamedTuple
+from typing import Any
 
-import attrs
-
-from consensus.calls.links import ANY_INDEX, Poll, PollResult, ResultCursor, result_digest
+from consensus.calls.links import ANY_INDEX, Poll, PollResult, ResultCursor
 from consensus.calls.member.wakeups import Line, Signals, rule_of
-from consensus.calls.retries import ATTEMPT_S_MAX
-from consensus.calls.wakeups import SIGNALLED, SignalKey
+from consensus.calls.member.watches import Answer, Watches, run_query
+from consensus.calls.wakeups import BY_KEY, SIGNALLED, SignalKey
 from consensus.errors import EventsCompacted, Halted, Stopped
 from consensus.group.events import requests as consumers
 from consensus.group.node import Node
 from consensus.machines.outcomes.results import EncodedResult
-from consensus.machines.queries.table_watches import WatchedQuery
-from consensus.types import Consistency
-
-WATCH_TIME_SHARE: Final = 0.2
-"""The part of a member's time that all watches together use to repeat their queries."""
-ANSWER_S: Final = 0.0002
-"""The estimated time to send a changed result and receive the next poll."""
-CHEAP_S: Final = 0.002
-"""Queries up to this time are of cost class 0. Each further class takes four times as long."""
-COSTS_MAX: Final = 10_000
-PAUSE_S_MIN: Final = 0.005
-"""A watch skips a shorter pause. Its time still counts for the next watch of the queue."""
-
-
-class _Answer(NamedTuple):
-    """The result of a watched query."""
-
-    result: Any
-    cursor: ResultCursor
-
-
-@attrs.define
-class _WatchQueue:
-    """Watches that take turns: those of one machine and one cost class."""
-
-    turn: asyncio.Lock = attrs.Factory(asyncio.Lock)
-    next_query_s: float = 0.0
 
 
 class Polls:
-    """Answers the polls of one member.
-
-    The busy queues divide ``WATCH_TIME_SHARE`` equally. An expensive watch therefore delays neither
-    the cheap watches nor those of other machines, such as the waiters for a lock.
-    """
+    """Answers the polls of one member."""
 
     def __init__(self) -> None:
-        self._queues: defaultdict[tuple[str, int], _WatchQueue] = defaultdict(_WatchQueue)
-        self._cost_classes: dict[int, int] = {}
-        """By the hash of a query that was not cheap when it last ran."""
         self._signals = Signals()
+        self._watches = Watches(self._signals)
         self._lines: defaultdict[str, Line] = defaultdict(Line)
 
     async def answer(self, node: Node, poll: Poll, timeout_s: float) -> PollResult:
@@ -85,7 +47,7 @@ class Polls:
             return await _answer_consumer(node, poll), "consumer"
         return await _changed_status(node, poll)
 
-    async def _changed_result(self, node: Node, poll: Poll, timeout_s: float) -> _Answer:
+    async def _changed_result(self, node: Node, poll: Poll, timeout_s: float) -> Answer:
         """Wait in the way that the machine declares for the query; see ``calls.wakeups``."""
         last = ResultCursor(*poll.cursor or ())
         # The last result may come from a member that was ahead of this one, or from a part of a
@@ -95,56 +57,35 @@ class Polls:
                 await node.wait_applied(last.index_max)
             elif await node.read_index(timeout_s) < last.index_max:
                 last = last._replace(index_min=ANY_INDEX)
-        rule = rule_of(node, poll.machine, poll.request) if poll.waits else None
-        if rule is None:
-            return await self._result_after_change(node, poll, last)
+        if not poll.waits:
+            return await self._watches.first_result(node, poll)
+        rule = rule_of(node, poll.machine, poll.request)
+        if rule is None or rule.kind == BY_KEY:
+            return await self._watches.next_result(node, poll, last, rule.key if rule else None)
         if rule.kind == SIGNALLED:
             return await self._result_after_signal(node, poll, last, rule.key)
         return await self._result_in_line(node, poll)
 
-    async def _result_after_change(self, node: Node, poll: Poll, last: ResultCursor) -> _Answer:
-        """Repeat the query after each change of its machine, within the time for watches."""
-        request = poll.addressed_request()
-        index = last.index_min
-        while True:
-            if poll.waits:
-                await node.group.wait_changed(poll.machine, index)
-                await self._wait_for_turn(poll.machine, request)
-            await node.queries.wait_open()
-            began_s = _cpu_s(node)
-            with WatchedQuery() as watched:
-                answer = await _run_query(node, request)
-            index = answer.cursor.index_min
-            has_changed = answer.cursor.digest != last.digest
-            cost_s = _cpu_s(node) - began_s + (ANSWER_S if has_changed else 0)
-            cost_class = self._classify(request, cost_s)
-            if poll.waits:
-                self._charge(self._queues[poll.machine, cost_class], cost_s)
-            if has_changed:
-                return answer
-            if poll.waits and node.visible_index() == index:
-                await watched.sleep(partial(node.group.wait_changed, poll.machine), index)
-
     async def _result_after_signal(
         self, node: Node, poll: Poll, last: ResultCursor, key: SignalKey
-    ) -> _Answer:
+    ) -> Answer:
         """Repeat the query after each signal with its arguments."""
         request = poll.addressed_request()
         with self._signals.listen(node, poll.machine, key) as woken:
             while True:
-                answer = await _run_query(node, request)
+                answer = await run_query(node, request)
                 if answer.cursor.digest != last.digest:
                     return answer
                 await woken.wait()
                 woken.clear()
 
-    async def _result_in_line(self, node: Node, poll: Poll) -> _Answer:
+    async def _result_in_line(self, node: Node, poll: Poll) -> Answer:
         """Wait behind the earlier watches of the machine, and then for a free item."""
         request = poll.addressed_request()
         line = self._lines[poll.machine]
         async with line.turn:
             while True:
-                answer = await _run_query(node, request)
+                answer = await run_query(node, request)
                 if type(answer.result) is not EncodedResult:  # the query has failed
                     return answer
                 claims, free = json.loads(answer.result.text)
@@ -153,37 +94,6 @@ class Polls:
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(line.left_s()):
                         await node.group.wait_changed(poll.machine, answer.cursor.index_min)
-
-    async def _wait_for_turn(self, machine: str, request: bytes) -> None:
-        queue = self._queues[machine, self._cost_classes.get(hash(request), 0)]
-        async with queue.turn:
-            if (pause_s := queue.next_query_s - time.monotonic()) > PAUSE_S_MIN:
-                await asyncio.sleep(pause_s)
-
-    def _classify(self, request: bytes, cost_s: float) -> int:
-        self._cost_classes.pop(hash(request), None)
-        if cost_s <= CHEAP_S:
-            return 0
-        if len(self._cost_classes) >= COSTS_MAX:
-            del self._cost_classes[next(iter(self._cost_classes))]
-        found = self._cost_classes[hash(request)] = math.ceil(math.log(cost_s / CHEAP_S, 4))
-        return found
-
-    def _charge(self, queue: _WatchQueue, cost_s: float) -> None:
-        now_s = time.monotonic()
-        busy = sum(each is queue or each.next_query_s > now_s for each in self._queues.values())
-        queue.next_query_s = max(queue.next_query_s, now_s) + busy * cost_s / WATCH_TIME_SHARE
-
-
-def _cpu_s(node: Node) -> float:
-    """Return the CPU time of the event loop, and of watched queries in the member's thread."""
-    return time.thread_time() + node.queries.watched_cpu_s
-
-
-async def _run_query(node: Node, request: bytes) -> _Answer:
-    index_min = node.group.machine.applied_index
-    result = await node.query(request, Consistency.SERIALIZABLE, ATTEMPT_S_MAX)
-    return _Answer(result, ResultCursor(index_min, node.visible_index(), result_digest(result)))
 
 
 async def _answer_consumer(node: Node, poll: Poll) -> list[Any]:
@@ -210,9 +120,9 @@ async def _next_events(node: Node, poll: Poll, timeout_s: float) -> PollResult:
             )
     if after == 0 and not node.group.events(poll.machine, 0, 1):
         after = node.group.event_position()  # from now on a gap is an error
-    index, limit = node.group.machine.applied_index, consumers.EVENTS_PER_POLL
+    limit = consumers.EVENTS_PER_POLL
     while not (events := node.group.events(poll.machine, after, limit)) and poll.waits:
-        index = await node.group.wait_changed(poll.machine, index)
+        await node.group.wait_emitted(poll.machine)
     if events:
         after, *_ = events[-1]
     return events, after

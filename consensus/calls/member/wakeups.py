@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 
 import attrs
 
-from consensus.calls.wakeups import SignalKey, listeners
+from consensus.calls.wakeups import BY_KEY, SignalKey, listeners
 from consensus.errors import ConsensusError, InvalidCommand
 from consensus.group.node import Node
 from consensus.machines.calls.encoding import decode_call
@@ -22,7 +22,7 @@ CLAIM_S: Final = 1.0
 
 
 class WakeupRule(NamedTuple):
-    """``SIGNALLED`` or ``IN_LINE``, and the key of the query's signals."""
+    """``SIGNALLED``, ``BY_KEY`` or ``IN_LINE``, and the key of the query's signals."""
 
     kind: str
     key: SignalKey
@@ -37,8 +37,11 @@ def rule_of(node: Node, name: str, request: bytes) -> WakeupRule | None:
         with contextlib.suppress(InvalidCommand, KeyError):
             call = decode_call(request)
             kind, names = rules[call.method]
-            arguments = tuple(str(call.arguments[each]) for each in names)
-            return WakeupRule(kind, (id(machine), arguments))
+            arguments = [call.arguments[each] for each in names]
+            is_inherited = "_raftyard_wakeups" not in vars(type(machine))
+            if kind == BY_KEY and (is_inherited or any(type(it) is not str for it in arguments)):
+                return None
+            return WakeupRule(kind, (id(machine), tuple(map(str, arguments))))
     return None
 
 

@@ -65,13 +65,14 @@ def describe(node: Node, machine: str) -> dict[str, Any]:
 async def wait_until_free(node: Node, machine: str, name: str) -> None:
     """Return when no process owns a consumer, or when the owner's claim has expired."""
     machine, group = _own_name(node, machine), node.group
-    while (state := group.machine.events.consumers(machine).get(name)) and state.owner:
-        node.check_state()
-        if (left_ms := state.expires_ms - node.clock_ms()) <= 0:
-            return
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(min(left_ms / 1000, 1)):  # the clock of a test can jump
-                await group.machine.changes[CONSUMERS].wait()
+    async with group.event_service.standbys.setdefault((machine, name), asyncio.Lock()):
+        while (state := group.machine.events.consumers(machine).get(name)) and state.owner:
+            node.check_state()
+            if (left_ms := state.expires_ms - node.clock_ms()) <= 0:
+                return
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(min(left_ms / 1000, 1)):  # a test's clock can jump
+                    await group.wait_set(group.machine.changes[CONSUMERS])
 
 
 async def next_events(
@@ -89,7 +90,7 @@ async def next_events(
     if state is None or state.owner != owner or state.missed:
         await node.read_index()  # this member may be behind
     while True:
-        index, history = group.machine.applied_index, group.machine.events
+        history = group.machine.events
         state = history.consumers(machine).get(name)
         if state is None or (state.owner, state.group) != (owner, group.machine.time.group_id):
             return []
@@ -102,7 +103,7 @@ async def next_events(
                 break
         if found:
             return found
-        await group.wait_changed(machine, index)
+        await group.wait_emitted(machine)
 
 
 async def next_judged_events(

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterable
 from typing import Any
+from weakref import WeakValueDictionary
 
 from consensus.group.events.consumers import CONSUMERS
 from consensus.group.events.history import EventHistory
@@ -27,6 +29,8 @@ class EventService(Service):
         self._router = router
         self._time = time
         self.state = self.new_state()
+        self.standbys = WeakValueDictionary[tuple[str, str], asyncio.Lock]()
+        """By machine and consumer. Only the standby that holds the lock checks the consumer."""
 
     def new_state(self) -> EventHistory:
         return EventHistory(self._router)

@@ -281,7 +281,7 @@ def subscribe(run: Run, machine: str, via: str = "replica", member: int = 0) -> 
 
 
 def _subscribe(run: Run, target: CallTarget, via: str, method: str, arguments: Arguments) -> None:
-    if target.subject.is_plain or len(run.records.subscriptions) >= 3:
+    if target.subject.is_plain or len({each.call for each in run.records.subscriptions}) >= 3:
         raise Skip
     members = [run.members[name] for name in target.endpoints]
     if via == "replica":
@@ -295,14 +295,18 @@ def _subscribe(run: Run, target: CallTarget, via: str, method: str, arguments: A
         return all(each.is_leaving for each in members)
 
     try:
-        stream = getattr(machine, method).watch(**arguments) if method else events(machine, after=0)
+        if method:  # equal watches share the runs of their query, and each must be correct
+            streams = [getattr(machine, method).watch(**arguments) for _ in range(2)]
+        else:
+            streams = [events(machine, after=0)]
     except (TypeError, ValueError):  # the arguments were refused
         raise Skip from None
     call = RecordedCall(target.subject.name, method, arguments, False, run.moment())
     call.via = f"{via} of {target.member}"
-    subscription = Subscription(call, stream, may_end)
-    run.records.subscriptions.append(subscription)
-    run.begin("stream", partial(_read, subscription), ends=False)
+    for stream in streams:
+        subscription = Subscription(call, stream, may_end)
+        run.records.subscriptions.append(subscription)
+        run.begin("stream", partial(_read, subscription), ends=False)
 
 
 def _read(subscription: Subscription) -> None:

@@ -51,7 +51,7 @@ class ModelReplay:
         self._lowest: dict[RecordedCall, int] = {}
         """The lowest index that an answered call can have seen."""
         self._queries = [call for call in records.calls if not call.is_command and call.answers]
-        self._queries += [each.call for each in records.subscriptions if each.call.method]
+        self._queries += dict.fromkeys(it.call for it in records.subscriptions if it.call.method)
         self._identities = {
             call: models[call.machine].identify(call.method, call.arguments)
             for call in self._queries

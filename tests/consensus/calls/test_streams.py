@@ -142,14 +142,17 @@ def test_streams_notice_that_the_group_was_restored(member, tmp_path):
     assert [member.ledger.book("a") for _ in range(3)] == [2, 3, 4]
     with SyncClient(member.address) as client:
         ledger = proxy(client, Ledger, timeout_s=60)
-        balances, stream = ledger.balance.watch("a"), events(ledger)
-        assert next(balances) == 4
+        watches, stream = [ledger.balance.watch("a") for _ in range(3)], events(ledger)
+        for balances in watches:
+            assert next(balances) == 4
+            with pytest.raises(TimeoutError):
+                balances.get(0)
         member.replica.stop()
         options = {"client_address": member.address, "restore": tmp_path / "backup"}
         restored = Replica(*free_addresses(1), directory=tmp_path / "restored", **options)
         restored.replicate(Ledger())
         with restored:
-            assert balances.get(60) == 1
+            assert [balances.get(60) for balances in watches] == [1, 1, 1]
             with pytest.raises(EventsCompacted, match="restored"):
                 stream.get(60)
 

@@ -17,7 +17,7 @@ from consensus import (
     query,
     with_options,
 )
-from consensus.calls.member import polls
+from consensus.calls.member import polls, watches
 from consensus.codec import InvalidValue
 from consensus.engines.local import LocalEngine
 from consensus.launcher.ports import free_addresses
@@ -48,14 +48,14 @@ class Dashboard(MethodMachine):
 
 
 async def test_an_expensive_watch_delays_only_itself(monkeypatch):
-    monkeypatch.setattr(polls, "CHEAP_S", 0.1)
+    monkeypatch.setattr(watches, "CHEAP_S", 0.1)
     async with Node(Dashboard(), LocalEngine()) as node:
         board = proxy(node, Dashboard, timeout_s=60)
         async with board.read.watch(0.11) as expensive, board.read.watch() as cheap:
             assert (await anext(expensive), await anext(cheap)) == (0, 0)
             await board.add.aio()
             with monkeypatch.context() as patched:
-                patched.setattr(polls, "WATCH_TIME_SHARE", 1e-6)  # a pause of more than a day
+                patched.setattr(watches, "WATCH_TIME_SHARE", 1e-6)  # a pause of more than a day
                 assert await expensive.get_async(60) == 1
             await board.add.aio()
             with pytest.raises(TimeoutError):
