@@ -60,10 +60,10 @@ class _Question(LeaderRequest):
     if there is one. The answer is a decimal number; see ``FailureService.answer``.
     """
 
-    def decode(self, message: bytes) -> bytes:
+    def decode(self, message: bytes, request: bytes = b"") -> bytes:
         return message.removeprefix(self.prefix)
 
-    def encode(self, content: int) -> bytes:
+    def encode(self, content: int, request: bytes = b"") -> bytes:
         return b"%d" % content
 
     async def ask(self, engine: Engine, content: bytes, timeout_s: float) -> bytes:

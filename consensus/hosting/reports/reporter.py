@@ -52,7 +52,7 @@ from consensus.types import EngineStatus, Member, NodeId
 if TYPE_CHECKING:
     from consensus.hosting.runner import Runner
 
-REQUEST: Final = LeaderRequest(b"report ")
+REQUEST: Final = LeaderRequest(b"report ", compressed_since="0.11")
 INTERVAL_S: Final = 1.0
 ASK_TIMEOUT_S: Final = 1.0
 SILENCE_S: Final = 3.0
@@ -162,7 +162,7 @@ class Reporter:
         view = self._told[name] = self._own_view(status)
         if self._watches:
             self._watches.end_outdated(view)
-        return REQUEST.encode(to_json(view))
+        return REQUEST.encode(to_json(view), request)
 
     async def answer_watch(self, request: bytes) -> bytes:
         """Answer when the follower's view is outdated. A request ends its previous watch."""
