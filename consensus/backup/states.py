@@ -52,7 +52,7 @@ def _read(data: bytes) -> Any:
         with contextlib.suppress(sqlite3.Error), tempfile.TemporaryDirectory() as directory:
             path = Path(directory, "state.db")
             path.write_bytes(data)
-            with contextlib.closing(sqlite3.connect(path)) as database:
+            with contextlib.closing(sqlite3.Connection(path)) as database:
                 return _read_tables(database)
     loads = functools.partial(json.loads, object_pairs_hook=functools.partial(_object_of, {}))
     text = data

@@ -74,7 +74,7 @@ class Functions:
 
 def defined_names(define: Define) -> list[str]:
     """Return texts such as "SQL function casefold/1" and "collation german"."""
-    with closing(sqlite3.connect(":memory:")) as connection:
+    with closing(sqlite3.Connection(":memory:")) as connection:
         define(functions := Functions(connection, Random))
     return sorted(functions._names)
 

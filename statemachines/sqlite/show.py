@@ -29,7 +29,7 @@ def _tables(chunks: Iterable[bytes]) -> Iterator[str]:
             with copy.open("wb") as file:
                 file.writelines(chunks)
             uri = f"{copy.as_uri()}?immutable=1"
-            with contextlib.closing(sqlite3.connect(uri, uri=True)) as database:
+            with contextlib.closing(sqlite3.Connection(uri, uri=True)) as database:
                 database.text_factory = lambda data: data.decode(errors="backslashreplace")
                 found = database.execute("SELECT name FROM sqlite_master WHERE type = 'table'")
                 names = (name for (name,) in found if not name.startswith(("sqlite_", "_raftyard")))

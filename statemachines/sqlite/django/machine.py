@@ -42,7 +42,7 @@ class DjangoDatabase(Database):
     @classmethod
     def define_functions(cls, functions: Functions) -> None:
         super().define_functions(functions)
-        with contextlib.closing(sqlite3.connect(":memory:")) as probe:
+        with contextlib.closing(sqlite3.Connection(":memory:")) as probe:
             _functions.register(_Registrar(functions, probe))
         functions.create_function("RAND", 0, lambda: functions.random().random())
         functions.create_function(

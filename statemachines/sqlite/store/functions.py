@@ -68,7 +68,7 @@ class TimeFunctions:
     ) -> None:
         self._refuse = refuse
         self._now = now
-        self._original = sqlite3.connect(":memory:", check_same_thread=False)
+        self._original = sqlite3.Connection(":memory:", check_same_thread=False)
         self._cursor = self._original.cursor()
         for name in TIME_FUNCTIONS:
             # Indexes accept only deterministic functions; see ``guards`` for 'now' in them.

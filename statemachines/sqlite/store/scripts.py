@@ -87,7 +87,7 @@ def _read_applied(database: Path) -> list[str]:
     mode = "mode=ro" if Path(f"{database}-wal").exists() else "immutable=1"
     uri = f"{database.absolute().as_uri()}?{mode}"
     try:
-        with contextlib.closing(sqlite3.connect(uri, uri=True)) as connection:
+        with contextlib.closing(sqlite3.Connection(uri, uri=True)) as connection:
             if not connection.execute(f"PRAGMA table_info({tables.MIGRATIONS})").fetchall():
                 return []
             return tables.read_migrations(lambda sql: connection.execute(sql).fetchall())

@@ -85,8 +85,12 @@ class SessionSettings:
 
 
 def connect(path: Path) -> sqlite3.Connection:
-    """Return a connection without implicit transactions, for one thread at a time."""
-    return sqlite3.connect(
+    """Return a connection without implicit transactions, for one thread at a time.
+
+    Raftyard never calls ``sqlite3.connect``. Tracing libraries replace that function with one that
+    returns a wrapper, which records each internal statement, and which ``backup`` rejects.
+    """
+    return sqlite3.Connection(
         path, isolation_level=None, check_same_thread=False, cached_statements=256
     )
 

@@ -19,7 +19,7 @@ def provide_temporary_directory(fallback: Path) -> None:
     Otherwise a command that changes 64 KiB would stop all members. The setting applies to the whole
     process.
     """
-    with closing(sqlite3.connect(":memory:")) as connection:
+    with closing(sqlite3.Connection(":memory:")) as connection:
         chosen = [path for (path,) in connection.execute("PRAGMA temp_store_directory")]
         candidates = [*chosen, *(os.environ.get(name, "") for name in VARIABLES), *DEFAULTS]
         if not any(map(_is_writable, candidates)):

@@ -135,7 +135,7 @@ def _load_file(path: Path, target: sqlite3.Connection, crashed: Path) -> None:
 
 
 def _read_file(uri: str, target: sqlite3.Connection) -> None:
-    with closing(sqlite3.connect(uri, uri=True)) as original:
+    with closing(sqlite3.Connection(uri, uri=True)) as original:
         original.execute("PRAGMA schema_version")
         original.backup(target)
 
