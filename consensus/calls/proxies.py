@@ -15,7 +15,7 @@ from consensus.calls.channels import Channel, MachineChannel
 from consensus.calls.dispatcher import Dispatcher, Target
 from consensus.calls.options import CallOptions
 from consensus.calls.streams import Stream
-from consensus.machines.calls.metadata import checked_metadata
+from consensus.machines.calls.metadata import checked_metadata, with_trace_context
 from consensus.machines.calls.signatures import Method
 from consensus.machines.calls.tracing import API, PROVIDER, call_span, is_recording
 from consensus.machines.method_machine import MethodMachine
@@ -60,8 +60,9 @@ class ProxyMethod(ProcessBound):
                 return await self._channel.invoke_async(self._method, args, named, options)
         return await self._channel.invoke_async(self._method, args, named, self._options)
 
-    def _with(self, metadata: Mapping[str, str]) -> CallOptions:
-        return attrs.evolve(self._options, metadata={**(self._options.metadata or {}), **metadata})
+    def _with(self, trace: Mapping[str, str]) -> CallOptions:
+        metadata = with_trace_context(self._options.metadata or {}, trace)
+        return attrs.evolve(self._options, metadata=metadata)
 
     def watch(self, /, *args: Any, **named: Any) -> Stream[Any]:
         """Return the result of a query now and whenever it has changed."""

@@ -1,4 +1,4 @@
-"""Metadata in a group with a member of release 0.9, which does not know it."""
+"""Metadata in a group with members of older releases. Release 0.9 does not know it."""
 
 import contextlib
 import os
@@ -12,11 +12,45 @@ import pytest
 from consensus import LogFilter, SyncClient, proxy, with_options
 from consensus.launcher.ports import free_addresses
 from tests.upgrade import metadata_program
-from tests.upgrade.releases import PRESENT, RELEASE_0_9, released
+from tests.upgrade.releases import PRESENT, RELEASE_0_9, RELEASE_0_10, released
 from tests.waiting import wait_until_sync
 
 WAIT_S = 90
 ADA = {"user": "ada", "traceparent": f"00-{'a' * 32}-{'b' * 16}-01"}
+TRACED_CLIENT = """
+import sys
+from opentelemetry import propagate, trace
+from opentelemetry.sdk.trace import TracerProvider
+from consensus import SyncClient, proxy, with_options
+from tests.upgrade.metadata_program import Files
+
+trace.set_tracer_provider(TracerProvider())
+parent = propagate.extract({"traceparent": sys.argv[2], "tracestate": "ot=th:c"})
+with SyncClient(sys.argv[1]) as client, trace.get_tracer("a").start_as_current_span("b", parent):
+    files, room = proxy(client, Files, timeout_s=90), 1024 - len("tracestate" + "ot=th:c")
+    for size in room, room + 1, 1024:
+        with_options(files, metadata={"k" * size: ""}).sign()
+    assert [each.get("tracestate") for each in files.read()] == ["ot=th:c", None, None]
+    assert all("traceparent" in each for each in files.read())
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(400)
+def test_tracestate_stays_within_the_limit_of_release_0_10(tmp_path):
+    peer, port = free_addresses(2)
+    with subprocess.Popen(
+        [sys.executable, metadata_program.__file__, tmp_path / "data", port, peer, peer],
+        env={**os.environ, "PYTHONPATH": str(released(RELEASE_0_10).tree)},
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+    ) as member:
+        try:
+            assert member.stdout.readline() == b"started\n"
+            command = [sys.executable, "-c", TRACED_CLIENT, port, ADA["traceparent"]]
+            subprocess.run(command, cwd=PRESENT.tree, check=True, timeout=2 * WAIT_S)
+        finally:
+            member.kill()
 
 
 @pytest.mark.slow

@@ -12,10 +12,10 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from consensus.errors import InvalidCommand
-from consensus.machines.calls.tracing import TRACE_CONTEXT, TRACEPARENT
+from consensus.machines.calls.tracing import TRACE_CONTEXT, TRACEPARENT, TRACESTATE
 
 METADATA_BYTES_MAX: Final = 1024
-"""For all names and values in UTF-8, apart from a valid trace context."""
+"""For all names and values in UTF-8, apart from a valid ``TRACEPARENT``."""
 
 METADATA_KEY: Final = ',"meta":{'
 METADATA_MARK: Final = METADATA_KEY.encode()
@@ -46,16 +46,23 @@ def checked_metadata(metadata: Any) -> dict[str, str]:
         raise TypeError("metadata must map strings to strings: convert other values with str()")
     if "$" in metadata:  # the codec could read the object as a tagged value
         raise ValueError('the name "$" is reserved in metadata: use another name')
-    counted = dict(metadata)
-    if TRACE_CONTEXT.fullmatch(counted.get(TRACEPARENT, "")):
-        del counted[TRACEPARENT]
-    size = len("".join([*counted, *counted.values()]).encode(errors="surrogatepass"))
-    if size > METADATA_BYTES_MAX:
+    if (size := _size(metadata)) > METADATA_BYTES_MAX:
         raise ValueError(
             f"the metadata has {size} bytes, and at most {METADATA_BYTES_MAX} are allowed: pass "
             "larger values as arguments"
         )
     return dict(metadata)
+
+
+def with_trace_context(metadata: Mapping[str, str], trace: Mapping[str, str]) -> dict[str, str]:
+    """Add a span's context to checked metadata, without ``TRACESTATE`` if that does not fit.
+
+    ``TRACESTATE`` cannot be exempt from the limit, because members with release 0.10 count it.
+    """
+    merged = {**metadata, **trace}
+    if TRACESTATE in trace and _size(merged) > METADATA_BYTES_MAX:
+        return {**metadata, TRACEPARENT: trace[TRACEPARENT]}
+    return merged
 
 
 def with_metadata(call: bytes, metadata: Mapping[str, str]) -> bytes:
@@ -88,11 +95,19 @@ def around_metadata(call: bytes) -> tuple[bytes, bytes] | None:
 
 
 def without_trace_context(call: bytes) -> bytes | None:
-    """Return a call without ``TRACEPARENT``, or None if it has none."""
+    """Return a call without ``TRACEPARENT`` and ``TRACESTATE``, or None if it has no trace."""
     metadata = metadata_of(call)
     if metadata.pop(TRACEPARENT, None) is None or not (parts := around_metadata(call)):
         return None
+    metadata.pop(TRACESTATE, None)
     return with_metadata(b"".join(parts), metadata)
+
+
+def _size(metadata: Mapping[str, str]) -> int:
+    counted = dict(metadata)
+    if TRACE_CONTEXT.fullmatch(counted.get(TRACEPARENT, "")):
+        del counted[TRACEPARENT]
+    return len("".join([*counted, *counted.values()]).encode(errors="surrogatepass"))
 
 
 def _find(call: bytes) -> re.Match[bytes] | None:

@@ -31,6 +31,10 @@ TRACING_VARIABLE: Final = "RAFTYARD_TRACING"
 TRACEPARENT: Final = "traceparent"
 TRACE_CONTEXT: Final = re.compile(r"00-([0-9a-f]{32})-([0-9a-f]{16})-([0-9a-f]{2})")
 """The value of ``TRACEPARENT`` in W3C Trace Context: the trace, the parent span and flags."""
+TRACESTATE: Final = "tracestate"
+
+_SYSTEM: Final = {"rpc.system.name": "raftyard", "rpc.system": "raftyard"}
+"""OpenTelemetry has deprecated the second name, but users' dashboards may depend on it."""
 
 
 @functools.cache
@@ -56,11 +60,12 @@ def is_recording() -> Any:
 @contextlib.contextmanager
 def call_span(name: str) -> Iterator[dict[str, str]]:
     """Enclose a call with all its attempts; yield the metadata that continues the trace."""
-    with open_span(name, None, {}) as span:
+    with open_span(name, None, {"rpc.method": name}) as span:
         ids = span.get_span_context()
         parent = f"00-{ids.trace_id:032x}-{ids.span_id:016x}-{ids.trace_flags:02x}"
+        state = {TRACESTATE: ids.trace_state.to_header()} if ids.trace_state else {}
         try:
-            yield {TRACEPARENT: parent} if span.is_recording() else {}
+            yield {TRACEPARENT: parent, **state} if span.is_recording() else {}
         except Exception as error:
             if not isinstance(error, Refused):
                 note_error(span, type(error).__name__)
@@ -73,7 +78,10 @@ def parent_in(metadata: Mapping[str, str]) -> Any:
     if not (found and (api := _api())):
         return None
     trace_id, span_id, flags = (int(each, 16) for each in found.groups())
-    ids = api.SpanContext(trace_id, span_id, is_remote=True, trace_flags=api.TraceFlags(flags))
+    state = api.TraceState.from_header([metadata.get(TRACESTATE, "")])
+    ids = api.SpanContext(
+        trace_id, span_id, is_remote=True, trace_flags=api.TraceFlags(flags), trace_state=state
+    )
     return api.set_span_in_context(api.NonRecordingSpan(ids)) if ids.is_valid else None
 
 
@@ -83,7 +91,7 @@ def open_span(name: str, parent: Any, attributes: dict[str, Any]) -> Iterator[An
     api = _api()
     span, kind = api.INVALID_SPAN, api.SpanKind.CLIENT if parent is None else api.SpanKind.SERVER
     with _ignoring_errors():
-        span = _tracer().start_span(name, parent, kind, {"rpc.system": "raftyard", **attributes})
+        span = _tracer().start_span(name, parent, kind, _SYSTEM | attributes)
     try:
         with api.use_span(span, record_exception=False, set_status_on_exception=False):
             yield span

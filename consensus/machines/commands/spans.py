@@ -46,9 +46,9 @@ class CommandSpans:
         if not parent:
             return run(running, method, *args)
         self.index = entry.index
-        name = f"apply {self.machine}.{method.name}"
+        name = f"{self.machine}.{method.name}"
         attributes = {"raftyard.member": self.member, "raftyard.index": entry.index}
-        with open_span(name, parent, attributes) as span:
+        with open_span(f"apply {name}", parent, {"rpc.method": name, **attributes}) as span:
             try:
                 result = run(running, method, *args)
             except Exception as error:

@@ -31,6 +31,7 @@ from tests.consensus.calls.desk import Desk
 
 ADA = {"user": "ada", "naïve": '"},"method":"fail"}'}
 TRACE = {"traceparent": f"00-{'a' * 32}-{'b' * 16}-01"}
+FULL_TRACE = TRACE | {"tracestate": "ot=th:c"}
 BYTES_MAX = 8000
 
 
@@ -147,16 +148,16 @@ def test_only_the_trace_context_is_dropped_from_a_command_that_is_too_large(grou
 
     def sign(size):
         if way == "http":
-            body = {"method": "sign", "args": {"paper": "x" * size}, "metadata": ADA | TRACE}
+            body = {"method": "sign", "args": {"paper": "x" * size}, "metadata": ADA | FULL_TRACE}
             return post(group, **body).get("result")
         try:
-            return with_options(desk, metadata=ADA | TRACE).sign("x" * size)
+            return with_options(desk, metadata=ADA | FULL_TRACE).sign("x" * size)
         except CommandTooLarge:
             return None
 
     before = desk.signed()
     results = [sign(size) for size in range(BYTES_MAX - 400, BYTES_MAX, 40)]
-    assert (results[0], results[-1]) == (ADA | TRACE, None) and ADA in results
+    assert (results[0], results[-1]) == (ADA | FULL_TRACE, None) and ADA in results
     assert desk.signed() == before + len(results) - results.count(None)
 
 

@@ -84,7 +84,7 @@ def failover():
             Client(relay) as client,
             httpx.AsyncClient(transport=httpx.ASGITransport(app), base_url="http://shop") as http,
         ):
-            headers = {"traceparent": f"00-{7:032x}-{8:016x}-01"}
+            headers = {"traceparent": f"00-{7:032x}-{8:016x}-01", "tracestate": "ot=th:c"}
             assert (await http.post("/sales/tea", headers=headers)).json() == 1
         assert not lost
 
@@ -108,6 +108,9 @@ def failover():
     assert {each.context.trace_id for each in (web, call, bill, *applied)} == {7}
     assert {each.parent.span_id for each in (bill, *applied)} == {call.context.span_id}
     assert (call.kind, applied[0].kind) == (SpanKind.CLIENT, SpanKind.SERVER)
+    rpc = {"rpc.system": "raftyard", "rpc.system.name": "raftyard", "rpc.method": "Desk.sell"}
+    for span in call, *applied:
+        assert rpc.items() <= span.attributes.items() and span.context.trace_state["ot"] == "th:c"
 
 
 def replays():
@@ -145,7 +148,9 @@ class Notes(SqliteMachine):
 def contents():
     with ReplicaGroup(Desk, Notes, size=1) as group:
         desk = with_options(group.proxy(Desk), metadata={"user": "private"})
-        unsampled = propagate.extract({"traceparent": f"00-{7:032x}-{8:016x}-00"})
+        unsampled = propagate.extract(
+            {"traceparent": f"00-{7:032x}-{8:016x}-00", "tracestate": "ot=th:c"}
+        )
         assert desk.sign() == {"user": "private"}
         with tracer.start_as_current_span("request", unsampled):
             assert desk.sign() == {"user": "private"}
@@ -186,6 +191,7 @@ def broken_setup():
         desk = with_options(desk, metadata=desk.sign())
         desk.announce()
         assert desk.sell("tea") == 2
+        assert with_options(desk, metadata={"tracestate": "=,é,a=1,a=1"}).sign()
 
 
 def turned_off():
