@@ -24,12 +24,15 @@ PASSWORD_BYTES_MAX: Final = 72
 """bcrypt ignores all further bytes. Longer passwords cannot be set, but etcd 3.4 accepted them."""
 
 WAITING_MAX: Final = 1_000
-WAITING_OF_CLIENT_MAX: Final = 100
+WAITING_OF_CLIENT_MAX: Final = 900
 """Limits of passwords that wait for the thread, in total and from one address."""
 
 PASSWORD_TOO_LONG: Final = Status(
     Code.INVALID_ARGUMENT, "etcdserver: bcrypt: password length exceeds 72 bytes"
 )
+TOO_MANY_LOGINS: Final = Status(Code.UNAVAILABLE, "etcdserver: too many logins, try again later")
+"""etcd's Go client logs in for each new stream, and ends a watch for good after "too many
+requests". It recognizes that error by its message, so both the code and the message must differ."""
 
 
 class Passwords:
@@ -46,7 +49,7 @@ class Passwords:
         data = password.encode()
         if len(data) > PASSWORD_BYTES_MAX:
             raise EtcdError(PASSWORD_TOO_LONG)
-        return await self._run(client, lambda: _hash(data, self._cost))
+        return await self._run(client, lambda: _hash(data, self._cost), TOO_MANY_REQUESTS)
 
     async def match(
         self, password: str, hashed: bytes, client: str, reference_hash: bytes = b""
@@ -59,7 +62,9 @@ class Passwords:
                 so that the time does not show which users exist.
         """
         data = password.encode()
-        return await self._run(client, lambda: self._match(data, hashed, reference_hash))
+        return await self._run(
+            client, lambda: self._match(data, hashed, reference_hash), TOO_MANY_LOGINS
+        )
 
     def close(self) -> None:
         """Stop the thread."""
@@ -73,12 +78,12 @@ class Passwords:
         equal = bcrypt.checkpw(password[:PASSWORD_BYTES_MAX], hashed or self._dummies[cost])
         return equal and bool(hashed)
 
-    async def _run(self, client: str, work: Callable[[], T]) -> T:
+    async def _run(self, client: str, work: Callable[[], T], rejection: Status) -> T:
         try:
             async with self._queue.lock(client):
                 return await asyncio.get_running_loop().run_in_executor(self._thread, work)
         except TooManyWaiting:
-            raise EtcdError(TOO_MANY_REQUESTS) from None
+            raise EtcdError(rejection) from None
 
 
 def _hash(password: bytes, cost: int) -> bytes:

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from consensus.types import Consistency
 from kvstore import errors
-from kvstore.auth.passwords import Passwords
+from kvstore.auth.passwords import TOO_MANY_LOGINS, Passwords
 from kvstore.auth.permissions import OPEN_END, ROOT
 from kvstore.auth.signed import SignedTokens
 from kvstore.auth.tokens import new_secret
@@ -80,11 +80,7 @@ class AuthService(Service):
             record = self._auth.users.get(request.name)
             hashed = b"" if record is None else record.user.password
             if hashed != matched:
-                root_hash = self._auth.users[ROOT].user.password
-                host = call.client_host
-                if not await self._passwords.match(
-                    request.password, hashed, host, reference_hash=root_hash
-                ):
+                if not await self._matches(request.password, hashed, call.client_host):
                     raise EtcdError(errors.AUTH_FAILED)
                 matched = hashed
             try:
@@ -93,6 +89,14 @@ class AuthService(Service):
                 # Users have changed in the meantime: check whether the password is still the same.
                 if error.status != errors.AUTH_OLD_REVISION:
                     raise
+
+    async def _matches(self, password: str, hashed: bytes, host: str) -> bool:
+        root_hash = self._auth.users[ROOT].user.password
+        try:
+            return await self._passwords.match(password, hashed, host, reference_hash=root_hash)
+        except EtcdError as error:
+            self._context.logins_rejected += error.status == TOO_MANY_LOGINS
+            raise
 
     async def _issue_token(self, name: str, revision: int) -> pb.AuthenticateResponse:
         tokens = self._context.authenticator.tokens

@@ -43,3 +43,40 @@ async def test_lock_of_a_cancelled_request_is_passed_on() -> None:
     with pytest.raises(asyncio.CancelledError):
         await late
     assert await next_one == "served"
+
+
+@pytest.mark.parametrize(
+    ("steps", "served", "rejected"),
+    [
+        ("a1 a2 a3 b1 c1", "a1 b1 c1 a2", "a3"),
+        ("a1 a2 b1 b2 b3", "a1 b1 a2 b2", "b3"),
+        ("a1 b1 c1 d1 e1", "a1 b1 c1 d1", "e1"),
+        ("a1 a2 a3 -a2 a4", "a1 a3 a4", ""),
+        ("a1 a2 a3 b1 c1 -a3", "a1 b1 c1 a2", ""),
+    ],
+)
+async def test_a_full_queue_rejects_the_busiest_client(
+    steps: str, served: str, rejected: str
+) -> None:
+    """A step with "-" cancels a request."""
+    queue, tasks = FairQueue(total_max=4, client_max=3), dict[str, asyncio.Task[None]]()
+    winners, losers = list[str](), list[str]()
+
+    async def ask(who: str) -> None:
+        try:
+            async with queue.lock(who[0]):
+                winners.append(who)
+        except TooManyWaiting:
+            losers.append(who)
+
+    async with queue.lock("holder"):
+        for step in steps.split():
+            if step.startswith("-"):
+                tasks[step[1:]].cancel()
+            else:
+                tasks[step] = asyncio.create_task(ask(step))
+            await asyncio.sleep(0)
+        await asyncio.sleep(0)
+        assert not winners
+    await asyncio.wait(tasks.values())
+    assert (winners, losers) == (served.split(), rejected.split())
