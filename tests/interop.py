@@ -52,6 +52,13 @@ def require_seaweedfs() -> str:
     return path or unavailable("SeaweedFS is not installed; `make setup` tries to install it")
 
 
+def require_azurite() -> str:
+    """Return the path of Azurite's blob server, or skip (in CI: fail)."""
+    installed = SETUP_BIN / "azurite/node_modules/.bin"
+    path = shutil.which("azurite-blob") or shutil.which("azurite-blob", path=installed)
+    return path or unavailable("Azurite is not installed; `make setup` tries to install it")
+
+
 def unavailable(reason: str) -> NoReturn:
     """Skip (in CI: fail) the calling test, because something real cannot be had here."""
     if os.environ.get("CI") == "true":

@@ -19,6 +19,19 @@ if [ "$free_gb" -lt "$ROOM_GB" ]; then
     say disk "${TMPDIR:-/tmp} has $free_gb GB free, the tests need $ROOM_GB: set TMPDIR or make room"
 fi
 
+# --- Azurite: Microsoft's emulator of Azure Blob Storage. npm runs while the other steps do -------
+
+install_azurite() {
+    local prefix="$OUT/azurite" log="$PWD/.setup/azurite.log"
+    if [ -x "$prefix/node_modules/.bin/azurite-blob" ] || timeout 600 npm install --prefix "$prefix" \
+        --ignore-scripts --no-audit --no-fund azurite@3.35.0 >"$log" 2>&1 </dev/null; then
+        say azurite "in $prefix"
+    else
+        say azurite "could not be installed by npm, see $log"
+    fi
+}
+install_azurite &
+
 # --- etcd and etcdctl: Debian's packages ---------------------------------------------------------
 
 install_etcd() {
@@ -227,4 +240,5 @@ if [ "${1:-}" = benchmarks ]; then
     install_from_conda postgresql postgres postgresql=18
 fi
 
+wait
 exit 0

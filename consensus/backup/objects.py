@@ -1,13 +1,13 @@
 """Backups in object storage. obstore reads endpoints and credentials from the environment.
 
-All functions that use the network block. No error quotes obstore's message, which can contain a
-signed URL, or a response that repeats the request's token.
+All functions that use the network block.
 """
 
 from __future__ import annotations
 
 import contextlib
 import heapq
+import math
 import os
 import posixpath
 import re
@@ -16,23 +16,20 @@ from datetime import timedelta
 from pathlib import Path
 from typing import Any, BinaryIO, Final, NamedTuple
 
+from consensus.backup.object_errors import explain, is_rejection, is_unsupported
 from consensus.errors import ConfigError, StorageError
 from consensus.runtime.extras import needs_extra
 
 PART_BYTES: Final = 5 * 1024 * 1024
-"""The most data in one request. obstore's timeout of 30 s includes the request's body."""
+"""The smallest part that S3 allows. obstore's timeout of 30 s includes the request's body."""
+PARTS_MAX: Final = 10_000
+"""S3's limit for one object. A file that would need more gets larger parts."""
 LISTED_MAX: Final = 5
 
 _SCHEME: Final = re.compile(r"(s3|gs|az):/")
 """``Path`` reduces the two slashes of a URL to one, so both forms are accepted."""
 _URL: Final = re.compile(r"(s3|gs|az)://?([\w.-]+)(/[^?#]*)?")
 _RETRIES: Final[Any] = {"max_retries": 3, "retry_timeout": timedelta(seconds=60)}
-_SAFE_DETAILS: Final = re.compile(
-    r"(?<=status code: )\d{3}( [A-Z][a-z]+)*|(?<=<Code>)[A-Za-z]{1,50}(?=</Code>)"
-    r"|Connection refused|Network is unreachable|dns error|InvalidCertificate|TimedOut|BadScheme"
-    r"|No such file or directory|Permission denied|Account must be specified"
-)
-"""The parts of obstore's messages that may be shown."""
 
 
 def is_url(backup: Path | str) -> bool:
@@ -72,13 +69,28 @@ class Location(NamedTuple):
 
     def upload(self, file: BinaryIO, name: str) -> None:
         """Copy a file into this folder. The object appears only when it is complete."""
-        key = posixpath.join(self.key, name)
-        with self._store(f"cannot upload {name} to {self}") as store:
+        key, size = posixpath.join(self.key, name), os.fstat(file.fileno()).st_size
+
+        def put(store: Any) -> None:
+            file.seek(0)
+            part_bytes = max(PART_BYTES, math.ceil(size / PARTS_MAX))
+            # Concurrent parts would share a slow link, and all of them would time out.
+            store.put(key, file, chunk_size=part_bytes, max_concurrency=1)
+
+        with self._explaining(f"cannot upload {name} to {self}"):
+            store = self._store()
             # It may be there from before a restart, and replacing it can need the right to delete.
             with contextlib.suppress(Exception):  # the next request reports a real failure
-                if store.head(key)["size"] == os.fstat(file.fileno()).st_size:
+                if store.head(key)["size"] == size:
                     return
-            store.put(key, file, chunk_size=PART_BYTES, max_concurrency=2)
+            if self.scheme == "s3":
+                try:  # Object Lock requires a checksum, but not every store supports one
+                    put(self._store(checksum_algorithm="SHA256"))
+                    return
+                except Exception as error:
+                    if not is_unsupported(error):
+                        raise
+            put(store)
 
     def download(self, file: BinaryIO) -> None:
         """Copy this object to a file. For a folder, the error names its newest backups.
@@ -87,10 +99,18 @@ class Location(NamedTuple):
         be from a group that was bootstrapped by accident.
         """
         failed = f"cannot read the backup {self}"
-        with self._store(failed) as store:
-            size = 0
-            with contextlib.suppress(FileNotFoundError):
+        with self._explaining(failed):
+            store, size, denial = self._store(), 0, None
+            try:
                 size = store.head(self.key)["size"] if self.key else 0
+            except FileNotFoundError:
+                pass
+            except Exception as error:
+                # Rights for "shop/*" do not cover "shop", so try to list it. Unlike a HEAD request,
+                # a rejected listing also has a reason.
+                if not is_rejection(error):
+                    raise
+                denial = error
             for start in range(0, size, PART_BYTES):
                 file.write(
                     store.get_range(self.key, start=start, end=min(start + PART_BYTES, size))
@@ -101,29 +121,31 @@ class Location(NamedTuple):
             keys = (each["path"] for page in store.list(self.key or None) for each in page)
             backups = (key for key in keys if key.endswith(".backup"))
             newest = heapq.nlargest(LISTED_MAX, backups, key=posixpath.basename)
+            if denial and not newest:
+                raise denial
         if not newest:
             raise StorageError(
                 f"{failed}: it does not exist, or is a folder without backups. Give the URL of "
-                "the bucket to list its newest backups"
+                "the group's folder or of the bucket to list its newest backups"
             )
         urls = "".join(f"\n{self._replace(key=key)}" for key in newest)
         raise StorageError(f"{self} is a folder. Choose a backup; these are the newest:{urls}")
 
-    @contextlib.contextmanager
-    def _store(self, failed: str) -> Iterator[Any]:
-        """Yield a new client, which reads renewed key files. Errors become ``StorageError``."""
+    def _store(self, **config: Any) -> Any:
+        """Return a new client, which reads renewed key files.
+
+        Do not pass ``client_options``: obstore would then ignore variables such as AWS_TIMEOUT.
+        """
         from obstore.store import from_url
 
+        return from_url(f"{self.scheme}://{self.bucket}", retry_config=_RETRIES, **config)
+
+    @contextlib.contextmanager
+    def _explaining(self, failed: str) -> Iterator[None]:
+        """Replace errors with a ``StorageError`` that is safe to show."""
         try:
-            yield from_url(f"{self.scheme}://{self.bucket}", retry_config=_RETRIES)
-        except Exception as error:
-            raise StorageError(f"{failed}: {_reason(error)}") from None
-
-
-def _reason(error: Exception) -> str:
-    if isinstance(error, OSError) and error.strerror:  # of the local file
-        return error.strerror
-    details = dict.fromkeys(match[0] for match in _SAFE_DETAILS.finditer(str(error)))
-    if "BadScheme" in details:
-        return "the endpoint has no TLS. Use https://, or set AWS_ALLOW_HTTP=true"
-    return ", ".join(details) or type(error).__name__
+            yield
+        except (KeyboardInterrupt, SystemExit):
+            raise
+        except BaseException as error:  # a panic in obstore's Rust code is not an ``Exception``
+            raise StorageError(f"{failed}: {explain(error, self.scheme)}") from None

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import sys
+import time
 from collections import defaultdict
 from collections.abc import Iterator
 from typing import Any, Final
@@ -206,10 +207,18 @@ def _backup(report: GroupReport) -> str:
     if report.last_backup:
         name, age_s = report.last_backup
         backup = report.details[name].backup
-        return f"{duration(age_s)} ago on {name}: {backup and backup.path}"
+        return f"{duration(age_s)} ago on {name}: {backup and backup.path}{_upload(report)}"
     if scheduled := [name for name, each in report.details.items() if each.backup]:
         return f"NONE yet; scheduled on {', '.join(scheduled)}"
     return "NONE scheduled; see --backup-dir of `raftyard serve`"
+
+
+def _upload(report: GroupReport) -> str:
+    backups = [each.backup for each in report.details.values() if each.backup]
+    times_ms = [each.uploaded_ms for each in backups if each.uploaded_ms is not None]
+    if not any(times_ms):
+        return "; NO upload yet" if times_ms else ""
+    return f"; last upload {duration(max(0, time.time() - max(times_ms) / 1000))} ago"
 
 
 def reports_state(report: GroupReport) -> bool:

@@ -111,6 +111,7 @@ class BackupSchedule:
             path=str(latest.path) if latest else "",
             age_s=time.monotonic() - latest.began_s if latest else None,
             failures=self._failures + (self._uploads.failures if self._uploads else 0),
+            uploaded_ms=self._uploads.uploaded_ms if self._uploads else None,
         )
 
     def problems(self) -> list[Problem]:

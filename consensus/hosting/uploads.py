@@ -45,6 +45,7 @@ class Uploads:
         self._added = asyncio.Event()
         self._failure = ""
         self.failures = 0
+        self.uploaded_ms = 0
 
     def add(self, path: Path) -> None:
         """Upload a verified backup."""
@@ -80,13 +81,15 @@ class Uploads:
         """Return whether the file needs no further attempt."""
         try:
             is_uploaded = await in_thread(self._upload, path, path == self._newest)
-        except StorageError as error:
+        except Exception as error:  # such as a thread that cannot start
             self.failures += 1
-            self._failure = str(error)
+            unexpected = f"cannot upload {path.name}: {type(error).__name__}"
+            self._failure = str(error) if isinstance(error, StorageError) else unexpected
             log.warning("the upload of a backup failed", reason=self._failure)
             return False
         self._failure = ""
         if is_uploaded:
+            self.uploaded_ms = int(time.time() * 1000)
             log.info("uploaded a backup", url=f"{self._folder}/{path.name}")
         if path in self._pending:
             self._pending.remove(path)

@@ -5,7 +5,10 @@ metadata service. So every test that passes a URL belongs here, where each store
 credentials and a loopback endpoint, and no other address can be reached.
 """
 
+import base64
 import contextlib
+import email.utils
+import hmac
 import http.server
 import json
 import os
@@ -17,6 +20,7 @@ import sqlite3
 import subprocess
 import sys
 import threading
+import time
 
 import httpx
 import pytest
@@ -32,11 +36,14 @@ from consensus import (
 )
 from consensus.backup.file import open_backup
 from consensus.backup.objects import PART_BYTES, Location
+from consensus.hosting.uploads import Uploads
 from statemachines import Database, Map
 from statemachines.sqlite import import_database
+from tests.certificates import Authority
+from tests.drills.mock_store import mock_store
 from tests.drills.shop import WAIT_S
 from tests.drills.shop import drill as drill
-from tests.interop import require_seaweedfs
+from tests.interop import require_azurite, require_seaweedfs
 from tests.waiting import wait_until_sync
 
 pytestmark = pytest.mark.timeout(300)
@@ -46,7 +53,16 @@ CLIENT = "http://127.0.0.1:7002"
 KEY, SECRET, TOKEN = "dummy-key", "dummy-secret", "dummy-token"
 FAULTY = f"http://127.0.0.1:{FAULTY_PORT}"
 ACCOUNT = {"client_email": "dummy", "private_key": SECRET, "private_key_id": KEY}
+MOCK, TLS_MOCK, EXPIRED_MOCK, AZURITE = (f"127.0.0.1:{port}" for port in range(9001, 9005))
+AZURE_KEY = base64.b64encode(SECRET.encode()).decode()
+RIGHTS = {
+    KEY: ["Read", "Write", "List"],
+    "dummy-reader": ["Read", "List"],
+    "dummy-folder": [f"{right}:bucket/shop/*" for right in ("Read", "Write", "List")],
+}
 ENVIRONMENT = {
+    "AWS_METADATA_ENDPOINT": f"http://{MOCK}",
+    "AZURE_MSI_ENDPOINT": f"http://{MOCK}/identity",
     "AWS_ENDPOINT": f"http://127.0.0.1:{S3_PORT}",
     "AWS_ACCESS_KEY_ID": KEY,
     "AWS_SECRET_ACCESS_KEY": SECRET,
@@ -79,10 +95,11 @@ def isolation(tmp_path_factory):
 def seaweedfs(isolation, tmp_path_factory):
     """A real S3 server with the bucket "bucket"."""
     home = tmp_path_factory.mktemp("weed")
-    user = {"name": "a", "credentials": [{"accessKey": KEY, "secretKey": SECRET}]}
-    (home / "s3.json").write_text(
-        json.dumps({"identities": [{**user, "actions": ["Read", "Write", "List"]}]})
-    )
+    users = [
+        {"name": key, "credentials": [{"accessKey": key, "secretKey": SECRET}], "actions": rights}
+        for key, rights in RIGHTS.items()
+    ]
+    (home / "s3.json").write_text(json.dumps({"identities": users}))
     flags = (
         "-ip=127.0.0.1 -ip.bind=127.0.0.1 -master.telemetry=false -dir=. -s3 -s3.config=s3.json "
         "-s3.port.iceberg=0 -s3.localSocket=s3.sock -filer.localSocket=filer.sock -volume.max=14 "
@@ -107,6 +124,60 @@ def seaweedfs(isolation, tmp_path_factory):
             yield
         finally:
             server.kill()
+
+
+@pytest.fixture(scope="module")
+def azurite(isolation, tmp_path_factory):
+    """Azure's emulator with the container "bucket". Yields the variables for it."""
+
+    def creates_container():
+        assert server.poll() is None
+        headers = {"x-ms-date": email.utils.formatdate(usegmt=True), "x-ms-version": "2023-11-03"}
+        lines = ["PUT", *[""] * 11, *map(":".join, headers.items()), "/shop/shop/bucket"]
+        signed = "\n".join([*lines, "restype:container"]).encode()
+        signature = base64.b64encode(hmac.digest(SECRET.encode(), signed, "sha256")).decode()
+        headers["Authorization"] = f"SharedKey shop:{signature}"
+        with contextlib.suppress(httpx.ConnectError):
+            url = f"http://{AZURITE}/shop/bucket?restype=container"
+            return client.put(url, headers=headers).raise_for_status()
+
+    flags = "--blobHost 127.0.0.1 --blobPort 9004 --disableTelemetry --inMemoryPersistence --silent"
+    command, home = [require_azurite(), *flags.split()], tmp_path_factory.mktemp("azurite")
+    variables = os.environ | {"AZURITE_ACCOUNTS": f"shop:{AZURE_KEY}"}
+    with (
+        httpx.Client(timeout=WAIT_S) as client,
+        subprocess.Popen(command, cwd=home, env=variables) as server,
+    ):
+        try:
+            wait_until_sync(creates_container, 2 * WAIT_S)
+            yield {
+                "AZURE_STORAGE_ENDPOINT": f"http://{AZURITE}/shop",
+                "AZURE_STORAGE_ACCOUNT_NAME": "shop",
+                "AZURE_STORAGE_ACCOUNT_KEY": AZURE_KEY,
+                "AZURE_STORAGE_SAS_KEY": None,
+            }
+        finally:
+            server.kill()
+
+
+@pytest.fixture(scope="module")
+def mocks(isolation, tmp_path_factory):
+    """Yields the directory with "authority.pem", the CA of the mock stores that have TLS."""
+    authority = Authority(tmp_path_factory.mktemp("certificates"))
+    with (
+        mock_store(9001),
+        mock_store(9002, authority.sign("valid", hosts=("127.0.0.1",))),
+        mock_store(9003, authority.sign("expired", expired=True)),
+    ):
+        yield authority.file.parent
+
+
+def set_variables(patch, variables):
+    for name, value in variables.items():
+        if value is None:
+            patch.delenv(name)
+        else:
+            patch.setenv(name, value)
 
 
 class FaultyStore(http.server.BaseHTTPRequestHandler):
@@ -155,6 +226,11 @@ def warning_of(replica, words):
     (problem,) = found()
     assert problem.code == "backup-failed"
     return problem
+
+
+def last_upload_s(replica):
+    pattern = r"(?m)^raftyard_backup_upload_timestamp_seconds\S* (\S+)"
+    return float(re.search(pattern, replica.metrics())[1])
 
 
 def objects_in(folder):
@@ -248,14 +324,87 @@ def test_a_served_member_exits_during_an_upload(faulty, tmp_path, monkeypatch):
             process.kill()
 
 
-@pytest.mark.parametrize(
-    ("allows_http", "reason"), [("true", "Connection refused"), ("false", "AWS_ALLOW_HTTP")]
-)
-def test_a_failed_connection_names_its_reason(allows_http, reason, monkeypatch):
-    monkeypatch.setenv("AWS_ENDPOINT", FAULTY)
-    monkeypatch.setenv("AWS_ALLOW_HTTP", allows_http)
-    with pytest.raises(StorageError, match=reason), open_backup("s3://bucket/a.backup"):
-        pass
+S3, AZ, GS, WORKS = "s3://bucket", "az://bucket", "gs://bucket", ""
+ON_MOCK, WITH_CA = {"AWS_ENDPOINT": f"http://{MOCK}"}, {"SSL_CERT_FILE": "authority.pem"}
+WITH_SAS = {"AZURE_STORAGE_ACCOUNT_KEY": None, "AZURE_STORAGE_SAS_KEY": f"sig={TOKEN}"}
+MISTAKES = [
+    # Schemes and endpoints
+    (S3, {"AWS_ENDPOINT": f"127.0.0.1:{S3_PORT}"}, "AWS_ENDPOINT must start with https://"),
+    (S3, {"AWS_ENDPOINT": f"s3://127.0.0.1:{S3_PORT}"}, "AWS_ENDPOINT must start with https://"),
+    (S3, {"AWS_ENDPOINT": f"https://127.0.0.1:{S3_PORT}"}, "the store has no TLS"),
+    (S3, {"AWS_ENDPOINT": "http://127.0.0.1:port"}, "is malformed"),
+    (S3, {"AWS_ENDPOINT": FAULTY}, "Connection refused"),
+    (S3, {"AWS_ALLOW_HTTP": None}, "set AWS_ALLOW_HTTP=true"),
+    (S3, {"AWS_ALLOW_HTTP": "true # no TLS"}, "neither true nor false"),
+    (AZ, {"AZURE_ALLOW_HTTP": None}, "set AZURE_ALLOW_HTTP=true"),
+    (AZ, {"AZURE_STORAGE_ENDPOINT": AZURITE}, "must start with https://"),
+    (AZ, {"AZURE_STORAGE_ENDPOINT": "localhost:9004", **WITH_SAS}, "must start with https://"),
+    ("az://misspelled", {}, "ContainerNotFound"),
+    # Regions
+    (S3, {"AWS_REGION": "eu-west-1"}, WORKS),
+    ("s3://elsewhere", ON_MOCK, "Set AWS_REGION"),
+    # Keys and rights
+    (S3, {"AWS_ACCESS_KEY_ID": "dummy-other"}, "InvalidAccessKeyId"),
+    (S3, {"AWS_SECRET_ACCESS_KEY": "dummy-other"}, "SignatureDoesNotMatch"),
+    (S3, {"AWS_ACCESS_KEY_ID": None}, "AWS_ACCESS_KEY_ID is not set"),
+    (S3, {"AWS_SECRET_ACCESS_KEY": None}, "AWS_SECRET_ACCESS_KEY is not set"),
+    (S3, {"AWS_ACCESS_KEY_ID": None, "AWS_SECRET_ACCESS_KEY": None}, "no key is set"),
+    (S3, {"AWS_ACCESS_KEY_ID": "dummy-reader"}, "AccessDenied"),
+    (S3, {"AWS_ACCESS_KEY_ID": "dummy-folder"}, "AccessDenied"),
+    (AZ, {"AZURE_STORAGE_ACCOUNT_KEY": "dummyKey"}, "403 Forbidden, Auth"),
+    (AZ, {"AZURE_STORAGE_ACCOUNT_KEY": SECRET}, "not valid Base64"),
+    (AZ, {"AZURE_STORAGE_ACCOUNT_KEY": None}, "no key is set"),
+    (AZ, {"AZURE_STORAGE_ACCOUNT_NAME": None}, "ACCOUNT_NAME is not set"),
+    (
+        GS,
+        {"GOOGLE_SERVICE_ACCOUNT_KEY": json.dumps({**ACCOUNT, "gcs_base_url": FAULTY})},
+        "key is not valid",
+    ),
+    # White space
+    (S3, {"AWS_ENDPOINT": f"http://127.0.0.1:{S3_PORT} "}, "AWS_ENDPOINT has white space"),
+    (S3, {"AWS_ACCESS_KEY_ID": f"{KEY}\n"}, "AWS_ACCESS_KEY_ID has white space"),
+    (S3, {"AWS_SECRET_ACCESS_KEY": f" {SECRET}"}, "AWS_SECRET_ACCESS_KEY has white space"),
+    (S3, {"AWS_REGION": "us-east-1\r"}, "AWS_REGION has white space"),
+    (S3, {"AWS_SESSION_TOKEN": f"{TOKEN}\n{TOKEN}"}, "contains an invalid character"),
+    (AZ, {"AZURE_STORAGE_ACCOUNT_KEY": f"{AZURE_KEY}\n"}, "ACCOUNT_KEY has white space"),
+    # Certificates
+    (S3, {"AWS_ENDPOINT": f"https://{TLS_MOCK}"}, "Set SSL_CERT_FILE"),
+    (S3, {"AWS_ENDPOINT": f"https://{TLS_MOCK}", "SSL_CERT_FILE": "absent"}, "Set SSL_CERT_FILE"),
+    (S3, {"AWS_ENDPOINT": f"https://{TLS_MOCK}", **WITH_CA}, WORKS),
+    (S3, {"AWS_ENDPOINT": "https://localhost:9002", **WITH_CA}, "for another host name"),
+    (S3, {"AWS_ENDPOINT": f"https://{EXPIRED_MOCK}", **WITH_CA}, "has expired"),
+    # Checksums and slow links
+    ("s3://locked", ON_MOCK, WORKS),
+    ("s3://plain", ON_MOCK, WORKS),
+    ("s3://slow", {**ON_MOCK, "AWS_TIMEOUT": "100ms"}, "set AWS_TIMEOUT=10m"),
+    (
+        "az://slow",
+        {"AZURE_STORAGE_ENDPOINT": f"http://{MOCK}", "AZURE_TIMEOUT": "100ms"},
+        "set AZURE_TIMEOUT=10m",
+    ),
+    (S3, {"AWS_TIMEOUT": "600"}, "needs a unit"),
+]
+
+
+@pytest.mark.parametrize(("url", "mistake", "cause"), MISTAKES)
+@pytest.mark.usefixtures("seaweedfs")
+async def test_a_mistake_is_harmless_or_explained_and_uploads_continue(
+    url, mistake, cause, mocks, request, tmp_path, monkeypatch, capfd, caplog
+):
+    monkeypatch.setattr("consensus.backup.objects._RETRIES", {"max_retries": 0})
+    monkeypatch.chdir(mocks)
+    if url.startswith("az:"):
+        set_variables(monkeypatch, request.getfixturevalue("azurite"))
+    (file := tmp_path / secrets.token_hex()).write_bytes(b"content")
+    uploads = Uploads(f"{url}/mistakes", keep=1)
+    with monkeypatch.context() as patch:
+        set_variables(patch, mistake)
+        assert await uploads._attempt(file) == (cause == WORKS), uploads.problems(WAIT_S)
+    report = " ".join(uploads.problems(WAIT_S))
+    assert cause in report and bool(uploads.uploaded_ms) == (cause == WORKS)
+    assert not re.search(f"dummy|{AZURE_KEY}", "".join([report, *capfd.readouterr(), caplog.text]))
+    if url in (S3, AZ):
+        assert await uploads._attempt(file) and not uploads.problems(WAIT_S)
 
 
 def test_uploads_catch_up_when_the_credentials_are_corrected(seaweedfs, tmp_path, monkeypatch):
@@ -264,12 +413,15 @@ def test_uploads_catch_up_when_the_credentials_are_corrected(seaweedfs, tmp_path
     options = {"backup_interval_s": 0.2, "backup_keep": 1000}
     with member(tmp_path, "s3://bucket/late", **options) as replica:
         assert "credentials" in warning_of(replica, "SignatureDoesNotMatch").remedy
+        assert last_upload_s(replica) == 0
+        began_s = int(time.time())
         wait_until_sync(lambda: len([*tmp_path.glob("saved/*.backup")]) > 2, WAIT_S)
         replica._started().runner.backups._interval_s = 3600  # so that a slow host catches up
         saved = {path.name for path in tmp_path.glob("saved/*.backup")}
         monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", SECRET)
         wait_until_sync(lambda: saved <= objects_in("late").keys(), WAIT_S)
         wait_until_sync(lambda: not replica.status().problems, WAIT_S)
+        wait_until_sync(lambda: began_s <= last_upload_s(replica) <= time.time(), WAIT_S)
 
 
 def test_a_restart_uploads_the_latest_backup(seaweedfs, tmp_path):
@@ -280,15 +432,24 @@ def test_a_restart_uploads_the_latest_backup(seaweedfs, tmp_path):
         wait_until_sync(lambda: [*objects_in("restart")] == [file.name], WAIT_S)
 
 
-def test_a_large_file_is_copied_in_parts_and_only_once(seaweedfs, tmp_path):
+@pytest.mark.parametrize("url", [S3, AZ])
+def test_a_large_file_is_copied_in_parts_and_only_once(
+    url, seaweedfs, request, tmp_path, monkeypatch
+):
+    monkeypatch.setattr("consensus.backup.objects.PARTS_MAX", 2)
+    monkeypatch.setattr("consensus.backup.objects.is_unsupported", lambda _: False)
+    if url == AZ:
+        set_variables(monkeypatch, request.getfixturevalue("azurite"))
     content = secrets.token_bytes(2 * PART_BYTES + 1)
     for data in content, bytes(len(content)):
         (tmp_path / "large").write_bytes(data)
         with (tmp_path / "large").open("rb") as file:
-            Location.parse("s3://bucket").upload(file, "large")
+            Location.parse(url).upload(file, "large")
     with (tmp_path / "copy").open("w+b") as file:
-        Location.parse("s3://bucket/large").download(file)
+        Location.parse(f"{url}/large").download(file)
         assert file.read() == content
+    if url == S3:  # the tag ends with the number of parts
+        assert objects_in("")["large"]["e_tag"].strip('"').endswith("-2")
 
 
 def test_a_database_is_served_and_exported_from_a_url(seaweedfs, tmp_path):
@@ -315,6 +476,7 @@ def test_a_database_is_served_and_exported_from_a_url(seaweedfs, tmp_path):
 
 def test_a_group_is_restored_from_the_bucket_alone(seaweedfs, faulty, drill, tmp_path, monkeypatch):
     release, folder, saved = drill.release(), "s3://bucket/shop", tmp_path / "saved"
+    monkeypatch.setenv("AWS_ACCESS_KEY_ID", "dummy-folder")
     drill.found(release)
     drill.stop_load()
     drill.group.restart("a", backup_directory=saved, backup_upload=folder)
@@ -349,6 +511,8 @@ def test_a_group_is_restored_from_the_bucket_alone(seaweedfs, faulty, drill, tmp
     assert check_release([release.Shop()], url) == []
     Replica.create(tmp_path / "created", MEMBER, restore=url)
     assert "it does not exist" in drill.invoke("backup", "verify", f"{url}2").output
+    assert "AccessDenied" in drill.invoke("backup", "verify", "s3://bucket/other").output
+    monkeypatch.setenv("AWS_ACCESS_KEY_ID", KEY)
     assert "these are the newest" in drill.invoke("backup", "verify", "s3://bucket").output
     other = Replica("a", {"a": MEMBER}, tmp_path / "other", restore=url)
     other.replicate(Map())
