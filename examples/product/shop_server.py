@@ -56,6 +56,7 @@ with exit_on_errors():
         secret=setting("SHOP_SECRET"),
         accepted_secret=os.environ.get("SHOP_ACCEPTED_SECRET"),
         backup_directory=home / "backups",
+        backup_upload=os.environ.get("SHOP_BACKUP_UPLOAD") or None,
         switch_interval_s=0.0002,
     )
 shop, locks = replica.replicate(Shop()), replica.replicate(Locks())
@@ -143,6 +144,32 @@ async def remove(name: str) -> None:
 @admin.get("/tolerated-failures")
 async def tolerated_failures() -> int:
     return (await replica.report.aio()).tolerated_failures or 0
+
+
+@admin.post("/upgrade-lock")
+async def lock_upgrade() -> bool:
+    """Return whether this server may stop for an upgrade. Only one server at a time gets True.
+
+    An upgraded server cannot send commands before the cutover, so it cannot release the lock. The
+    next server does that, once the holder has restarted and checked its new release.
+    """
+    holder, report = await locks.holder.aio("upgrade"), await replica.report.aio()
+    if holder:
+        name, _, since_ms = holder["owner"].rpartition(" ")
+        held_s = (report.time_ms - int(since_ms)) / 1000
+        details = next(
+            (it.details for it in report.members if it.name == name and it.reachable), None
+        )
+        has_finished = (
+            details
+            and details.uptime_s + details.age_s < held_s
+            and details.preparation not in ("running", "failed")
+        )
+        if has_finished or name == report.reporter:
+            await locks.release.aio("upgrade", holder["token"])
+    owner = f"{report.reporter} {report.time_ms}"
+    lock = await locks.acquire.aio("upgrade", owner, ttl_ms=330_000)  # outlasts TimeoutStopSec
+    return bool(lock["held"])
 
 
 NETWORK_PROBLEMS = {"no-leader", "not-joined", "member-unreachable", "member-refused"}

@@ -59,6 +59,7 @@ class Versions:
     Attributes:
         first, second: the environment variables with which a version runs.
         failing: those of a version 2 whose migration raises an exception.
+        crashing: those of a version 2 that exits after its migration.
         third: those of a version 3, whose migration uses the result of version 2's.
         environment: the virtual environment.
     """
@@ -85,6 +86,11 @@ class Versions:
         third = shutil.copytree(second, directory / "third")
         replace_in(third / "shop.py", "version=2):\n", f"version=3):{THIRD_MIGRATION}")
         replace_in(third / "shop.py", "    paid: bool", "    postage: int = 0\n    paid: bool")
+        crashing = shutil.copytree(second, directory / "crashing")
+        shutil.copy(server, crashing)
+        crash = "await shop.available.aio('tea'); raise consensus.Halted('a bug'); watcher = "
+        replace_in(crashing / server.name, "watcher = ", crash)
+        self.crashing = environment.variables | {"PYTHONPATH": str(crashing)}
         self.first = environment.variables
         self.second = self.first | {"PYTHONPATH": str(second)}
         self.third = self.first | {"PYTHONPATH": str(third)}
@@ -151,12 +157,13 @@ class Server:
         self._releases[release] = version
         return release
 
-    def upgrade(self, old, new, *flags, served_as=None, power_fails_at=None):
+    def upgrade(self, old, new, *flags, served_as=None, power_fails_at=None, hangs_up=False):
         """Run the upgrade script, and act as systemd for it. Return its status and its output.
 
         Args:
             served_as: what the server runs in place of ``new``, which the check still runs.
             power_fails_at: the action of ``systemctl`` after which all processes are killed.
+            hangs_up: whether the script loses its terminal when it stops the server.
         """
         release, current = self._install(new), self.home / "opt/current"
         if not current.is_symlink():
@@ -164,7 +171,9 @@ class Server:
         versions = self._releases | {release: served_as or new}
         variables = new | self.settings | {"PATH": f"{release}/bin:{new['PATH']}"}
         request, output = self.home / "request", self.home / "upgrade.log"
-        with output.open("w") as log:
+        terminal, device = (open(each, "wb") for each in os.openpty())  # noqa: SIM115
+        with device, output.open("w") as file:
+            log = device if hangs_up else file
             options = {"env": variables, "stdout": log, "stderr": log, "start_new_session": True}
             script = subprocess.Popen([release / "bin/shop-admin", "upgrade", *flags], **options)
 
@@ -173,6 +182,9 @@ class Server:
                 action = request.read_text().strip()
                 request.unlink()
                 status = self._systemctl(action, versions[current.resolve()])
+                if action == "stop" and hangs_up:
+                    terminal.close()
+                    os.killpg(script.pid, signal.SIGHUP)
                 if action == power_fails_at:
                     return True
                 (self.home / "status").write_text(f"{status}\n")
@@ -181,6 +193,7 @@ class Server:
         try:
             wait_until_sync(has_ended, 2 * TIMEOUT_S)
         finally:
+            terminal.close()
             if script.poll() is None:
                 os.killpg(script.pid, signal.SIGKILL)
                 self.kill()

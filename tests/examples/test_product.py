@@ -10,6 +10,7 @@ import shutil
 import signal
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 
 import httpx
 import pytest
@@ -35,8 +36,11 @@ FIRST_ORDER, *OTHER_ORDERS = (0, 1, 2), (1, 0, 2), (1, 2, 0)
 def test_the_guide_shows_the_files_without_their_headers():
     pages = GUIDE + (ROOT / "docs/library/BUILDS.md").read_text()
     listings = re.findall(r"(?s)as `(\w+\.\w+)`:\n\n```\w+\n(.*?)```", pages)
-    files = {*EXAMPLE.glob("*.py"), EXAMPLE / "pyproject.toml"} - {EXAMPLE / "shop_upgrade.py"}
+    files = {*EXAMPLE.glob("*.py"), EXAMPLE / "pyproject.toml"}
+    files -= {EXAMPLE / "shop_upgrade.py", EXAMPLE / "shop_server.py"}
     assert dict(listings) == {path.name: path.read_text().partition("\n\n")[2] for path in files}
+    for excerpt in re.search(r"(?s)```python\n(.*?)```", GUIDE)[1].split("\n\n\n"):
+        assert excerpt in (EXAMPLE / "shop_server.py").read_text()
 
 
 def test_the_examples_and_the_manual_use_the_recommended_switch_interval():
@@ -391,6 +395,41 @@ def test_the_old_version_stays_if_a_migration_fails_or_the_new_one_exits(version
     load.stop()
     load.verify(server)
     assert "has_delivery" not in server.orders()[0]
+
+
+@pytest.mark.slow
+def test_the_script_reports_what_runs_and_survives_a_lost_terminal(versions, servers, load):
+    server, old = servers[0], versions.first
+    load.stop()
+    server.link_as_in_upgrade(old, versions.crashing)
+    status, output = server.upgrade(old, versions.crashing)
+    assert status == 1 and "still runs version 1" in output, output
+
+    server.stop()
+    status, output = server.upgrade(old, versions.crashing)
+    assert status == 1 and "keeps the new one" in output and "Started" not in output, output
+    assert (server.home / "opt/current").resolve().name == "2"
+
+    assert server.upgrade(old, versions.third, hangs_up=True)[0] == 0
+    load.verify(server)
+
+
+@pytest.mark.slow
+def test_simultaneous_upgrades_stop_one_server_at_a_time(versions, servers, load, monkeypatch):
+    for server in servers[1:]:
+        install(server, JOIN, versions.first, servers[0])
+    stop, running = Server.stop, []
+
+    def stop_and_count(server):
+        stop(server)
+        running.append(sum(each.process.poll() is None for each in servers))
+
+    monkeypatch.setattr(Server, "stop", stop_and_count)
+    with ThreadPoolExecutor(3) as pool:
+        list(pool.map(lambda it: it.upgrade_successfully(versions.first, versions.second), servers))
+    assert running == [2, 2, 2]
+    load.stop()
+    load.verify(*servers)
 
 
 @pytest.mark.slow
