@@ -104,7 +104,7 @@ class ForkedHosts(Hosts):
 def start_unit(hosts, host, group="shop", **overrides):
     """Expand ``ExecStart`` as systemd does: ``${A}`` is one word, and ``$A`` is split."""
     variables = dict(re.findall(r"(?m)^Environment=(\w+)=(.*)", UNIT))
-    variables |= dict(re.findall(r"(?m)^(\w+)=(.*)", (DEPLOY / "group.env").read_text()))
+    variables |= dict(re.findall(r"(?m)^(\w+)='([^']*)'$", (DEPLOY / "group.env").read_text()))
     variables |= {"NAME": host[-1], "CREDENTIALS_DIRECTORY": str(hosts.directory), **overrides}
     hosts.directory.mkdir(exist_ok=True)
     if not (secret := hosts.directory / "secret").exists():  # another member may be reading it
