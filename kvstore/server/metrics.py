@@ -92,6 +92,7 @@ HELP: Final = {
     "raftyard_proposals_rejected": (
         "Writes that this member has rejected without applying them, because it was overloaded."
     ),
+    "raftyard_logins_rejected": "Logins that were rejected because too many were waiting.",
     "raftyard_watchers_fell_behind": ("How often a watcher was too slow and became unsynced."),
     "grpc_server_started": "Total number of RPCs started on the server.",
     "grpc_server_msg_received": "Total number of RPC stream messages received on the server.",
@@ -184,6 +185,7 @@ class ServerCollector(Collector):
         yield counter("raftyard_proposals_rejected", status.rejected_commands)
         yield gauge("raftyard_commands_waiting", status.waiting_commands)
         yield gauge("raftyard_window_commands", status.window)
+        yield counter("raftyard_logins_rejected", context.logins_rejected)
         yield label("etcd_server_id", "server_id", f"{context.identity.member_id:x}")
         yield label("etcd_server_version", "server_version", ETCD_VERSION)
         cluster = cluster_version(context).rpartition(".")[0]
