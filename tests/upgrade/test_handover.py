@@ -97,15 +97,20 @@ def test_a_rollout_finishes_with_a_member_of_the_previous_release(start, old_num
         finally:
             print(ask(member, "replica.health()"))
 
-    releases = [released(PREVIOUS_COMMIT) if it == old_number else PRESENT for it in range(3)]
-    members = [start(number, release, "auto1") for number, release in enumerate(releases)]
+    def restart(number, label, state):
+        members[number].communicate(timeout=60)
+        members[number] = start(number, previous if number == old_number else PRESENT, label)
+        wait_for(members[number], state)
+
+    previous = released(PREVIOUS_COMMIT)
+    members = [start(number, previous, "auto1") for number in range(3)]
     for member in members:
         wait_for(member, "serving")
     assert ask(members[0], "shop.sell()") == "auto1"
-    for number, release in enumerate(releases):
-        members[number].communicate(timeout=60)
-        members[number] = start(number, release, "auto2")
-        wait_for(members[number], "ready")
+    for number in {0, 1, 2} - {old_number}:
+        restart(number, "auto1", "serving")
+    for number in range(3):
+        restart(number, "auto2", "ready")
     for count, member in enumerate(members, 1):
         wait_for(member, "serving")
         assert ask(member, "shop.sell()") == "auto1" + " auto2" * count
