@@ -24,6 +24,8 @@ from statemachines import Map
 
 KEY: Final = "key"
 PAUSE_S: Final = 0.2
+RESULTS_PER_S: Final = 1000
+"""A member delays results beyond this rate, so the pause before a put grows with the watchers."""
 
 
 class Delivery(NamedTuple):
@@ -96,7 +98,7 @@ async def _measure(watched: _Watched, counts: Sequence[int], changes: int) -> li
 
     async def change(value: str) -> float:
         receiving = asyncio.gather(*map(anext, streams))
-        await asyncio.sleep(PAUSE_S)
+        await asyncio.sleep(PAUSE_S + len(streams) / RESULTS_PER_S)
         began_s = time.perf_counter()
         await watched.put(value)
         if set(await asyncio.wait_for(receiving, TIMEOUT_S)) != {value}:
