@@ -13,6 +13,7 @@ from __future__ import annotations
 import abc
 import asyncio
 import contextlib
+import functools
 import hashlib
 import time
 import traceback
@@ -25,8 +26,11 @@ import attrs
 
 from consensus.errors import SnapshotFailed
 from consensus.runtime.logerrors import loggable_summary, without_program_messages
+from consensus.runtime.logs import get_logger
 from consensus.runtime.releases import NEWEST_RELEASE, Release
 from consensus.types import Entry, Position
+
+log = get_logger(__name__)
 
 SNAPSHOT_CHUNK_BYTES_MAX: Final = 256 * 1024
 """The maximum size of a snapshot chunk.
@@ -127,6 +131,7 @@ class ClassOptions:
     auto_activate: bool = True
     label: str = ""
     auto_switch: bool = False
+    never_waits: str = ""
 
 
 @attrs.frozen(slots=True)
@@ -222,6 +227,12 @@ class StateMachine(abc.ABC):
     The data directory of an in-memory state machine can be opened only by a class with the same
     name. If you rename the class, declare its old name, or all of its old names, oldest first:
     ``class Tally(StateMachine, renamed_from="Counter")``.
+
+    Under overload, commands wait in a queue before they are logged. To exempt some, such as the
+    renewals of leases, name a method that receives a command and returns True for them:
+    ``class Leases(StateMachine, never_waits="is_renewal")``. An exempt command overtakes its
+    caller's earlier commands, so it may only extend something that is already granted. The method
+    runs on the proposing member, even during a batch. It must be fast, and must change nothing.
     """
 
     # With an annotation, ClassOptions would count as a class of each machine's values, and members
@@ -229,7 +240,12 @@ class StateMachine(abc.ABC):
     _raftyard_options = ClassOptions()
 
     def __init_subclass__(
-        cls, *, renamed_from: str | Sequence[str] = (), adapter: Any = None, **options: Any
+        cls,
+        *,
+        renamed_from: str | Sequence[str] = (),
+        adapter: Any = None,
+        never_waits: str = "",
+        **options: Any,
     ) -> None:
         super().__init_subclass__(**options)
         # To add slots, attrs and dataclasses create a class again, without its class arguments.
@@ -238,6 +254,12 @@ class StateMachine(abc.ABC):
             cls._raftyard_options = attrs.evolve(
                 inherited, former_names=names_of(renamed_from), adapter=adapter or inherited.adapter
             )
+        if never_waits:
+            if cls._raftyard_options.adapter:
+                raise TypeError("never_waits is for a plain StateMachine, not for a MethodMachine")
+            if not (isinstance(never_waits, str) and callable(getattr(cls, never_waits, None))):
+                raise TypeError(f"never_waits must be the name of a method of {cls.__name__}")
+            cls._raftyard_options = attrs.evolve(cls._raftyard_options, never_waits=never_waits)
 
     def open_storage(self, directory: Path) -> None:
         """Open a durable state machine's storage. The node calls this first at every startup.
@@ -371,10 +393,23 @@ class StateMachine(abc.ABC):
     # For built-in machines; see ``CommandKinds``. They run in the event loop, even during a batch.
 
     def _raftyard_never_waits(self, command: bytes) -> bool:
-        return False
+        name = self._raftyard_options.never_waits
+        try:
+            return bool(name and getattr(self, name)(command))
+        except Exception as error:  # the other commands of the batch must still be sent
+            _warn_of_failed_exemption(type(self).__name__, type(error).__name__)
+            return False
 
     def _raftyard_is_never_shed(self, command: bytes) -> bool:
         return False
+
+
+@functools.cache
+def _warn_of_failed_exemption(machine: str, error: str) -> None:
+    """Log each kind of error once, because every command of a burst may cause it."""
+    log.warning(
+        "the never_waits method has failed, so the command waits", machine=machine, error=error
+    )
 
 
 def apply_in_slices(apply: Callable[[Entry], Any], entries: Sequence[Entry]) -> Steps[list[Any]]:

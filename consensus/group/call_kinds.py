@@ -20,7 +20,7 @@ from consensus.machines.calls.encoding import call_endings
 from consensus.machines.commands.versions import is_activation
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.router import Router
-from consensus.node.flow_control import CommandKinds
+from consensus.node.layer import CommandKinds
 from consensus.node.window import APPLY_S, START
 
 UNKNOWN_S: Final = APPLY_S / START
@@ -48,9 +48,11 @@ class CallKinds(CommandKinds):
                         duration = self._methods.setdefault(ending.partition(b":")[2], _Duration())
                         duration.methods.append((adapter, method.name))
         machines = [adapter.machine for adapter in router.adapters.values()]
+        # A user's method needs whole commands, which can end with any bytes.
+        has_own_rule = any(machine._raftyard_options.never_waits for machine in machines)
         self._ordinary = tuple(
             ending
-            for ending in (b'"method":' + key for key in self._methods)
+            for ending in (b'"method":' + key for key in self._methods if not has_own_rule)
             if not any(machine._raftyard_never_waits(ending) for machine in machines)
             and not (is_activation(ending) or ending in _CONSUMER_RENEWAL)
         )

@@ -23,8 +23,7 @@ from consensus.group.service import answer_request
 from consensus.machines.adapter import Adapter
 from consensus.machines.outcomes.errors import UncertainFailure
 from consensus.machines.state.machine_record import MachineRecord
-from consensus.node.flow_control import CommandKinds
-from consensus.node.layer import Layer
+from consensus.node.layer import CommandKinds, Layer
 from consensus.node.parts import NodeParts
 from consensus.statemachine import StateMachine, Step, Steps, failed_entry
 from consensus.types import Entry, Position
@@ -149,16 +148,11 @@ def plain_files(adapter: Adapter, record: MachineRecord) -> PlainFiles:
 
 
 class PlainKinds(CommandKinds):
-    """Asks a plain machine about its commands."""
+    """Asks a plain machine about its commands. Its methods are bound here to save a call each."""
 
     def __init__(self, machine: StateMachine) -> None:
-        self._machine = machine
-
-    def never_waits(self, command: bytes) -> bool:
-        return self._machine._raftyard_never_waits(command)
-
-    def is_never_shed(self, command: bytes) -> bool:
-        return self._machine._raftyard_is_never_shed(command)
+        self.never_waits = machine._raftyard_never_waits  # type: ignore[method-assign]
+        self.is_never_shed = machine._raftyard_is_never_shed  # type: ignore[method-assign]
 
 
 class PlainMember(Layer):
@@ -175,7 +169,7 @@ class PlainMember(Layer):
         self.adapter = self.machine
         self.prepare = machine.prepare_command if self.adapter.own.prepare_command else None
         self._resources = contextlib.ExitStack()
-        parts.proposals.flow.kinds = PlainKinds(machine)
+        self.kinds = PlainKinds(machine)
 
     def open(self) -> None:
         self._files = plain_files(self.adapter, MachineRecord(self._parts.engine.data_directory))

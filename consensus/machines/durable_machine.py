@@ -143,7 +143,7 @@ class DurableMethodMachine(MethodMachine, adapter=_new_adapter):
         return {}
 
     def _raftyard_can_wait(self, command: bytes) -> bool:
-        """See ``ProposalQueue.can_wait``. It runs in the event loop, also during a batch.
+        """See ``Layer.can_wait``. It runs in the event loop, also during a batch.
 
         The command has its headers, and may belong to another machine.
         """

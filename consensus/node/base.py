@@ -20,7 +20,7 @@ The public ``consensus.Node`` is a ``BaseNode`` that chooses the ``Layer`` for i
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Collection, Sequence
 from concurrent.futures import Future
 from functools import partial
 from time import monotonic
@@ -207,13 +207,12 @@ class BaseNode(NodeLifecycle):
         wait for the window, such as lock renewals, get twice the limit, so that overload does not
         cost a lock.
         """
-        flow = self._proposals.flow
         pending = len(self._proposals.pending) + len(self._leader_retry.waiting) + accepted
         pending -= self._batched
         if pending < PROPOSALS_PENDING_MAX:
             return
-        if pending >= 2 * PROPOSALS_PENDING_MAX or not flow.kinds.never_waits(command):
-            flow.overload.note_rejection()
+        if pending >= 2 * PROPOSALS_PENDING_MAX or not self._layer.kinds.never_waits(command):
+            self._proposals.flow.overload.note_rejection()
             raise QueueFull(f"{PROPOSALS_PENDING_MAX} proposals are pending on this node")
 
     async def propose_batch(
@@ -264,6 +263,24 @@ class BaseNode(NodeLifecycle):
         for place in sorted(refused):
             outcomes.insert(place, refused[place])
         return outcomes
+
+    def would_wait(self, commands: int = 1) -> bool:
+        """Return whether some of that many new commands would probably wait for the window.
+
+        A server can use this to watch for a client's disconnection only if its command will wait.
+        """
+        return self._proposals.would_wait(commands)
+
+    def withdraw(self, commands: Collection[bytes]) -> None:
+        """Remove some commands of a running ``propose_batch``, if they still wait for the window.
+
+        Their outcome is then ``ProposalDropped``. To withdraw a whole call, cancel it instead.
+
+        Args:
+            commands: the same objects that you passed to ``propose_batch``, not equal copies. Each
+                call searches the whole queue, so pass many commands together.
+        """
+        self._proposals.withdraw(commands)
 
     async def query(
         self,

@@ -31,6 +31,7 @@ from typing import Final
 
 from consensus.engine import Engine
 from consensus.errors import ConsensusError, NotLeader, ProposalDropped, QueueFull
+from consensus.node.layer import Layer
 from consensus.node.overload import SIMILAR, Overload
 from consensus.node.window import APPLY_S, SENT_S, Window
 from consensus.runtime.timeouts import PROPOSE_TIMEOUT_S
@@ -59,26 +60,6 @@ REST_S_MAX: Final = 2.0
 _BEHIND_FAILED: Final = "the command was not applied, because the command before it has failed"
 
 
-class CommandKinds:
-    """Hooks with which the ``Layer`` classifies commands. By default, all are treated alike."""
-
-    def never_waits(self, command: bytes) -> bool:
-        """Return whether a command bypasses the window, as a lock renewal does. Few may do so."""
-        return False
-
-    def is_never_shed(self, command: bytes) -> bool:
-        """Return whether a command waits for its turn, but is then sent however late it is."""
-        return False
-
-    def expected_s(self, commands: Collection[bytes]) -> float:
-        """Return how long applying the commands will probably take; 0 if that is unknown."""
-        return 0.0
-
-    def obstacle(self) -> ConsensusError | None:
-        """Return the error for waiting commands if this member must no longer send them."""
-        return None
-
-
 class FlowControl:
     """The queue of one node's commands that are waiting for room in its window.
 
@@ -88,6 +69,8 @@ class FlowControl:
         fail: raises an error in a command's caller.
         wake: makes the node call ``admit`` soon.
     """
+
+    layer: Layer
 
     def __init__(
         self,
@@ -100,11 +83,7 @@ class FlowControl:
         self._window = window
         self._fail = fail
         self._wake = wake
-        self.kinds = CommandKinds()
         self.overload = Overload()
-        self.is_other_behind: Callable[[int], bool] = lambda applied_index: True
-        """Returns whether another member may need time to catch up. Only a host, which has their
-        reports, can tell that none does."""
         self.waiting: OrderedDict[int, bytes] = OrderedDict()
         self._arrivals: dict[int, tuple[float, float]] = {}
         """When each waiting command arrived, and its timeout."""
@@ -130,13 +109,13 @@ class FlowControl:
         window, now_s = self._window, monotonic()
         window.review(now_s)
         if not self.waiting and len(new) < window.room():
-            window.expect(len(new), self.kinds.expected_s(new.values()))
+            window.expect(len(new), self.layer.kinds.expected_s(new.values()))
             if len(new) < window.room() and window.fitting_bytes(new.values()) == len(new):
                 window.note_sending(new, now_s)
                 return new
         if not self._has_leader(now_s):
             return new  # the engine drops them, so that their callers can go elsewhere
-        renewals = compress(new, map(self.kinds.never_waits, new.values()))
+        renewals = compress(new, map(self.layer.kinds.never_waits, new.values()))
         urgent = {each: new.pop(each) for each in sorted({*renewals, *(new.keys() & exempt)})}
         self._add(new, timeouts_s)
         taken = self._take(now_s)
@@ -151,7 +130,7 @@ class FlowControl:
 
     def check_waiting(self) -> None:
         """Fail the waiting commands if they must not be sent."""
-        error, self._dropped = self._dropped or self.kinds.obstacle(), None
+        error, self._dropped = self._dropped or self.layer.kinds.obstacle(), None
         if error is not None:
             self.fail_waiting(error)
 
@@ -189,7 +168,7 @@ class FlowControl:
         if timeout_s := max(self.overload.shed_timeout_s(), self._lost_timeout_s(now_s)):
             self._shed_late(window.room(), timeout_s, now_s)
         first = [*islice(self.waiting.values(), window.room())]
-        window.expect(len(first), self.kinds.expected_s(first))
+        window.expect(len(first), self.layer.kinds.expected_s(first))
         self._sent_s = now_s
         commands = min(max(0, window.room()), window.fitting_bytes(first))
         return self._pop([*islice(self.waiting, commands)])
@@ -210,14 +189,14 @@ class FlowControl:
         Commands with a timeout above ``timeout_s_max`` are kept. The scan ends once it has found
         ``wanted`` commands to keep.
         """
-        latency_s, late = self._window.latencies_s[-1], list[int]()
+        kinds, latency_s, late = self.layer.kinds, self._window.latencies_s[-1], list[int]()
         for place, (sequence, command) in enumerate(self.waiting.items()):
             if place - len(late) == wanted:
                 break
             since_s, timeout_s = self._arrivals[sequence]
             needed_s = MARGIN_S * min(1, timeout_s / PROPOSE_TIMEOUT_S) + 2 * latency_s
             is_late = now_s > since_s + max(timeout_s - needed_s, RECENT_SHARE * timeout_s)
-            if is_late and timeout_s <= timeout_s_max and not self.kinds.is_never_shed(command):
+            if is_late and timeout_s <= timeout_s_max and not kinds.is_never_shed(command):
                 late.append(sequence)
         if late:
             self.overload.note_missed(max(self._arrivals[each][1] for each in late))
@@ -275,7 +254,7 @@ class FlowControl:
         if not self.waiting:
             return
         now_s = monotonic()
-        if self.is_shedding and self.is_other_behind(batch[-1].last_index):
+        if self.is_shedding and self.layer.is_other_behind(batch[-1].last_index):
             # Each batch adds its duration and its share of rest. The limits keep the balance to
             # about one window, so that all members that shed commands rest at the same time.
             began_s = max(self._rest_until_s, now_s - seconds - APPLY_S)

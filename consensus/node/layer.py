@@ -13,7 +13,7 @@ A layer uses the node through ``NodeParts``. All methods run in the node's event
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Mapping, Sequence
 from concurrent.futures import Future
 from typing import Any, Final, Protocol
 
@@ -81,6 +81,26 @@ class FailureHandler(Protocol):
         """Record that no command is being applied any more."""
 
 
+class CommandKinds:
+    """Hooks with which the ``Layer`` classifies commands. By default, all are treated alike."""
+
+    def never_waits(self, command: bytes) -> bool:
+        """Return whether a command bypasses the window, as a lock renewal does. Few may do so."""
+        return False
+
+    def is_never_shed(self, command: bytes) -> bool:
+        """Return whether a command waits for its turn, but is then sent however late it is."""
+        return False
+
+    def expected_s(self, commands: Collection[bytes]) -> float:
+        """Return how long applying the commands will probably take; 0 if that is unknown."""
+        return 0.0
+
+    def obstacle(self) -> ConsensusError | None:
+        """Return the error for waiting commands if this member must no longer send them."""
+        return None
+
+
 class Layer:
     """A user's machine as its node sees it. A subclass overrides only what it needs.
 
@@ -94,6 +114,12 @@ class Layer:
     prepare: Callable[[bytes], bytes | Coroutine[Any, Any, bytes]] | None = None
     """Checks a command and returns the bytes to log, with a coroutine if that takes long. It is
     None if any bytes are logged unchanged, because a call would slow down every proposal."""
+    kinds = CommandKinds()
+    without_header: tuple[bytes, ...] = (VOTE_PREFIX,)
+    """How the layer's own log entries begin. They get no ``header``."""
+    is_other_behind: Callable[[int], bool] = staticmethod(lambda applied_index: True)
+    """Returns whether another member may need idle time to catch up. Only a host, which has their
+    reports, can tell that none does."""
 
     @property
     def admits_commands(self) -> bool:
@@ -155,6 +181,24 @@ class Layer:
         of the timeout is left.
         """
         return {}, timeout_s
+
+    def header(self) -> bytes:
+        """Return the bytes to log in front of each command of the next batch."""
+        return b""
+
+    def can_wait(self, command: bytes) -> bool:
+        """Return whether a command may be delayed briefly to share a batch.
+
+        That costs nothing if its caller cannot continue before a later command anyway.
+        """
+        return False
+
+    def may_skip_unapplied(self) -> bool:
+        """Return whether committed commands may still be skipped, as by a switch of programs.
+
+        Callers that time out are then not told that their commands are committed.
+        """
+        return False
 
     def check_can_catch_up(self) -> None:
         """Raise ``ReadFailed`` if the member applies no further command without an operator."""

@@ -171,7 +171,7 @@ class WriteBatches(CallBatches[bytes, Applied | ConsensusError]):
 
     def _withdraw(self) -> None:
         canceled, self._canceled = self._canceled, []
-        self._context.node._proposals.withdraw(canceled)
+        self._context.node.withdraw(canceled)
 
     def _outcome_of(self, applied: Applied | ConsensusError) -> Outcome:
         """Pass on a command that had no effect, but may succeed with a leader or a caller."""

@@ -92,7 +92,7 @@ class Reporter:
             lagging = LaggingMembers(
                 lambda: ((at_s, each.applied_index) for at_s, each in self._heard.values())
             )
-            self._runner.node.group.parts.proposals.flow.is_other_behind = lagging.is_any_behind
+            self._runner.node.group.is_other_behind = lagging.is_any_behind
         with self._watches.checking():
             await self._keep_current()
 

@@ -57,7 +57,7 @@ def call(machine, method, **arguments):
 def test_only_the_calls_of_built_in_machines_are_special(logged, kind):
     machines = {each.__name__: each() for each in (Shop, Licences, Locks, Queue, Database)}
     node = Node(MachineSet(**machines, Old=SessionMachine(Locks())), LocalEngine())
-    kinds = node._proposals.flow.kinds
+    kinds = node._layer.kinds
     assert (kinds.never_waits(logged), kinds.is_never_shed(logged)) == (
         kind == "never waits",
         kind == "is never shed",
@@ -66,7 +66,7 @@ def test_only_the_calls_of_built_in_machines_are_special(logged, kind):
 
 async def test_an_unused_machine_does_not_make_a_method_of_the_same_name_look_slow():
     async with Node(MachineSet(used=Shop(), unused=Shop()), LocalEngine()) as node:
-        kinds, logged = node._proposals.flow.kinds, b"used " + Shop.encode("ack")
+        kinds, logged = node._layer.kinds, b"used " + Shop.encode("ack")
         assert kinds.expected_s([logged] * 100) == pytest.approx(100 * UNKNOWN_S)
         await node.propose(logged)
         took_s = node.group.command_stats()["used", "ack"][-1]

@@ -57,7 +57,7 @@ def cost_of(command):
     return float(command[:50].split()[1])
 
 
-class Worker(StateMachine):
+class Worker(StateMachine, never_waits="is_renewal"):
     """A command is a name and the seconds that it takes. Each batch takes ``batch_s`` more."""
 
     def __init__(self, batch_s):
@@ -82,7 +82,7 @@ class Worker(StateMachine):
     def restore(self, data):
         pass
 
-    def _raftyard_never_waits(self, command):
+    def is_renewal(self, command):
         return command.startswith(b"renew")
 
     def _raftyard_is_never_shed(self, command):
@@ -132,7 +132,7 @@ class Group:
     def reveal_costs(self):
         """Let the members know each cost in advance, as if it had a method of its own."""
         for node in self.nodes:
-            node._proposals.flow.kinds.expected_s = lambda commands: sum(map(cost_of, commands))
+            node._layer.kinds.expected_s = lambda commands: sum(map(cost_of, commands))
 
     def commit(self, proposals):
         run = Committed.of(1, self.index + 1, proposals)

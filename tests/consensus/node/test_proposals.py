@@ -6,6 +6,7 @@ import pytest
 
 from consensus import ProposalDropped
 from consensus.node import proposals
+from consensus.node.layer import Layer
 from consensus.runtime.clock import SteadyClock, SystemClock
 from consensus.runtime.concurrency.deadlines import Deadlines
 from consensus.types import Committed
@@ -20,7 +21,8 @@ class Member:
         self.batches = asyncio.Queue()
         self.calls = []
         self.queue = proposals.ProposalQueue(self, SteadyClock(SystemClock()), Deadlines())
-        self.queue.can_wait = lambda command: command == b"lock"
+        self.queue.layer = self.queue.flow.layer = Layer()
+        self.queue.layer.can_wait = lambda command: command == b"lock"
 
     def propose(self, batch):
         self.batches.put_nowait([proposal.command for proposal in batch])

@@ -35,7 +35,7 @@ async def test_a_burst_of_large_commands_does_not_overflow_the_engine():
 async def test_a_load_below_the_capacity_is_served_again_after_a_burst(members):
     async with Group(members) as group:
         for node in group.nodes:
-            node._proposals.flow.is_other_behind = lambda index: False
+            node._layer.is_other_behind = lambda index: False
         loads = [group.offer(18 / members, 50, 0.05, member=n) for n in range(members)]
         await asyncio.gather(group.gather(300, 0.05), *loads)
         failed = [name for name, outcome in group.outcomes.items() if outcome != "Applied"]

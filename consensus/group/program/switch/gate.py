@@ -45,7 +45,7 @@ from consensus.problems import Code, Problem
 from consensus.runtime.behaviours import ROLLOUTS, SWITCHES
 from consensus.runtime.logs import get_logger
 from consensus.statemachine import GroupTime
-from consensus.types import Committed, Entry
+from consensus.types import Entry
 
 log = get_logger("consensus.group.switch.gate")
 
@@ -145,8 +145,6 @@ class ProgramGate(Service):
         self._header = formats.command_header(self.label)
         self.promises.load(self._parts.engine.data_directory)
         self.trials.load(self._parts.engine.data_directory)
-        own_entries = (*formats.LOGGED_STEPS, formats.MIGRATION_KIND)
-        self._parts.proposals.use_gate(own_entries, self._certain_to_run)
         self._update()
 
     def close(self) -> None:
@@ -270,17 +268,17 @@ class ProgramGate(Service):
         if is_undecided or self.promises.drops(self._parts.applier.applied.index):
             raise StateUnavailable("this member saves no state while a switch may drop commands")
 
-    def _certain_to_run(self) -> Sequence[Committed]:
-        """Return the committed but unapplied commands, or none if a switch may drop some.
+    def may_skip_unapplied(self) -> bool:
+        """Return whether a switch may drop some of the committed but unapplied commands.
 
         A lock's holder, for example, may be told that its renewal is committed before it is
         applied, and then keeps using the lock. But a switch can drop even a committed command, if
-        no member has applied it. So the result is empty unless this member is settled and no step
+        no member has applied it. So the result is true unless this member is settled and no step
         is waiting.
         """
         waiting = self._parts.applier.unapplied()
         has_step = any(formats.has_step(run.commands) for run in waiting)
-        return waiting if self.is_settled and not has_step else ()
+        return has_step or not self.is_settled
 
     # -- entries -------------------------------------------------------------------------------
 

@@ -192,8 +192,8 @@ def test_only_a_lock_behind_a_waiting_writer_waits_for_another_command(tmp_path,
             decisions.append(decision)
         return decision
 
-    decisions, original = [], GroupMember._can_wait
-    monkeypatch.setattr(GroupMember, "_can_wait", can_wait)
+    decisions, original = [], GroupMember.can_wait
+    monkeypatch.setattr(GroupMember, "can_wait", can_wait)
     replica = Replica("127.0.0.1:1", directory=tmp_path / "member", engine="local")
     busy, idle = replica.replicate(Database(), "busy"), replica.replicate(Database(), "idle")
     with replica:
