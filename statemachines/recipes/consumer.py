@@ -6,8 +6,7 @@ import asyncio
 import contextlib
 import math
 import sys
-import time
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Iterator
 from functools import partial
 from typing import Any, Final, Literal, Self
 
@@ -16,6 +15,14 @@ from consensus.runtime.concurrency.threads import Flag
 from consensus.runtime.logs import get_logger
 from statemachines.checks import DELAY_MS_MAX, TTL_MS_MAX
 from statemachines.queue import Queue
+from statemachines.recipes.failures import (
+    PAUSE_S_MAX,
+    LogLimit,
+    call_async,
+    call_blocking,
+    check_function,
+    pause_s,
+)
 from statemachines.recipes.fallback import call_newest, is_checked
 from statemachines.recipes.leases import (
     TTL_S,
@@ -27,6 +34,7 @@ from statemachines.recipes.leases import (
     check_seconds,
     is_committed,
     limited,
+    machine_name,
     new_owner,
     portal_of,
     until,
@@ -36,7 +44,6 @@ from statemachines.recipes.outages import Outage, awaits_rollout, retry_s, wait_
 log = get_logger(__name__)
 
 UNACKED_MAX: Final = 100
-UNACKED_WARNING_S: Final = 600.0
 
 
 def consume(
@@ -48,22 +55,28 @@ def consume(
     auto_ack: bool = True,
     unacked_max: int = UNACKED_MAX,
 ) -> Consumer:
-    """Iterate over the jobs in a queue as they arrive, with ``for`` or ``async for``.
+    """Process the jobs in a queue as they arrive, with ``run``, ``run_async`` or a loop.
 
     Example::
 
-        for job in consume(jobs):
-            resize(job.item)
+        consume(jobs, deliveries_max=15).run(lambda job: resize(job.item))
 
-    A job is acknowledged and removed when the loop asks for the next one. If you leave the loop
-    with ``break`` or an exception, or if the process dies, the current job returns to the queue.
+    ``run(function)`` acknowledges and removes a job when the function returns. If the function
+    raises an exception, ``run`` logs it and continues with other jobs. The job returns after a
+    pause that doubles from one second to an hour. Use ``await run_async(function)`` for a coroutine
+    function, and ``close()`` to stop after the current job.
+
+    In a ``for`` or ``async for`` loop, a job is acknowledged when the loop asks for the next one,
+    even if you have caught an exception. If you leave the loop with ``break`` or an exception, or
+    if the process dies, the current job returns to the queue.
 
     Args:
         queue: a proxy for a ``Queue``.
         ttl_s: if this process dies, its job returns to the queue after this many seconds.
-        idle_s: end the loop after this many seconds without a job. None waits indefinitely.
+        idle_s: stop after this many seconds without a job, even if delayed jobs are waiting for a
+            retry. None waits indefinitely.
         deliveries_max: move a job to ``Queue.failed_items`` after this many unsuccessful
-            deliveries. None means no limit.
+            deliveries, including those that a shutdown has interrupted. None means no limit.
         auto_ack: pass False if the loop hands jobs to a worker pool. A job then stays claimed until
             you call its ``ack``, ``release`` or ``fail`` method, or leave a ``with job`` block.
         unacked_max: when ``auto_ack`` is off, the loop pauses while this many jobs are unfinished.
@@ -85,8 +98,9 @@ class Job(Lease):
     """A queue item that this process has claimed.
 
     If you use the job in a ``with`` or ``async with`` block, it is acknowledged when the block ends
-    normally, and released if the block raises an exception. If you acknowledge, release or fail a
-    job more than once, only the first action takes effect.
+    normally. If the block raises an exception, that is logged, and the job is released: after the
+    usual pause inside ``run``, and otherwise immediately. If you acknowledge, release or fail a job
+    more than once, only the first action takes effect.
 
     Attributes:
         item: the value that was pushed.
@@ -107,6 +121,12 @@ class Job(Lease):
         self._claiming: asyncio.Task[bool] | None = None
         self._settling: asyncio.Task[Exception | None] | None = None
         self._acked_by_loop = False
+        self._is_last = False
+        """Whether the job moves to the failed items unless this delivery succeeds."""
+        self._has_failed = False
+        self._pause_s = 0.0
+        """The delay after an exception. Only ``run`` sets it."""
+        self._log_limit = LogLimit()
         self._on_settled: Callable[[], object] = lambda: None
 
     def ack(self) -> None:
@@ -141,16 +161,33 @@ class Job(Lease):
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(self, kind: object, *_: object) -> None:
+    def __exit__(self, kind: object, error: object = None, *_: object) -> None:
+        delay_s = self._note_exception(error)
         with _logging_redelivery(self):
-            self._portal.run(self._settle("release" if kind else "ack"))
+            self._portal.run(self._settle("release" if kind else "ack", delay_s))
 
     async def __aenter__(self) -> Self:
         return self
 
-    async def __aexit__(self, kind: object, *_: object) -> None:
+    async def __aexit__(self, kind: object, error: object = None, *_: object) -> None:
+        delay_s = self._note_exception(error)
         with _logging_redelivery(self):
-            await self._settle_async("release" if kind else "ack")
+            await self._settle_async("release" if kind else "ack", delay_s)
+
+    def _subject(self) -> dict[str, Any]:
+        return {"machine": machine_name(self._queue), "id": self.id, "deliveries": self.deliveries}
+
+    def _note_exception(self, error: object) -> float:
+        """Log this delivery's first failure, and return the delay. A shutdown is not a failure."""
+        if not isinstance(error, Exception):
+            return 0
+        if not self._has_failed:
+            self._has_failed = True
+            if self._is_last and self._settling is None:
+                log.error("a job has failed for good", **self._subject(), exc_info=error)
+            elif self._log_limit.admits(self.id):
+                log.error("a job has failed", **self._subject(), exc_info=error)
+        return self._pause_s
 
     async def _settle_async(self, decision: _Decision, delay_s: float = 0) -> None:
         try:
@@ -176,13 +213,19 @@ class Job(Lease):
         self.item, self.id, self.token = claim["item"], claim["id"], claim["receipt"]
         self.deliveries = claim["deliveries"]
         self._worker = {"worker": worker} if is_current else {}
-        return await self._keep(self._queue, lambda proxy: self._call(proxy, "extend", ttl_ms))
+        self._is_last = is_current and 0 < deliveries_max <= self.deliveries
+        if not await self._keep(self._queue, lambda proxy: self._call(proxy, "extend", ttl_ms)):
+            return False
+        self._begin_work(self._subject())
+        return True
 
     async def _call(self, queue: Queue, method: str, *args: Any) -> None:
         await call_newest(queue, method, self.id, self.token, *args, **self._worker)
 
     async def _ack_for_loop(self) -> None:
         is_first = self._settling is None
+        if self._has_failed and not is_first:
+            return
         try:
             await self._settle("ack")
         finally:
@@ -222,6 +265,9 @@ class Job(Lease):
                 raise InvalidCommand("fail() needs a Queue without a session or its own apply()")
             elif self.token:
                 await self._call(self._queue, decision)
+            is_final = decision == "fail_item" or (decision == "release" and self._is_last)
+            if is_final and not self._has_failed:
+                log.error("a job has failed for good", **self._subject())
         except Refused:
             return LeaseLost(f"the claim of job {self.id} has expired")
         except ConsensusError as error:
@@ -254,22 +300,18 @@ class _Unacked:
             job._on_settled = self._settled.set
 
     async def wait_for_room(self) -> None:
-        warns_s = time.monotonic() + UNACKED_WARNING_S
         while True:
             self._settled.clear()
             self._jobs = [job for job in self._jobs if not job.lost]
             if self._limit is None or len(self._jobs) < self._limit:
                 return
-            if time.monotonic() > warns_s:
-                warns_s = math.inf
-                log.warning("a consumer waits for ack() or release()", jobs=len(self._jobs))
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(1):  # a job can also be lost
                     await self._settled.wait()
 
 
 class Consumer:
-    """What ``consume`` returns. Several threads or tasks can iterate over it."""
+    """What ``consume`` returns. Several threads or tasks can run it or iterate over it."""
 
     def __init__(
         self,
@@ -286,12 +328,45 @@ class Consumer:
         self._unacked_max = unacked_max
         self._closed = Flag()
         self._outage = Outage()
+        self._log_limit = LogLimit()
 
     def close(self) -> None:
-        """End the loop after the current job. Any thread and any signal handler may call it."""
+        """Stop after the current jobs. Any thread and any signal handler may call it."""
         self._closed.set()
 
-    def __iter__(self) -> Iterator[Job]:
+    def run(self, function: Callable[[Job], object]) -> None:
+        """Call ``function(job)`` for each job, until ``close`` is called or ``idle_s`` passes.
+
+        A job is acknowledged when the function returns. An ``Exception`` is logged without its
+        message, and the job returns after a pause that doubles from one second to an hour. Other
+        jobs proceed meanwhile. For a pool, call this method in several threads. New in 0.11.
+        """
+        self._check_run(function, is_async=False)
+        with contextlib.closing(self.__iter__()) as jobs:
+            for job in jobs:
+                job._pause_s = pause_s(job.deliveries, PAUSE_S_MAX)
+                try:
+                    call_blocking(function, job)
+                except Exception as error:
+                    job.__exit__(type(error), error)
+
+    async def run_async(self, function: Callable[[Job], Awaitable[object]]) -> None:
+        """Like ``run``, for a coroutine function. A cancellation releases the job. New in 0.11."""
+        self._check_run(function, is_async=True)
+        async with contextlib.aclosing(self.__aiter__()) as jobs:
+            async for job in jobs:
+                job._pause_s = pause_s(job.deliveries, PAUSE_S_MAX)
+                try:
+                    await call_async(function, job, job._subject())
+                except Exception as error:
+                    await job.__aexit__(type(error), error)
+
+    def _check_run(self, function: Callable[[Job], object], *, is_async: bool) -> None:
+        check_function(function, "the job", is_async=is_async)
+        if self._unacked_max is not None:
+            raise TypeError("run() acknowledges each job itself: do not pass auto_ack=False")
+
+    def __iter__(self) -> Generator[Job, None, None]:
         unacked = _Unacked(self._unacked_max)
         while not self._closed:
             with self._next_job() as job:
@@ -308,7 +383,7 @@ class Consumer:
                     with _logging_redelivery(job):
                         job._portal.run(job._ack_for_loop())
 
-    async def __aiter__(self) -> AsyncIterator[Job]:
+    async def __aiter__(self) -> AsyncGenerator[Job, None]:
         unacked = _Unacked(self._unacked_max)
         while not self._closed:
             with self._next_job() as job:
@@ -322,6 +397,7 @@ class Consumer:
     @contextlib.contextmanager
     def _next_job(self) -> Iterator[Job]:
         job = Job(self._queue, self._ttl_s, self._closed)
+        job._log_limit = self._log_limit
         try:
             yield job
         except BaseException:
@@ -368,4 +444,4 @@ def _logging_redelivery(job: Job) -> Iterator[None]:
     try:
         yield
     except (LeaseLost, *UNAVAILABLE) as error:
-        log.warning("a finished job may be delivered again", id=job.id, reason=str(error))
+        log.warning("a finished job may be delivered again", **job._subject(), reason=str(error))

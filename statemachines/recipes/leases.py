@@ -15,8 +15,11 @@ from consensus.calls.proxies import Machine, channel_of, with_options
 from consensus.errors import ConsensusError, OutcomeUnknown, ProposalDropped, ReadFailed, Refused
 from consensus.runtime.concurrency.portal import Portal
 from consensus.runtime.concurrency.threads import Flag
+from consensus.runtime.logs import get_logger
 from consensus.runtime.system.host import uptime_s as _now_s
 from statemachines.checks import TTL_MS_MAX
+
+log = get_logger(__name__)
 
 T = TypeVar("T")
 
@@ -35,6 +38,8 @@ RETRY_S: Final = 0.1
 TTL_S: Final = 10.0
 ANSWER_S: Final = 3.0
 """The least result of ``answer_s``."""
+UNFINISHED_S: Final = 600.0
+"""Seconds after which a job, an event or a periodic run that has not finished is logged."""
 
 
 class LeaseLost(ConsensusError):
@@ -55,6 +60,7 @@ class Lease:
         self._valid_until_s = 0.0
         self._lost = Flag()
         self._renewing: asyncio.Task[None] | None = None
+        self._unfinished: asyncio.TimerHandle | None = None
 
     @property
     def lost(self) -> bool:
@@ -103,7 +109,19 @@ class Lease:
         self._renewing = portal_of(proxy).spawn(self._renew(proxy, renew))
         return True
 
+    def _begin_work(self, subject: dict[str, Any]) -> None:
+        """Warn once unless ``_end_work`` follows in time. Both run in the renewing event loop."""
+        self._end_work()
+        self._unfinished = asyncio.get_running_loop().call_later(
+            UNFINISHED_S, lambda: log.warning("work has not finished after ten minutes", **subject)
+        )
+
+    def _end_work(self) -> None:
+        if self._unfinished is not None:
+            self._unfinished.cancel()
+
     def _end(self) -> None:
+        self._end_work()
         self._lost.set()
         if self._renewing is not None:
             self._renewing.cancel()
@@ -177,6 +195,12 @@ def limited(proxy: Machine, timeout_s: float) -> Machine:
 def portal_of(proxy: object) -> Portal:
     """Return the entry to the event loop that sends the calls of a proxy."""
     return channel_of(proxy, "a recipe")[0].dispatcher().portal
+
+
+def machine_name(proxy: object) -> str:
+    """Return the name of the machine that a proxy calls, for the log."""
+    channel = channel_of(proxy, "a recipe")[0]
+    return channel.target.name or channel.machine.__name__
 
 
 def check_proxy(function: str, proxy: object, *machines: type) -> type:

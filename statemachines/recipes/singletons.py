@@ -7,21 +7,33 @@ import contextlib
 import inspect
 import math
 import threading
+import time
 from collections.abc import Callable, Iterator
 from typing import Any, Final, Self
 
 from consensus.errors import ConsensusError, Halted, PermissionDenied, Refused, Removed
-from consensus.runtime.annotations import signature_of
 from consensus.runtime.concurrency.threads import Flag
 from consensus.runtime.logs import get_logger
 from statemachines.checks import DELAY_MS_MAX, check_text
 from statemachines.lock import Locks
+from statemachines.recipes.failures import (
+    PAUSE_S_MAX,
+    SHORT_PAUSE_S_MAX,
+    LogLimit,
+    call_async,
+    call_blocking,
+    check_argument,
+    pause_s,
+)
 from statemachines.recipes.leases import (
     TTL_S,
     UNAVAILABLE,
     Lease,
+    LeaseLost,
     check_proxy,
     check_seconds,
+    is_committed,
+    machine_name,
     until,
 )
 from statemachines.recipes.locks import Request, new_request
@@ -30,7 +42,9 @@ from statemachines.recipes.outages import Outage, retry_s
 log = get_logger(__name__)
 
 RESTART_S: Final = 1.0
-"""Seconds after a failure before this process asks for the lock again."""
+"""Seconds after an interruption between runs before this process asks for the lock again."""
+FULL_QUEUE_S: Final = 60.0
+"""Seconds before it asks again if the lock's queue is full. Enough others can take over."""
 
 
 def singleton(
@@ -50,11 +64,16 @@ def singleton(
 
     The processes compete for a lock, and the holder calls ``function(lease)`` in a thread. With
     ``async with``, a coroutine function runs as a task instead. When the lock is lost or the block
-    ends, ``lease.lost`` becomes true, and a coroutine is cancelled.
+    ends, ``lease.lost`` becomes true, and a coroutine is cancelled. The end of the block waits for
+    the function, and keeps the lock until then.
+
+    A run is repeated if it was cancelled, if it returned after the lock had expired, or if it has
+    seen that its lease is lost, through ``lost``, ``check`` or ``wait_lost``.
 
     If the function raises an exception, including ``SystemExit``, the exception is logged without
-    its message and the lock passes to the next process. If the member is removed from its group,
-    the singleton logs this once and stops.
+    its message and the lock passes to the next process. This process then pauses, for one second at
+    first, doubling up to ``interval_s`` or an hour, whichever is less, or up to a minute without an
+    interval. If the member is removed from its group, the singleton logs this once and stops.
 
     Args:
         locks: a proxy for ``Locks``.
@@ -75,12 +94,31 @@ def singleton(
     check_seconds("ttl_s", ttl_s)
     if interval_s is not None:
         check_seconds("interval_s", interval_s, most_ms=DELAY_MS_MAX)
-    try:
-        with contextlib.suppress(ValueError):  # some built-in functions have no signature
-            signature_of(function).bind(None)
-    except TypeError:
-        raise TypeError(f"{function!r} must be a function of one argument, the lease") from None
+    check_argument(function, "the lease")
     return Singleton(lambda: new_request(locks, name, ttl_s), function, interval_s)
+
+
+class _TaskLease(Lease):
+    """A view of a lock that is also lost when the singleton stops, while the lock is still renewed.
+
+    It notes whether its user has seen that, so the function and the singleton each have their own.
+    """
+
+    def __init__(self, lock: Lease, interrupted: Flag) -> None:
+        super().__init__(lock._what, lock._ttl_s)
+        self.token = lock.token
+        self._lock = lock
+        self._lost = interrupted
+        self._was_seen_lost = False
+
+    @property
+    def lost(self) -> bool:
+        if self._lock.lost or self._lost:
+            self._was_seen_lost = True
+        return self._was_seen_lost
+
+    def _left_s(self) -> float:
+        return self._lock._left_s()
 
 
 class Singleton:
@@ -102,6 +140,15 @@ class Singleton:
         self._ended = Flag()
         self._denied: PermissionDenied | None = None
         self._outage = Outage()
+        self._full_queue = Outage()
+        self._log_limit = LogLimit()
+        self._interrupted = Flag()
+        """Set when the current request has lost its lock, or the singleton stops."""
+        self._pause_s = RESTART_S
+        """The time between the current request and the next one."""
+        self._failures = 0
+        """This process's unrecorded runs since any process has recorded one."""
+        self._failed_s = 0.0
 
     def __enter__(self) -> Self:
         if inspect.iscoroutinefunction(self._function):
@@ -140,72 +187,64 @@ class Singleton:
         if self._request is None or self._request.portal.is_forked:
             return False
         self._stopping.set()
-        self._request.lease._lost.set()
+        self._interrupted.set()
         return True
 
     def _requests(self) -> Iterator[Request]:
         while True:
             request = self._request = self._new_request()
+            self._interrupted, self._pause_s = Flag(), RESTART_S
             if self._stopping or request.portal.closed:
                 return
-            yield request
+            with request.lease._lost._calling(self._interrupted.set):
+                yield request
 
     async def _acquire(self, request: Request) -> Lease | None:
-        """Return the lease when the next run is due, or when it is lost."""
+        """Return the singleton's view of the lock when the next run is due, or when it is lost."""
         try:
-            lease = await until(self._stopping.wait_async(), request.acquire())
+            if not await until(self._stopping.wait_async(), request.acquire()):
+                return None
         except PermissionDenied as error:  # no further attempt can succeed
             self._denied = error
             self._give_up(request, error)
             return None
-        if lease is not None and self._interval_s is not None:
-            await until(lease.wait_lost_async(), _wait_for_next_run(request, self._interval_s))
-        return lease
+        except Refused:
+            if self._full_queue.begins():
+                log.warning(
+                    "a singleton cannot join the lock's queue, and tries again every minute",
+                    **_subject(request),
+                )
+            self._pause_s = FULL_QUEUE_S
+            return None
+        held = _TaskLease(request.lease, self._interrupted)
+        if self._interval_s is not None:
+            await until(held.wait_lost_async(), self._wait_until_due(request, self._interval_s))
+        return held
+
+    async def _wait_until_due(self, request: Request, interval_s: float) -> None:
+        if self._failures and await _due_in_s(request, time.monotonic() - self._failed_s):
+            self._failures = 0  # the last recorded run is more recent than the last failure here
+        await asyncio.sleep(await _due_in_s(request, interval_s))
+        request.lease._begin_work(_subject(request))
+
+    async def _wait_for_interval(self, request: Request, held: Lease) -> None:
+        if not await held.wait_lost_async(self._interval_s):
+            request.lease._begin_work(_subject(request))
 
     def _give_up(self, request: Request, error: ConsensusError) -> None:
         self._stopping.set()
         log.error("a singleton cannot run", lock=request.what, reason=str(error))
-
-    async def _finish_run(self, request: Request) -> None:
-        """Record the return of the function, and wait for the next run."""
-        if self._interval_s is not None:
-            recording = request.portal.spawn(_record_run(request))
-            if await request.wait_briefly(recording, self._stopping):
-                recording.result()
-        await request.lease.wait_lost_async(self._interval_s)
-
-    async def _call_async(self, lease: Lease) -> bool:
-        try:
-            await self._function(lease)
-        except SystemExit as error:  # in a task it would end the event loop
-            raise RuntimeError(f"{self._function!r} called sys.exit({error.code!r})") from error
-        except asyncio.CancelledError as error:
-            if (task := asyncio.current_task()) and task.cancelling():
-                raise
-            raise RuntimeError(f"{self._function!r} awaited something cancelled") from error
-        return True
-
-    def _call(self, lease: Lease) -> None:
-        if inspect.iscoroutine(result := self._function(lease)):
-            result.close()
-            raise _CoroutineReturnedError(
-                "the function returned a coroutine, which was not run: pass the `async def` "
-                "function itself, or a functools.partial of it, to `async with singleton(...)`"
-            )
 
     def _run(self) -> None:
         try:
             for request in self._requests():
                 try:
                     with self._logging_errors(request):
-                        lease = request.portal.run(self._acquire(request))
-                        while lease is not None and not lease.lost:
-                            self._call(lease)
-                            request.portal.run(self._finish_run(request))
+                        self._take_turn(request)
                 finally:
                     with contextlib.suppress(ConsensusError):
                         request.portal.run(request.release())
-                self._stopping.wait(RESTART_S)
+                self._stopping.wait(self._pause_s)
         finally:
             self._ended.set()
 
@@ -213,17 +252,93 @@ class Singleton:
         for request in self._requests():
             try:
                 with self._logging_errors(request):
-                    lease = await request.portal.run_async(self._acquire(request))
-                    while lease is not None and not lease.lost:
-                        if await until(lease.wait_lost_async(), self._call_async(lease)):
-                            await request.portal.run_async(self._finish_run(request))
+                    await self._take_turn_async(request)
             finally:
                 with contextlib.suppress(ConsensusError):
                     await request.portal.run_async(request.release())
-            await self._stopping.wait_async(RESTART_S)
+            await self._stopping.wait_async(self._pause_s)
+
+    def _take_turn(self, request: Request) -> None:
+        """Get the lock, and run the function until a run is not recorded or the lock is lost."""
+        held = request.portal.run(self._acquire(request))
+        while held is not None and not held.lost:
+            with self._running(request) as lease:
+                call_blocking(self._function, lease)
+                request.portal.run(self._record(request, lease))
+            request.portal.run(self._wait_for_interval(request, held))
+
+    async def _take_turn_async(self, request: Request) -> None:
+        held = await request.portal.run_async(self._acquire(request))
+        while held is not None and not held.lost:
+            with self._running(request) as lease:
+                if not await until(held.wait_lost_async(), self._call_async(request, lease)):
+                    raise _UnrecordedError
+                await request.portal.run_async(self._record(request, lease))
+            await request.portal.run_async(self._wait_for_interval(request, held))
+
+    async def _call_async(self, request: Request, lease: Lease) -> bool:
+        async def call(lease: Lease) -> None:
+            try:
+                await self._function(lease)
+            except SystemExit as error:  # in a task it would end the event loop
+                raise RuntimeError("the function called sys.exit()") from error
+
+        await call_async(call, lease, _subject(request))
+        return True
+
+    async def _record(self, request: Request, lease: _TaskLease) -> None:
+        """Record a run whose function has returned, or raise ``_UnrecordedError``."""
+        request.lease._end_work()
+        if lease._was_seen_lost:  # so the function may have left work undone
+            raise _UnrecordedError
+        if self._interval_s is None:
+            is_recorded = not request.lease.lost
+        else:
+            recording = request.portal.spawn(_record_run(request))
+            is_recorded = (
+                await request.wait_briefly(recording, self._stopping) and recording.result()
+            )
+        if not is_recorded:
+            raise _UnrecordedError
+
+    @contextlib.contextmanager
+    def _running(self, request: Request) -> Iterator[_TaskLease]:
+        """Enclose one run. If the block raises, log why, end the turn, and set the pause."""
+        lease, began_s = _TaskLease(request.lease, self._interrupted), time.monotonic()
+        try:
+            yield lease
+        except BaseException as error:
+            if isinstance(error, Removed) or self._ends_task(error):
+                raise
+            self._log_unrecorded(request, lease, error)
+            self._interrupted.set()
+            self._failed_s = time.monotonic()
+            if self._interval_s is None and self._failed_s - began_s > SHORT_PAUSE_S_MAX:
+                self._failures = 0  # such a function has no other way to succeed
+            self._failures += 1
+            most_s = min(self._interval_s or SHORT_PAUSE_S_MAX, PAUSE_S_MAX)
+            self._pause_s = pause_s(self._failures, most_s)
+        else:
+            self._failures = 0
+
+    def _log_unrecorded(self, request: Request, lease: _TaskLease, error: BaseException) -> None:
+        if request.portal.closed and isinstance(error, ConsensusError | _UnrecordedError):
+            return
+        is_from_check = isinstance(error, LeaseLost) and lease._was_seen_lost
+        if not (is_from_check or isinstance(error, _UnrecordedError)):
+            if self._log_limit.admits(type(error)):
+                log.error("a singleton failed", **_subject(request), exc_info=error)
+        elif request.lease.lost and self._log_limit.admits(LeaseLost):
+            log.warning("a singleton has lost its lock during a run", **_subject(request))
+
+    def _ends_task(self, error: BaseException) -> bool:
+        """Return whether the singleton's own task was cancelled, or the user has pressed Ctrl-C."""
+        endings = asyncio.CancelledError, KeyboardInterrupt, GeneratorExit
+        return self._task is not None and isinstance(error, endings)
 
     @contextlib.contextmanager
     def _logging_errors(self, request: Request) -> Iterator[None]:
+        """Log the errors of the singleton's own calls."""
         try:
             yield
         except ConsensusError as error:
@@ -234,30 +349,43 @@ class Singleton:
             elif not isinstance(error, (Halted, *UNAVAILABLE)) or self._outage.begins():
                 log.warning("a singleton was interrupted", lock=request.what, reason=str(error))
         except BaseException as error:
-            endings = asyncio.CancelledError, KeyboardInterrupt, GeneratorExit
-            if self._task is not None and isinstance(error, endings):
-                raise  # the task was cancelled, or the user has pressed Ctrl-C
-            log.error("a singleton failed", lock=request.what, exc_info=error)
+            if self._ends_task(error):
+                raise
+            log.error("a singleton failed", **_subject(request), exc_info=error)
 
 
-class _CoroutineReturnedError(TypeError):
-    """A blocking singleton's function has returned a coroutine. The message has no user data."""
-
-    is_loggable = True
+class _UnrecordedError(Exception):
+    """A run does not count, because the singleton has stopped or lost its lock meanwhile."""
 
 
-async def _record_run(request: Request) -> None:
-    with contextlib.suppress(TimeoutError, Refused, *UNAVAILABLE):
-        async with asyncio.timeout(max(request.lease._left_s(), 0)):
-            await request.call_as_holder("finish_run")
+def _subject(request: Request) -> dict[str, Any]:
+    return {"machine": machine_name(request._proxy), "lock": request.what}
 
 
-async def _wait_for_next_run(request: Request, interval_s: float) -> None:
+async def _record_run(request: Request) -> bool:
+    """Try to record a run for as long as the lock is valid, and return whether that succeeded."""
+    while not request.lease.lost:
+        try:
+            async with asyncio.timeout(request.lease._left_s()):
+                await request.call_as_holder("finish_run")
+        except Refused:
+            request.lease._end()
+        except (TimeoutError, *UNAVAILABLE) as error:
+            if is_committed(error):
+                return True
+            await asyncio.sleep(retry_s(error))
+        else:
+            return True
+    return False
+
+
+async def _due_in_s(request: Request, interval_s: float) -> float:
+    """Return the seconds until the last recorded run is ``interval_s`` old, or else 0."""
+    interval_ms = min(math.ceil(interval_s * 1000), DELAY_MS_MAX)
     while True:
         try:
-            found = await request.call_as_holder("next_run", math.ceil(interval_s * 1000))
+            found = await request.call_as_holder("next_run", interval_ms)
         except UNAVAILABLE as error:
             await asyncio.sleep(retry_s(error))
         else:
-            await asyncio.sleep(found["wait_ms"] / 1000 if found else 0)
-            return
+            return float(found["wait_ms"]) / 1000 if found else 0

@@ -10,7 +10,7 @@ import shlex
 import sys
 import time
 from collections import deque
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncGenerator, Awaitable, Callable, Generator
 from typing import Any, Final, Generic, Literal, NamedTuple, TypeVar, overload
 
 from consensus.calls.dispatcher import PendingCommand, Target
@@ -26,6 +26,13 @@ from consensus.machines.method_machine import MethodMachine
 from consensus.machines.outcomes.results import raise_error
 from consensus.runtime.concurrency.threads import Flag
 from consensus.runtime.logs import get_logger
+from statemachines.recipes.failures import (
+    SHORT_PAUSE_S_MAX,
+    call_async,
+    call_blocking,
+    check_function,
+    pause_s,
+)
 from statemachines.recipes.leases import (
     TTL_S,
     UNAVAILABLE,
@@ -35,6 +42,7 @@ from statemachines.recipes.leases import (
     check_seconds,
     is_committed,
     limited,
+    machine_name,
     new_owner,
     portal_of,
     until,
@@ -46,6 +54,8 @@ log = get_logger(__name__)
 T = TypeVar("T")
 
 RETRY_S: Final = 1.0
+HANDOVER_S: Final = 0.25
+"""How long ``run`` leaves a consumer to other processes before it retries a failed event."""
 
 
 class Delivery(NamedTuple, Generic[T]):
@@ -101,10 +111,16 @@ def subscribe(
 
     Example::
 
-        for sale in subscribe(auction, Sold, name="billing"):
-            charge(sale.value, idempotency_key=sale.id)
+        sales = subscribe(auction, Sold, name="billing")
+        sales.run(lambda sale: charge(sale.value, idempotency_key=sale.id))
 
-    An event counts as handled when the loop asks for the next one.
+    With ``run(function)``, an event counts as handled when the function returns. If the function
+    raises an exception, ``run`` logs it, and retries that event after a pause that doubles from one
+    second to a minute. Use ``await run_async(function)`` for a coroutine function, and ``close()``
+    to stop after the current event.
+
+    In a ``for`` or ``async for`` loop, an event counts as handled when the loop asks for the next
+    one, even if you have caught an exception.
 
     Args:
         proxy: a proxy for the state machine.
@@ -119,11 +135,11 @@ def subscribe(
             emitted after its loop starts. An existing consumer keeps its position.
 
     Raises:
-        InvalidValue: raised in the loop if this program cannot decode the next event, and the event
-            might be an instance of ``kind``. The consumer does not advance past the event; use
-            ``move_subscription`` to skip it.
-        EventsCompacted: raised in the loop if the consumer fell so far behind that events were
-            dropped.
+        InvalidValue: raised by ``run`` or the loop if this program cannot decode the next event,
+            and the event might be an instance of ``kind``. The consumer does not advance past the
+            event; use ``move_subscription`` to skip it.
+        EventsCompacted: raised by ``run`` or the loop if the consumer fell so far behind that
+            events were dropped.
     """
     _check_consumer("subscribe", proxy, name)
     check_kind(kind)
@@ -201,19 +217,83 @@ class _Settings(NamedTuple):
     skip_missed: bool
     start: str
 
+    def subject(self, position: int) -> dict[str, Any]:
+        """Return the fields that identify an event in the log."""
+        return {"machine": machine_name(self.proxy), "consumer": self.name, "position": position}
+
 
 class Subscriber(Generic[T]):
-    """What ``subscribe`` returns, for ``for`` or ``async for``."""
+    """What ``subscribe`` returns. Several threads or tasks can run it or iterate over it."""
 
     def __init__(self, settings: _Settings) -> None:
         self._settings = settings
         self._closed = Flag()
+        self._failed_position = self._failures = 0
 
     def close(self) -> None:
-        """End the loop after the current event. Any thread and any signal handler may call it."""
+        """Stop after the current event. Any thread and any signal handler may call it."""
         self._closed.set()
 
-    def __iter__(self) -> Iterator[Delivery[T]]:
+    def run(self, function: Callable[[Delivery[T]], object]) -> None:
+        """Call ``function(event)`` for each event, until ``close`` is called or ``idle_s`` passes.
+
+        An ``Exception`` is logged without its message, and the event is retried after a pause that
+        doubles from one second to a minute. Later events wait. If other processes run the same
+        consumer, one of them makes the next attempt. New in 0.11.
+        """
+        check_function(function, "the event", is_async=False)
+        portal = portal_of(self._settings.proxy)
+        while not self._closed:
+            with contextlib.closing(self.__iter__()) as events:
+                for event in events:
+                    try:
+                        call_blocking(function, event)
+                    except Exception as error:
+                        wait_s = self._note_failure(event, error)
+                        break
+                else:
+                    return
+                portal.run(self._pause(event.lease, wait_s), writes=False)
+            self._closed.wait(HANDOVER_S)
+
+    async def run_async(self, function: Callable[[Delivery[T]], Awaitable[object]]) -> None:
+        """Like ``run``, for a coroutine function. New in 0.11."""
+        check_function(function, "the event", is_async=True)
+        portal = portal_of(self._settings.proxy)
+        while not self._closed:
+            async with contextlib.aclosing(self.__aiter__()) as events:
+                async for event in events:
+                    try:
+                        await call_async(function, event, self._settings.subject(event.position))
+                    except Exception as error:
+                        wait_s = self._note_failure(event, error)
+                        break
+                else:
+                    return
+                await portal.run_async(self._pause(event.lease, wait_s), writes=False)
+            await self._closed.wait_async(HANDOVER_S)
+
+    def _note_failure(self, event: Delivery[T], error: Exception) -> float:
+        """Log a failure, and return the pause before the next attempt."""
+        if event.position != self._failed_position:
+            self._failed_position, self._failures = event.position, 0
+        self._failures += 1
+        subject = self._settings.subject(event.position)
+        log.error("an event has failed", **subject, attempts=self._failures, exc_info=error)
+        return pause_s(self._failures, SHORT_PAUSE_S_MAX)
+
+    async def _pause(self, lease: Lease, wait_s: float) -> None:
+        """Wait with the claim, so that standbys pause too, and the status shows this process.
+
+        Moving the consumer ends the claim, and thus the pause.
+        """
+        lease._end_work()
+        if lease.lost:
+            await self._closed.wait_async(wait_s)
+        else:
+            await until(lease.wait_lost_async(), self._closed.wait_async(wait_s))
+
+    def __iter__(self) -> Generator[Delivery[T], None, None]:
         reader = _Reader(self._settings, self._closed)
         try:
             while delivery := reader.portal.run(reader.next(), writes=False):
@@ -224,7 +304,7 @@ class Subscriber(Generic[T]):
                 with contextlib.suppress(ConsensusError):  # the program may stop its replica next
                     reader.portal.run(reader.release())
 
-    async def __aiter__(self) -> AsyncIterator[Delivery[T]]:
+    async def __aiter__(self) -> AsyncGenerator[Delivery[T], None]:
         reader = _Reader(self._settings, self._closed)
         try:
             while delivery := await reader.portal.run_async(reader.next(), writes=False):
@@ -248,12 +328,16 @@ class _Reader:
         self._received: deque[tuple[int, str, str, bool | None]] = deque()
         self._position = self._stored_position = 0
         """Of the last event that was delivered or skipped, and of the last one in the group."""
+        self._ignored_position = 0
+        """Of the last event of another class. Renewals and the release store it, so that the event
+        which the status calls the next is the one that hangs or fails."""
         self._releasing: asyncio.Task[None] | None = None
         self._outage = Outage()
 
     async def next(self) -> Delivery[Any] | None:
         """Store the position of the last delivery; return the next one, or None at the end."""
         proxy, idle_s = self._settings.proxy, self._settings.idle_s
+        self._lease._end_work()
         storing = self.portal.spawn(self._store_position())
         if await wait_briefly(proxy, storing, self._closed):
             storing.result()
@@ -294,7 +378,9 @@ class _Reader:
                 value = self._select(position, text, belongs)
                 self._position = self._received.popleft()[0]
                 if value is not SKIP:
+                    self._lease._begin_work(self._settings.subject(position))
                     return Delivery(position, value, identity, self._lease)
+                self._ignored_position = position
             await self._store_position()
             try:
                 async with asyncio.timeout_at(ends_s):
@@ -348,10 +434,12 @@ class _Reader:
     async def _try(self, ttl_s: float) -> bool:
         async def renew(proxy: MethodMachine) -> None:
             arguments = "advance", self._machine, self._settings.name
-            if await _propose(proxy, *arguments, owner=owner, position=0) is None:
+            ignored = self._ignored_position
+            if await _propose(proxy, *arguments, owner=owner, position=ignored) is None:
                 raise Refused("another process has the consumer")
 
         owner = self._owner = new_owner()
+        self._ignored_position = 0  # the consumer may have been moved back
         lease = Lease(f"the consumer {self._settings.name!r}", ttl_s)
         position = await lease._request(self._send("claim", owner, ttl_ms=math.ceil(ttl_s * 1000)))
         if position is None or not await lease._keep(self._settings.proxy, renew):
@@ -378,7 +466,9 @@ class _Reader:
         except UNAVAILABLE as error:
             if is_committed(error):
                 return
-        log.warning("a handled event may be delivered again", consumer=name)
+        log.warning(
+            "a handled event may be delivered again", **self._settings.subject(self._position)
+        )
         self._lease._end()
 
     def _start_release(self) -> asyncio.Task[None] | None:
@@ -390,6 +480,8 @@ class _Reader:
     async def _release(self, owner: str) -> None:
         with contextlib.suppress(ConsensusError, TimeoutError):
             async with asyncio.timeout(answer_s(self._settings.proxy, self._settings.ttl_s)):
+                if self._ignored_position > self._stored_position:
+                    await self._send("advance", owner, position=self._ignored_position)
                 await self._send("release", owner)
 
     async def _send(self, method: str, owner: str, **arguments: Any) -> Any:

@@ -157,7 +157,7 @@ def test_a_singleton_remembers_its_last_run(group, monkeypatch):
 
 @pytest.mark.parametrize("is_async", [False, True])
 async def test_a_singleton_survives_sys_exit(group, caplog, monkeypatch, is_async):
-    monkeypatch.setattr(singletons, "RESTART_S", 0.01)
+    monkeypatch.setattr("statemachines.recipes.failures.FIRST_PAUSE_S", 0.01)
     calls = queue.SimpleQueue()
 
     def task(lease):

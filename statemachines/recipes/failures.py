@@ -1,0 +1,114 @@
+"""How recipes call the user's function, log its failures, and pause after them."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import inspect
+import math
+import time
+from collections.abc import Callable, Hashable
+from typing import Any, Final
+
+from consensus.runtime.annotations import signature_of
+from consensus.runtime.logs import get_logger
+
+log = get_logger(__name__)
+
+FIRST_PAUSE_S: Final = 1.0
+PAUSE_S_MAX: Final = 3600.0
+SHORT_PAUSE_S_MAX: Final = 60.0
+"""For work that other work waits for: an event, or a singleton without an interval."""
+LOG_PERIOD_S: Final = 60.0
+REPEATS_MAX: Final = 10
+
+
+def pause_s(failures: int, most_s: float) -> float:
+    """Return the pause after so many consecutive failures. It doubles up to ``most_s``."""
+    return max(FIRST_PAUSE_S, min(FIRST_PAUSE_S * 2.0 ** min(failures - 1, 30), most_s))
+
+
+class LogLimit:
+    """Keeps repeated failures from flooding the log, without hiding any item that fails.
+
+    In each period, it admits the first failure of every item, and ``REPEATS_MAX`` others. Threads
+    share it without a lock, because a race only admits a further line.
+    """
+
+    def __init__(self) -> None:
+        self._ends_s = -math.inf
+        self._items: set[Hashable] = set()
+        self._repeats = 0
+
+    def admits(self, item: Hashable) -> bool:
+        """Count a failure, and return whether to log it."""
+        if (now_s := time.monotonic()) >= self._ends_s:
+            self._ends_s, self._items, self._repeats = now_s + LOG_PERIOD_S, set(), 0
+        if item not in self._items:
+            self._items.add(item)
+            return True
+        self._repeats += 1
+        return self._repeats <= REPEATS_MAX
+
+
+def check_argument(function: Callable[[Any], object], argument: str) -> None:
+    """Raise ``TypeError`` unless ``function`` can be called with one argument."""
+    try:
+        with contextlib.suppress(ValueError):  # some built-in functions have no signature
+            signature_of(function).bind(None)
+    except TypeError:
+        raise TypeError(f"{function!r} must be a function of one argument, {argument}") from None
+
+
+def check_function(function: Callable[[Any], object], argument: str, *, is_async: bool) -> None:
+    """Raise ``TypeError`` if ``run`` would fail for every item, or finish items without work."""
+    # A decorator may supply arguments, and its wrapper still has the original signature.
+    if not hasattr(function, "__wrapped__"):
+        check_argument(function, argument)
+    if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+        raise TypeError(f"{function!r} contains `yield`, so calling it would not run its body")
+    if inspect.iscoroutinefunction(function) and not is_async:
+        raise TypeError("a coroutine function needs `await run_async(...)` instead of `run(...)`")
+
+
+def call_blocking(function: Callable[[Any], object], argument: object) -> None:
+    """Call a function, and fail if it has only returned a coroutine, as a lambda can."""
+    if inspect.iscoroutine(result := function(argument)):
+        result.close()
+        raise _CoroutineReturnedError(
+            "the function returned a coroutine, which was not run: pass the `async def` function "
+            "itself, or a functools.partial of it, to `run_async` or `async with singleton(...)`"
+        )
+
+
+async def call_async(
+    function: Callable[[Any], object], argument: object, subject: dict[str, Any]
+) -> None:
+    """Call a function and await its result. Raise ``CancelledError`` only for a cancelled caller.
+
+    The function gets its own task, so that the caller's count of cancellations is reliable. A
+    function that suppresses the cancellation has not finished its work, and does not keep the
+    caller running. ``subject`` identifies the work in the log.
+    """
+    caller = asyncio.current_task()
+    assert caller is not None
+    cancellations = caller.cancelling()
+    try:
+        if inspect.isawaitable(result := function(argument)):
+            await asyncio.ensure_future(result)
+    except asyncio.CancelledError as error:
+        if caller.cancelling() > cancellations:
+            raise
+        raise RuntimeError("the function awaited something cancelled") from error
+    except Exception as error:
+        if caller.cancelling() <= cancellations:
+            raise
+        log.error("a function failed while it was being cancelled", **subject, exc_info=error)
+    if caller.cancelling() > cancellations:
+        raise asyncio.CancelledError
+
+
+class _CoroutineReturnedError(TypeError):
+    """A blocking function has returned a coroutine. The message has no user data."""
+
+    is_loggable = True
