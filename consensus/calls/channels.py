@@ -12,6 +12,7 @@ from typing import Any, Final
 import attrs
 
 from consensus.calls.dispatcher import Dispatcher, PendingCommand, Target
+from consensus.calls.json_arguments import reject_other_types
 from consensus.calls.links import Poll
 from consensus.calls.options import CallOptions
 from consensus.calls.streams import Stream
@@ -235,7 +236,18 @@ class MachineChannel(Channel):
             warn_caller(warning)
         call = method.oldest_names(arguments)
         call.encode_result = as_text
-        return as_sent(call.encode(self.machine._raftyard_methods.codec)), False
+        try:
+            request = call.encode(self.machine._raftyard_methods.codec)
+        except TypeError:
+            self._check_json(method, arguments)
+            raise
+        if request.startswith(b'{"values":'):  # its arguments are not plain JSON
+            self._check_json(method, arguments)
+        return as_sent(request), False
+
+    def _check_json(self, method: Method, arguments: Arguments) -> None:
+        if self.machine._raftyard_json_only:
+            reject_other_types(f"{self.machine.__name__}.{method.name}", arguments)
 
     def decode(self, result: Any, options: CallOptions) -> Any:
         """Return the value of a result, or raise the exception for which it stands."""
