@@ -48,6 +48,9 @@ class Elections(HolderMachine):
     ) -> dict[str, Any]:
         """Become leader, or wait in the queue of candidates.
 
+        A leader should renew with ``heartbeat``. In a busy group, ``campaign`` waits behind other
+        commands, and the leadership can expire meanwhile; ``heartbeat`` goes ahead of them.
+
         Args:
             election: name of the election.
             candidate: name of the candidate, unique to one process.

@@ -8,7 +8,9 @@ refuses tokens that are smaller than the largest it has seen.
 
 from __future__ import annotations
 
-from typing import Any, ClassVar
+from collections.abc import Iterator
+from itertools import islice
+from typing import Any, ClassVar, Final
 
 import attrs
 
@@ -18,6 +20,9 @@ from consensus.machines.calls.encoding import call_endings
 from statemachines.checks import DELAY_MS_MAX, TTL_MS_MAX, check_integer, check_text, check_ttl_ms
 from statemachines.holders import NAMES_MAX, HolderMachine
 from statemachines.rows import Rows
+
+_GAUGES_MAX: Final = 100
+"""Periodic tasks in the metrics. Those whose last run is the oldest come first."""
 
 
 class Locks(HolderMachine):
@@ -57,6 +62,10 @@ class Locks(HolderMachine):
         for name in self._last_runs:  # a downtime counts towards an interval
             self._last_runs[name] += min(by_ms, 0)
 
+    def _raftyard_gauges(self, now_ms: int) -> Iterator[tuple[str, str, float]]:
+        for name, finished_ms in [*islice(self._last_runs.items(), _GAUGES_MAX)]:
+            yield "singleton_age_seconds", name, max(now_ms - finished_ms, 0) / 1000
+
     def dump(self) -> Rows:
         rows = super().dump()
         if not self._last_runs:
@@ -76,6 +85,9 @@ class Locks(HolderMachine):
 
         The call does not block. Call it again to find out whether the lock has been granted.
         Calling again renews the lock if you hold it, and keeps your place if you are waiting.
+
+        A holder should use ``renew`` instead. In a busy group, ``acquire`` waits behind other
+        commands, and the lock can expire meanwhile; ``renew`` goes ahead of them.
 
         Pass ``answer_ms`` to have dead waiters detected. Once ``is_waiting`` becomes false, you
         must call ``acquire`` again within that time. Otherwise you lose your place in the queue, or

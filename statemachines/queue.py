@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import heapq
 import json
 from bisect import bisect_left, insort
+from collections.abc import Iterator
 from typing import Any, ClassVar, Final
 
 import attrs
@@ -26,7 +28,7 @@ TOTAL_BYTES_MAX: Final = 128 * 1024 * 1024
 
 NUMBER_MAX: Final = 2**63
 LISTED_MAX: Final = 100
-"""Items in one result of ``failed_items``."""
+"""Items in one result of ``failed_items`` or ``list_items``."""
 
 DELAYED: Final = "delayed"
 """The item becomes free at ``visible_ms``."""
@@ -55,6 +57,10 @@ class MarkedItem(Item):
 
 def _mark(item: Item) -> str:
     return item.mark if isinstance(item, MarkedItem) else ""
+
+
+def _state(item: Item) -> str:
+    return "claimed" if item.receipt else _mark(item) or "free"
 
 
 class Queue(TimedMachine):
@@ -225,6 +231,53 @@ class Queue(TimedMachine):
         self._remove(id)
         return {"id": id}
 
+    @command
+    def discard_item(self, id: int) -> dict[str, Any]:
+        """Remove an item in any state. Return its last ``state``, which is None if it was gone.
+
+        A worker that has claimed the item is not interrupted, but its job becomes ``lost`` at the
+        next renewal. All members must run Raftyard 0.11 or later.
+        """
+        check_integer("id", id, 1, NUMBER_MAX)
+        if (item := self._items.get(id)) is None:
+            return {"state": None}
+        self._remove(id)
+        return {"state": _state(item)}
+
+    @query
+    def list_items(self, state: str, after: int = 0) -> list[dict[str, Any]]:
+        """Return up to 100 items in a state, whose IDs are greater than ``after``.
+
+        The states are "free", "claimed", "delayed" and "failed". Listing claimed or delayed items
+        scans the queue, so use ``size`` for monitoring.
+
+        Returns:
+            A dictionary for each item, with ``id``, ``item``, ``deliveries``, the ``worker`` and
+            ``receipt`` of its claim, and ``visible_ms`` (when its claim or delay ends). The last
+            three are None where they do not apply.
+        """
+        check_integer("after", after, 0, NUMBER_MAX)
+        if state in ("free", FAILED):
+            listed = self._failed if state == FAILED else self._free
+            first = bisect_left(listed, after + 1)
+            rows = [(each, self._items[each]) for each in listed[first : first + LISTED_MAX]]
+        elif state in ("claimed", DELAYED):
+            found = (it for it in self._items.items() if it[0] > after and _state(it[1]) == state)
+            rows = heapq.nsmallest(LISTED_MAX, found)
+        else:
+            raise Refused('state must be "free", "claimed", "delayed" or "failed"')
+        return [
+            {
+                "id": identity,
+                "item": json.loads(item.text),
+                "deliveries": item.deliveries,
+                "worker": item.worker or None,
+                "receipt": item.receipt or None,
+                "visible_ms": context.epoch_ms(item.visible_ms) if item.visible_ms else None,
+            }
+            for identity, item in rows
+        ]
+
     @query
     def failed_items(self, after: int = 0) -> list[dict[str, Any]]:
         """Return up to 100 failed items whose IDs are greater than ``after``.
@@ -268,6 +321,13 @@ class Queue(TimedMachine):
         if not self._free:
             return None
         return {"id": self._free[0], "item": json.loads(self._items[self._free[0]].text)}
+
+    def _raftyard_gauges(self, now_ms: int) -> Iterator[tuple[str, str, float]]:
+        free, failed = len(self._free), len(self._failed)
+        yield "jobs", "free", free
+        yield "jobs", "claimed", len(self._items) - free - self._delayed - failed
+        yield "jobs", DELAYED, self._delayed
+        yield "jobs", FAILED, failed
 
     def lapse(self, key: Key, now_ms: int) -> None:
         self._return_item(int(key[0]))

@@ -68,16 +68,18 @@ class Scheduler(TimedMachine):
 
         scheduler = replica.replicate(Scheduler())
         with replica:
-            scheduler.join(worker="w1", capacity=2, ttl_ms=10_000)
+            worker = str(uuid.uuid4())  # a new name in each process
+            scheduler.join(worker, capacity=2, ttl_ms=10_000)
             scheduler.submit(task="thumbnails", payload={"album": 7})
-            for work in scheduler.claim(worker="w1"):  # also a heartbeat
-                scheduler.complete(
-                    worker="w1", task=work["task"], attempt=work["attempt"], result="ok"
-                )
+            for work in scheduler.claim(worker):  # also a heartbeat
+                scheduler.complete(worker, work["task"], work["attempt"], result="ok")
 
     Guarantees: the oldest pending task is assigned to the worker with the most free capacity. A
     task has at most one worker and finishes once. It may be started more than once if a worker is
     slow or crashes, so its effects should be idempotent or check the attempt number.
+
+    A failed attempt is retried without a pause, and only the last 1,000 finished tasks are kept,
+    whether they are done or have failed. For work that must outlast an outage, use a ``Queue``.
     """
 
     _raftyard_renewals = call_endings("heartbeat", "claim", "complete", "fail")
@@ -97,6 +99,9 @@ class Scheduler(TimedMachine):
     @command
     def join(self, worker: str, capacity: int, ttl_ms: int) -> dict[str, int]:
         """Add a worker, or change its ``capacity`` or ``ttl_ms``.
+
+        Give each process a new name, such as a UUID. A restarted process that joins under its old
+        name keeps its running tasks, and is never told about them.
 
         Returns:
             A dictionary with ``expires_ms``, the time at which the worker is removed unless it

@@ -101,6 +101,9 @@ class Semaphores(TimedMachine):
         as in ``Locks.acquire``. If you pass neither, the call takes available permits even while
         other owners are waiting for a larger number.
 
+        A holder should renew with ``renew``. In a busy group, ``acquire`` waits behind other
+        commands, and the permits can expire meanwhile; ``renew`` goes ahead of them.
+
         Returns:
             A dictionary with ``held`` and the number of ``available`` permits. If the permits were
             granted, it also contains ``token`` and ``expires_ms``.

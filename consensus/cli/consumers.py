@@ -49,11 +49,13 @@ def list_consumers(client: SyncClient, machine: str, as_json: bool) -> None:
             duration(state.stalled_s) if state.stalled_s else "-",
             state.missed,
             state.position,
+            state.next_position or "-",
             state.owner or "not running",
         )
         for state in states
     ]
-    print_table(("consumer", "machine", "lag", "stalled", "missed", "position", "owner"), rows)
+    titles = "consumer", "machine", "lag", "stalled", "missed", "position", "next", "owner"
+    print_table(titles, rows)
 
 
 _alias = copy.copy(list_consumers)
@@ -76,14 +78,19 @@ def move(client: SyncClient, name: str, after: str, machine: str) -> None:
     """Move the consumer NAME to another position, even while it is running.
 
     If you move it forward, it never receives the events in between. If you move it back, it
-    receives events again.
+    receives events again. Positions are not consecutive: to skip one event, pass the position that
+    `raftyard consumers` shows as "next".
     """
     try:
         position = logged_position(int(after) if after.isdecimal() else after)
     except ValueError as error:
         raise click.BadParameter(str(error), param_hint="--after") from None
+    before = _read_consumers(client, machine) if after.isdecimal() else ()
     position = _propose(client, "move", machine, name, position=position)
     click.echo(f"the consumer {name!r} continues after position {position}")
+    for state in before:
+        if state.name == name and state.position <= position < (state.next_position or 0):
+            click.echo(f"no event was skipped: the next one is at position {state.next_position}")
 
 
 @consumer.command()

@@ -33,6 +33,7 @@ class ConsoleOperations:
         self.routes: dict[str, Route] = {
             "report": self._report,
             "timers": self._timers,
+            "jobs": self._jobs,
             "log": self._log,
             "browse": partial(self._forward, "/browse"),
             "methods": partial(self._forward, "/methods"),
@@ -54,6 +55,19 @@ class ConsoleOperations:
 
     async def _timers(self, _: Request) -> Answer:
         return {"timers": to_json(await self._client.list_timers(timeout_s=self._timeout_s))}
+
+    async def _jobs(self, request: Request) -> Answer:
+        arguments = {"state": request.get("state"), "after": request.get("after") or 0}
+        methods = (await post_call(self._client, "/methods", {}, self._timeout_s))["methods"]
+        # The methods of a machine that is served alone have no prefix.
+        prefix = f"{request.get('queue')}." if any("." in it["method"] for it in methods) else ""
+        body = {"method": f"{prefix}list_items", "args": arguments}
+        jobs = (await post_call(self._client, "/query", body, self._timeout_s))["result"]
+        try:
+            shown = [{**job, "item": _as_text(job["item"])} for job in jobs]
+        except (TypeError, KeyError):  # a refusal, or a subclass's own method of that name
+            raise BadRequest(f"the jobs cannot be listed: {_as_text(jobs):.200}") from None
+        return {"jobs": shown, "prefix": prefix}
 
     async def _log(self, request: Request) -> Answer:
         names = ("command", "contains", "kind", "end_index", "last")

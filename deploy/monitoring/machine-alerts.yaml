@@ -168,6 +168,24 @@ groups:
           summary: "The consumer {{ $labels.consumer }} of {{ $labels.job }} is not handling its events"
           description: Start the consumer, or read its log. `raftyard consumers` shows its lag.
 
+      - alert: RaftyardQueueStuck
+        expr: |
+          max by (job, machine) (raftyard_jobs{job=~"raftyard.*", state="free"}) > 0
+          unless max by (job, machine) (rate(raftyard_commands_total{command=~"ack|pop"}[5m])) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Jobs are waiting in {{ $labels.machine }} of {{ $labels.job }}, and none finishes"
+          description: Start a worker, or read its log. The console's Jobs page shows who has claimed jobs.
+
+      - alert: RaftyardJobsFailed
+        expr: max by (job, machine) (raftyard_jobs{job=~"raftyard.*", state="failed"}) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "Jobs in {{ $labels.machine }} of {{ $labels.job }} have failed for good"
+          description: Find the error in a worker's log. Then retry or discard them on the console's Jobs page.
+
       - alert: RaftyardBackupOverdue
         expr: |
           min by (job) (raftyard_backup_age_seconds{job=~"raftyard.*"})

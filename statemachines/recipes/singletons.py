@@ -328,7 +328,7 @@ class Singleton:
         if not (is_from_check or isinstance(error, _UnrecordedError)):
             if self._log_limit.admits(type(error)):
                 log.error("a singleton failed", **_subject(request), exc_info=error)
-        elif request.lease.lost and self._log_limit.admits(LeaseLost):
+        elif request.lease.lost and self._log_limit.admits("lost"):
             log.warning("a singleton has lost its lock during a run", **_subject(request))
 
     def _ends_task(self, error: BaseException) -> bool:

@@ -15,6 +15,7 @@ from consensus import MethodMachine, command, context
 from consensus.group.events.consumers import encode_command
 from consensus.problems import Code
 from consensus.testing import ReplicaGroup
+from statemachines import Queue
 from tests.interop import require_program
 from tests.waiting import wait_until_sync
 
@@ -78,6 +79,18 @@ SERIES = {
     },
     "TimerFailing": {"raftyard_timers_failing": ("0", "1")},
     "ConsumerStuck": {"raftyard_consumer_stalled_seconds": ("40", "0+60")},
+    "QueueStuck": {
+        'raftyard_jobs machine="busy",state="free"': ("9", "9"),
+        'raftyard_commands_total machine="busy",command="ack"': ("0+1", "5"),
+        'raftyard_commands_total machine="busy",command="extend"': ("0+20", "0+20"),
+        'raftyard_commands_total machine="other",command="ack"': ("0+1", "0+1"),
+        'raftyard_jobs machine="idle",state="free"': ("0", "0"),
+        'raftyard_jobs machine="idle",state="delayed"': ("3", "3"),
+    },
+    "JobsFailed": {
+        'raftyard_jobs state="failed"': ("0", "1"),
+        'raftyard_jobs state="delayed"': ("3", "0"),
+    },
     "BackupOverdue": {
         "raftyard_backup_age_seconds": ("7000", "7300"),
         "raftyard_backup_interval_seconds": ("3600", "3600"),
@@ -170,7 +183,7 @@ class Shop(MethodMachine):
 
 def test_a_member_has_each_metric_and_label_that_they_use(tmp_path, monkeypatch):
     monkeypatch.setattr("consensus.report.STUCK_CONSUMER_S", 0)
-    with ReplicaGroup(Shop, size=1, ports=True, backup_directory=tmp_path) as group:
+    with ReplicaGroup(Shop, Queue, size=1, ports=True, backup_directory=tmp_path) as group:
         replica = group.replicas["a"]
         group.proxy(Shop).sell()
         group.client().propose(encode_command("claim", "Shop", "bill", owner="w", ttl_ms=1), 30)

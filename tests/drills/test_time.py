@@ -148,7 +148,7 @@ def test_consumers_do_not_run(drill, monkeypatch):
         drill.add()
     with monkeypatch.context() as impatient:
         impatient.setattr("consensus.report.STUCK_CONSUMER_S", 0.5)
-        drill.advice("consumer-stuck", "Start the consumer", "skip an event or remove the consumer")
+        drill.advice("consumer-stuck", "Start the consumer", "consumer move", "consumer remove")
         drill.advice("consumer-behind", "Run the consumer, or remove it")
         assert consume(drill, "run") == drill.acknowledged[1:]
         drill.raftyard("consumer", "move", "moved", "--after", "now")

@@ -9,10 +9,16 @@ import sys
 import threading
 from pathlib import Path
 
-from consensus import Replica, SyncClient, proxy, with_options
+from consensus import MethodMachine, Replica, SyncClient, command, context, proxy, with_options
 from statemachines import Locks, Queue, Semaphores, consume, hold, singleton
 
 TTL_S = 20
+
+
+class Outbox(MethodMachine):
+    @command
+    def send(self, mail: str) -> None:
+        context.emit(mail)
 
 
 def exclusively(name):
@@ -45,6 +51,8 @@ if __name__ == "__main__":
             own, members, directory, client_address=client_address, snapshot_entries=50
         )
         locks, semaphores, jobs = map(caller.replicate, (Locks(), Semaphores(), Queue()))
+        caller.replicate(Queue(), "mails")
+        caller.replicate(Outbox())
     else:
         caller = SyncClient(client_address.split(","))
         locks, semaphores, jobs = (proxy(caller, each) for each in (Locks, Semaphores, Queue))

@@ -9,16 +9,18 @@ from pathlib import Path
 
 import pytest
 
-from consensus import Entry, SyncClient, proxy
+from consensus import Entry, InvalidCommand, SyncClient, proxy
 from consensus.group.events.consumers import PREFIX
 from consensus.group.events.history import EventHistory
 from consensus.launcher.ports import free_addresses
 from consensus.machines.adapter import adapter_of
 from consensus.methods import encode_call
+from consensus.runtime.releases import is_at_least
 from consensus.statemachine import NodeContext, run_steps
-from statemachines import Locks, Queue, Semaphores
+from statemachines import Locks, Queue, Semaphores, consume, subscribe
 from tests.statemachines.driver import Driver, refused, snapshot_bytes
 from tests.upgrade.make_samples import STORED
+from tests.upgrade.recipes_program import Outbox
 from tests.upgrade.releases import PRESENT
 from tests.waiting import wait_until_sync
 
@@ -80,6 +82,18 @@ def test_an_argument_that_the_first_release_refused_has_no_effect_in_its_log():
     assert queue.apply(Entry(1, 2, 0, encode_call("push", arguments, checked=True))) == {"id": 1}
 
 
+def run_fails_once(recipe):
+    attempts = []
+
+    def work(item):
+        attempts.append(item.id)
+        assert len(attempts) > 1
+        recipe.close()
+
+    recipe.run(work)
+    assert attempts == [attempts[0]] * 2
+
+
 @pytest.mark.slow
 @pytest.mark.timeout(400)
 def test_recipes_of_both_releases_work_throughout_a_rolling_upgrade(tmp_path, previous):
@@ -115,10 +129,26 @@ def test_recipes_of_both_releases_work_throughout_a_rolling_upgrade(tmp_path, pr
             start(number, previous, peers[number], ports[number], *peers)
         for release in previous, PRESENT:
             start(release.name, release, "", ",".join(ports))
+        client = stack.enter_context(SyncClient(ports[0]))
+        mails = proxy(client, Queue, "mails", timeout_s=100)
+        outbox = proxy(client, Outbox, timeout_s=100)
+        mails.push("a"), outbox.send("a")
+        run_fails_once(consume(mails))
+        run_fails_once(subscribe(outbox, name="mailer"))
+        unwanted, report = mails.push("b")["id"], client.report(100)
+        has_discard = is_at_least(report.members[0].release, "0.11.0")
+        assert bool(report.jobs) == has_discard
         for number in range(3):
             all_work()
+            if number == 2:  # the last old member counts even while it is down
+                last = processes.pop(number)
+                last.communicate(timeout=100)
+                assert last.returncode == 0
+            if not has_discard:
+                with pytest.raises(InvalidCommand, match="discard_item"):
+                    mails.discard_item(unwanted)
             start(number, PRESENT, peers[number], ports[number], *peers)
         all_work()
-        with SyncClient(ports) as client:  # the group accepts the new arguments now
-            assert proxy(client, Queue).push(0, delay_ms=1)["id"]
+        assert proxy(client, Queue).push(0, delay_ms=1)["id"]  # the new arguments are accepted
+        assert mails.discard_item(unwanted) == {"state": "free"}
         all_work()

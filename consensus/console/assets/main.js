@@ -6,6 +6,7 @@ import { formDialog } from "./dialogs.js";
 import { badge, button, fill, h, sentence } from "./dom.js";
 import { addressedPage, markPage, setUpHeader } from "./frame.js";
 import { followGroup, group, reportView } from "./group.js";
+import { jobsPage } from "./jobs.js";
 import { logPage } from "./log.js";
 import { overviewPage } from "./overview.js";
 import { statePage } from "./state.js";
@@ -18,6 +19,7 @@ const PAGES = new Map([
   ["state", { title: "State", create: statePage }],
   ["log", { title: "Log", create: logPage }],
   ["timers", { title: "Timers", create: timersPage }],
+  ["jobs", { title: "Jobs", create: jobsPage }],
   ["calls", { title: "Calls", create: callsPage }],
 ]);
 

@@ -4,6 +4,7 @@ import { chart } from "./charts.js";
 import { badge, empty, facts, h, heading, table } from "./dom.js";
 import { number, plural } from "./format.js";
 import { group, onReport, reportView } from "./group.js";
+import { queueCounts } from "./jobs.js";
 import { memberTable } from "./members.js";
 import { problemList, problemsOf } from "./problems.js";
 import { failingTimers, pendingTimers } from "./timers.js";
@@ -36,6 +37,7 @@ export function overviewPage(_, signal) {
       chart(signal, "Command latency", percentiles("calls"), latency, 0.002),
       chart(signal, "Query latency", percentiles("queries"), latency, 0.002),
     ),
+    view("div", queueCounts),
     h("div.columns", view("section.card", consumers), view("section.card", timers)),
   );
   onReport(signal, () => (content.hidden = !group.report));

@@ -28,6 +28,18 @@ function slowCalls({ members }) {
   return [...found.values()];
 }
 
+function failedJobs({ jobs }) {
+  return Object.entries(jobs)
+    .filter(([, { failed }]) => failed > 0)
+    .map(([queue, { failed }]) => ({
+      code: "failed-jobs",
+      severity: "note",
+      text: `the queue ${queue} has ${plural(failed, "failed job")}`,
+      remedy: "Find the error in a worker's log. Then retry or discard each job on the Jobs page.",
+      members: [],
+    }));
+}
+
 export function problemsOf(report) {
   const remedy = "Let it do less work: the other calls of its member wait for it.";
   const note = (code, text, members) => ({ code, severity: "note", text, remedy, members });
@@ -41,7 +53,8 @@ export function problemsOf(report) {
   );
   const lacksBackups =
     !group.development && report.members.every(({ details }) => details && !details.backup);
-  return [...report.problems, ...running, ...slow, ...(lacksBackups ? [NO_BACKUPS] : [])];
+  const notes = [...failedJobs(report), ...running, ...slow];
+  return [...report.problems, ...notes, ...(lacksBackups ? [NO_BACKUPS] : [])];
 }
 
 const withCode = (text) => text.split("`").map((part, at) => (at % 2 ? h("code", part) : part));

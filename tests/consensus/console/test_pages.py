@@ -18,7 +18,7 @@ from consensus import MethodMachine, Refused, Replica, Table, command, context, 
 from consensus.launcher.ports import free_addresses
 from consensus.report import GroupReport, Histogram, MemberDetails, MemberView
 from consensus.runtime.security.credentials import create_credential
-from statemachines import subscribe
+from statemachines import Queue, subscribe
 from tests.chaos.report.browser import chromium
 from tests.consensus.console.programs import TIMEOUT_S, GroupTab, raftyard
 from tests.interop import require_program
@@ -33,6 +33,7 @@ PAGES = {
     "state?path=shop&path=orders": "Next page",
     "log": "shop.fill",
     "timers": "shop.remind",
+    "jobs?queue=mails&state=free": "Next page",
     "calls": "Applied commands",
 }
 
@@ -96,12 +97,21 @@ def tab(browser):
 
 @pytest.fixture(scope="module")
 def address(tmp_path_factory):
-    """A member with a secret, a failing timer, a consumer that has stopped, and no backups."""
+    """A member with a secret, a failing timer, a consumer that has stopped, jobs, no backups."""
     peer, client = free_addresses(2)
     directory = tmp_path_factory.mktemp("member")
     replica = Replica(peer, [], directory, client_address=client, secret=SECRET)
     shop = replica.replicate(Shop(), "shop")
+    mails = replica.replicate(Queue(), "mails")
     with replica:
+        for _ in range(3):
+            mails.push([MARKUP, 2**70])
+            claim = mails.claim("worker", 3_600_000)
+            mails.fail_item(claim["id"], claim["receipt"])
+        for _ in range(102):
+            mails.push(MARKUP * 10)
+        mails.claim(MARKUP, 3_600_000)
+        mails.push("later", delay_ms=3_600_000)
         shop.fill(MARKUP)
         for _ in subscribe(shop, name="billing"):
             break
@@ -128,6 +138,31 @@ def test_the_overview_names_what_needs_attention(tab, url):
     tab.wait("document.querySelector('.chart polyline')")
 
 
+def test_an_operator_lists_retries_and_discards_jobs(tab, url):
+    tab.open(url)
+    tab.see("The queue mails has 3 failed jobs", ".problems")
+    tab.click("3 failed in mails")
+    tab.see(f'["{MARKUP}", {2**70}]', ".jobs td")
+    tab.click("Retry job 1")
+    tab.see_all(".jobs td:first-child", ["2", "3"])
+    for counted, text, job in (
+        ("2 failed", MARKUP, 2),
+        ("1 claimed", MARKUP, 4),
+        ("1 delayed", "later", 106),
+    ):
+        tab.click(f"{counted} in mails")
+        tab.see(text, ".jobs td")
+        assert tab.texts("main img") == []
+        tab.click(f"Discard job {job}")
+        tab.confirm("Discard")
+        tab.see(f"Job {job} was discarded", "#toasts")
+    tab.see("There are no delayed jobs")
+    tab.click("102 free in mails")
+    tab.click("Next page")
+    tab.see_all(".jobs td:first-child", ["104", "105"])
+    tab.see_all("main td a", ["102", "0", "0", "1"])
+
+
 def test_the_log_marks_errors_and_a_form_shows_the_fields_of_a_record(tab, url):
     tab.open(url, "log?kind=timer")
     tab.see("raised ZeroDivisionError", ".badge")
@@ -137,6 +172,7 @@ def test_the_log_marks_errors_and_a_form_shows_the_fields_of_a_record(tab, url):
 
 def test_the_state_is_paged_with_the_keyboard(tab, url):
     tab.open(url, "state")
+    tab.click("shop")
     tab.click("orders")
     tab.see("Next page")
     tab.page.evaluate("document.getElementById('next').focus()")
@@ -225,6 +261,12 @@ def test_a_credential_for_queries_shows_what_it_may_and_why_not_more(tab, addres
             tab.go(page)
             tab.see(page.title(), "h1")
             tab.see("credential", "[role=alert]")
+        tab.go("jobs?queue=mails&state=failed")
+        tab.click("Retry job 3")
+        tab.see("credential", "#toasts")
+        tab.click("Discard job 3")
+        tab.click("Discard", "dialog button")
+        tab.see("credential", "dialog [role=alert]")
         assert "credential" in console.call("command", method="shop.remind")["message"]
         assert console.call("query", method="shop.statistics")["status"] == "answered"
         console.process.send_signal(signal.SIGINT)
@@ -284,9 +326,16 @@ def test_details_without_counters_give_no_rate(tab, url):
 
 def test_a_user_kills_the_leader_and_sees_a_refused_source(tab, tmp_path: Path):
     source = tmp_path / "shop.py"
-    source.write_text("from statemachines import Counter as Shop")
+    source.write_text("from statemachines import Queue as Shop")
     with raftyard(tmp_path, "dev", "shop:Shop") as console:
         tab.open(console.url)
+        tab.see("Healthy", ".tiles")
+        console.call("command", method="push", arguments={"item": "x"})
+        tab.click("1 free in Queue")  # the methods of a single machine have no prefix
+        tab.click("Discard job 1")
+        tab.confirm("Discard")
+        tab.see("There are no free jobs")
+        tab.go("overview")
         tab.see("Healthy", ".tiles")
         leader = tab.texts(".tiles dd > span")[1]
         tab.page.evaluate(f"document.getElementById('process-{leader}').focus()")

@@ -118,9 +118,8 @@ def test_a_consumer_that_handles_no_events_is_a_warning(monkeypatch):
         assert [(each.name, each.lag) for each in report().consumers] == [("billing", 0)]
         for number in range(3):
             shop.sell(number)
-        assert [*wait_for(report, lambda it: it.problems).problems] == [
-            "warning: the consumer 'billing' of Shop does not run; its lag is 3"
-        ]
+        (problem,) = wait_for(report, lambda it: it.problems).problems
+        assert problem.cause == "the consumer 'billing' of Shop does not run; its lag is 3"
         while report().consumers[0].lag:
             list(subscribe(shop, name="billing", idle_s=0.1))
         assert not report().problems
