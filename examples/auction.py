@@ -46,5 +46,5 @@ auction = replica.replicate(Auction())
 sales = subscribe(auction, name="billing", ttl_s=5)
 with replica:
     threading.Thread(target=read_bids, daemon=True).start()
-    for sale in sales:  # in one process at a time; another continues if that one dies
-        charge(*sale.value, idempotency_key=sale.id)
+    # One process at a time charges. A charge that raises an exception is retried.
+    sales.run(lambda sale: charge(*sale.value, idempotency_key=sale.id))

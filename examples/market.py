@@ -123,6 +123,10 @@ def shop(market) -> None:
         time.sleep(0.12 + 0.05 * math.sin(time.monotonic() / 5))
 
 
+def ship(event) -> None:
+    time.sleep(0.01)  # stands in for printing a label
+
+
 def main() -> None:
     with SyncClient(os.environ["RAFTYARD_ENDPOINTS"]) as client:
         market = proxy(client, Market)
@@ -131,8 +135,7 @@ def main() -> None:
             threading.Thread(target=shop, args=[market], daemon=True).start()
         while True:
             with contextlib.suppress(ConsensusError):
-                for _ in subscribe(market, Order, name="shipping"):
-                    time.sleep(0.01)  # stands in for printing a label
+                subscribe(market, Order, name="shipping").run(ship)
 
 
 if __name__ == "__main__":

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 
+from consensus import Refused
 from examples.machines.group import run
 from statemachines import ServiceRegistry
 
@@ -21,7 +22,10 @@ async def instance(registry: ServiceRegistry, name: str, address: str) -> None:
     await registry.register.aio("web", name, address, ttl_ms=TTL_MS)
     while True:
         await asyncio.sleep(TTL_MS / 4000)
-        await registry.heartbeat.aio("web", name)
+        try:
+            await registry.heartbeat.aio("web", name)
+        except Refused:  # the registration has expired during a long pause
+            await registry.register.aio("web", name, address, ttl_ms=TTL_MS)
 
 
 async def discover(registry: ServiceRegistry, expected: int) -> None:

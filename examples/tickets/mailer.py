@@ -12,6 +12,11 @@ outbox = Path("outbox")
 outbox.mkdir(exist_ok=True)
 
 client = SyncClient(os.environ["RAFTYARD_ENDPOINTS"], secret=os.environ.get("RAFTYARD_SECRET"))
-for event in subscribe(proxy(client, Tickets), Ticket, name="mailer"):
+
+
+def send(event):
     ticket = event.value
     (outbox / f"{event.id}.txt").write_text(f"Dear {ticket.guest}, seat {ticket.seat} is yours.\n")
+
+
+subscribe(proxy(client, Tickets), Ticket, name="mailer").run(send)

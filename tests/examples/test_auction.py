@@ -68,3 +68,25 @@ def test_each_lot_is_charged_once_although_processes_are_killed(tmp_path):
         assert [process.wait(60) for process in processes.values()] == [0, 0, 0]
     assert charges() == sorted(expected)
     assert sum(printed(own).count("charged") for own in addresses) <= len(expected) + 2
+
+
+@pytest.mark.slow
+@pytest.mark.new_interpreter
+def test_a_charge_that_raises_is_retried_and_keeps_the_member_running(tmp_path):
+    """The bidder's name is not UTF-8, so it cannot be written to the file."""
+    log, environment = tmp_path / "log", {"PYTHONPATH": str(ROOT), "PYTHONUTF8": "1"}
+    with (
+        log.open("w") as output,
+        subprocess.Popen(
+            [sys.executable, "-m", "examples.auction", *free_addresses(1)],
+            cwd=tmp_path,
+            env={**os.environ, **environment},
+            stdin=subprocess.PIPE,
+            stderr=output,
+        ) as process,
+    ):
+        process.stdin.write(b"vase Ren\xe9 20\n")
+        process.stdin.flush()
+        wait_until_sync(lambda: "attempts=2" in log.read_text(), 60)
+    assert process.returncode == 0
+    assert "UnicodeEncodeError" in log.read_text()

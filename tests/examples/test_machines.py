@@ -2,9 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import pytest
 
+from examples.machines import service_discovery
+from statemachines import ServiceRegistry
 from tests.examples.running import output_of, run_example
+from tests.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -30,6 +35,17 @@ def test_service_discovery(engine: str) -> None:
     assert "client: web-1 at 10.0.1.10:80, web-2 at 10.0.1.11:80\n" in before
     assert "client: web-2 at 10.0.1.11:80\n" in after
     assert output.endswith("client: nobody is there\n")
+
+
+async def test_an_instance_registers_again_after_it_has_expired(replica_group) -> None:
+    group = replica_group(ServiceRegistry, size=1)
+    registry = group.proxy(ServiceRegistry)
+    instance = asyncio.create_task(service_discovery.instance(registry, "web-1", "host:80"))
+    for _ in range(2):
+        await wait_until(lambda: bool(registry.discover("web")["instances"]), 60)
+        group.advance(60)
+    assert instance.cancel()
+    await asyncio.wait([instance])
 
 
 def test_leader_election(engine: str) -> None:

@@ -73,7 +73,9 @@ def test_the_service_survives_a_kill_an_edit_a_restore_and_a_deployment(reader, 
     reader.run("rm outbox/*")
     assert re.search(r"Seat 3: alan\s+\(paid\)", follow("Restore the backup on permanent members"))
     assert reader.run("raftyard timers").count("expire") == 3
-    reader.run("raftyard call pay seat=1; until grep -rs ada outbox; do sleep 0.2; done")
+    reader.run("rmdir outbox; raftyard call pay seat=1")  # the mailer fails until it is back
+    reader.run("until grep -s FileNotFoundError mailer.out; do sleep 0.2; done; mkdir outbox")
+    reader.run("until grep -rs ada outbox; do sleep 0.2; done")
     assert reader.run("cat outbox/*") == "Dear ada, seat 1 is yours.\n"
 
     deployed = follow("Deploy a changed command")
@@ -83,4 +85,5 @@ def test_the_service_survives_a_kill_an_edit_a_restore_and_a_deployment(reader, 
     assert '"Donald"' in reader.run("raftyard query taken")
     follow("Stop the service")
     for log in tmp_path.glob("*.out"):
-        assert "Traceback" not in log.read_text(), log.read_text()
+        text = log.read_text()
+        assert text.count("Traceback") == text.count("an event has failed"), text
