@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import functools
 import math
+import shlex
 import types
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
@@ -135,6 +136,8 @@ class ConsumerReport:
         owner: the process that runs the consumer. It is None if no process does.
         stalled_s: how long the member has seen the consumer stay at this position while events were
             waiting.
+        next_position: the position of the first waiting event; moving the consumer there skips that
+            event. It is None if there is none, or if the member does not report it. New in 0.11.
     """
 
     machine: str
@@ -144,6 +147,7 @@ class ConsumerReport:
     missed: int
     owner: str | None
     stalled_s: float
+    next_position: int | None = None
 
 
 @attrs.frozen
@@ -317,6 +321,8 @@ class GroupReport:
         switch_open_s: how long the switch in progress has been holding back commands, or 0.
         needed_label: usually None. If no reachable member can apply the rest of the log, this is
             the label of the program that you must start on a member before commands can continue.
+        jobs: the numbers of "free", "claimed", "delayed" and "failed" jobs of each ``Queue``. It is
+            empty if the reporter runs an older release. New in 0.11.
     """
 
     reporter: str
@@ -335,6 +341,7 @@ class GroupReport:
     is_migrating: bool = False
     switch_open_s: float = 0.0
     needed_label: str | None = None
+    jobs: dict[str, dict[str, int]] = attrs.field(factory=dict, hash=False)
 
     @property
     def details(self) -> dict[str, MemberDetails]:
@@ -439,12 +446,7 @@ class GroupReport:
             yield Problem(Code.TIMER_FAILING, text, [call])
         for consumer in self.consumers:
             if consumer.stalled_s >= STUCK_CONSUMER_S:
-                state = "has stopped handling events" if consumer.owner else "does not run"
-                text = (
-                    f"the consumer {consumer.name!r} of {consumer.machine} {state}; "
-                    f"its lag is {consumer.lag}"
-                )
-                yield Problem(Code.CONSUMER_STUCK, text, [consumer.name])
+                yield _stuck(consumer)
         if savers := self._overdue_savers():
             text = f"a backup is overdue: without {', '.join(savers)}, no member saves any"
             yield Problem(Code.BACKUP_OVERDUE, text, savers)
@@ -513,6 +515,21 @@ def cut_off(name: str, address: str) -> Problem:
     text = f"the member {name} is running, but its peers get no answer from it at {address}"
     remedy = "Unless it reports another cause, check the network and the firewall between them"
     return advised(Code.MEMBER_UNREACHABLE, text, [name], remedy=remedy)
+
+
+def _stuck(consumer: ConsumerReport) -> Problem:
+    state = "has stopped handling events" if consumer.owner else "does not run"
+    text = (
+        f"the consumer {consumer.name!r} of {consumer.machine} {state}; its lag is {consumer.lag}"
+    )
+    if consumer.next_position is None:
+        return Problem(Code.CONSUMER_STUCK, text, [consumer.name])
+    which = shlex.join([consumer.name, "--machine", consumer.machine])
+    remedy = (
+        "Start the consumer, or read its log. To skip its next event, run `raftyard consumer move "
+        f"{which} --after {consumer.next_position}`. `raftyard consumer remove` removes a consumer"
+    )
+    return advised(Code.CONSUMER_STUCK, text, [consumer.name], remedy=remedy)
 
 
 def _is_reliable(member: MemberView) -> bool:

@@ -387,6 +387,10 @@ class StateMachine(abc.ABC):
     def _raftyard_next_due_ms(self) -> int | None:
         return None
 
+    def _raftyard_gauges(self, now_ms: int) -> Iterable[tuple[str, str, float]]:
+        """Return each gauge's metric, label and value. It runs in the event loop: do not scan."""
+        return ()
+
     def _raftyard_postpone(self, by_ms: int) -> None:
         pass
 

@@ -33,9 +33,9 @@ _json = click.option("--json", "as_json", is_flag=True, help="Print all fields a
 def status(client: SyncClient, as_json: bool) -> None:
     """Show the group's members, problems and other details.
 
-    The details include backups, timers and event consumers. One endpoint is enough to see the whole
-    group. With --json, the entry for each endpoint contains that member's status, and the group's
-    status under "report".
+    The details include backups, timers, event consumers and job queues. One endpoint is enough to
+    see the whole group. With --json, the entry for each endpoint contains that member's status, and
+    the group's status under "report".
 
     Exits with 1 if an endpoint does not answer, or if two different groups are found.
     """
@@ -153,6 +153,8 @@ def _facts(report: GroupReport) -> Iterator[tuple[str, str]]:
     if consumers := sorted(report.consumers, key=lambda each: -each.lag):
         lags = [f"{each.name} {each.lag} behind" for each in consumers[:NAMED_CONSUMERS_MAX]]
         yield "consumers", f"{', '.join(lags)}; see `raftyard consumers`"
+    for machine, jobs in report.jobs.items():
+        yield "jobs", f"{machine}: " + ", ".join(f"{n} {state}" for state, n in jobs.items())
     slow, versions, priorities = defaultdict(list), defaultdict(list), []
     for name, details in report.details.items():
         if details.running_query:

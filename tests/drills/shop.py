@@ -151,12 +151,17 @@ class Drill:
         sources._FILES.pop(self.label, None)  # a new process would not have computed that label
         return self.release((SOURCE_LABEL, repr(self.label)), *changes, **options)
 
-    def found(self, release, options_of_a=(), **options):
+    def found(self, release, options_of_a=(), other_machines=(), **options):
         """Start a group, store data on all members, and start the load."""
         defaults = {"checking": False, "timeout_s": WAIT_S, "secret": SECRET, **TIMING}
         self.machine = release.Shop
         self.group = ReplicaGroup(
-            self.machine, ports=True, parent=self.directory, start=False, **defaults | options
+            self.machine,
+            *other_machines,
+            ports=True,
+            parent=self.directory,
+            start=False,
+            **defaults | options,
         )
         if "clock" not in options:
             self.group.clock.of_member = lambda name: None  # the clock of the host

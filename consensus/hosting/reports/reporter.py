@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Final
 import attrs
 
 from consensus import __version__
-from consensus.errors import ConsensusError
+from consensus.errors import ConsensusError, EventsCompacted
 from consensus.group.program.switch.messages import needed_label
 from consensus.group.program.switch.rules import latest_state
 from consensus.group.service import LeaderRequest
@@ -213,7 +213,24 @@ class Reporter:
             is_migrating=switch.is_migrating,
             switch_open_s=node.group.switch_reports.open_s(),
             needed_label=needed_label(progress, {status.node_id, *answering} - learners),
+            jobs=self._jobs(),
         )
+
+    def gauges(self, metric: str) -> list[tuple[str, str, float]]:
+        """Return the machine, label and value of each sample that machines have for a metric."""
+        node = self._runner.node
+        return [
+            (machine, label, value)
+            for machine, adapter in node.group.router.with_methods.items()
+            for name, label, value in adapter.machine._raftyard_gauges(node.clock_ms())
+            if name == metric
+        ]
+
+    def _jobs(self) -> dict[str, dict[str, int]]:
+        jobs: dict[str, dict[str, int]] = {}
+        for machine, state, count in self.gauges("jobs"):
+            jobs.setdefault(machine, {})[state] = int(count)
+        return jobs
 
     def _with_own_knowledge(self, member: MemberView) -> MemberView:
         """Complete the leader's view. Voters that reach only the leader cannot replace it.
@@ -422,11 +439,14 @@ class Reporter:
         for machine in node.group.versions():
             for name, state in sorted(history.consumers(machine).items()):
                 place = machine, name, state.position
+                first = None
                 if lag := history.count_after(machine, state.position):
                     stalled[place] = self._stalled.get(place, now_s)
+                    with contextlib.suppress(EventsCompacted):
+                        [(first, _)] = history.read(machine, state.position, 1)
                 owner = state.owner if state.expires_ms > node.clock_ms() else None
                 stalled_s = now_s - stalled.get(place, now_s)
-                found.append(ConsumerReport(*place, lag, state.missed, owner, stalled_s))
+                found.append(ConsumerReport(*place, lag, state.missed, owner, stalled_s, first))
         self._stalled = stalled
         return tuple(found)
 
