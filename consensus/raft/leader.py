@@ -213,7 +213,7 @@ def transfer_leadership(state: RaftState, target: NodeId, *, automatic: bool = F
     if target == state.node_id or not state.configuration.is_voter(target):
         raise BadTransferTarget(f"{target!r} is not another voter of this group")
     state.transfer_target = target
-    state.transfer_is_automatic = automatic
+    state.transfer_is_automatic = automatic or state.machine_stalled
     state.quorum_elapsed = 0
     _continue_transfer(state)
 

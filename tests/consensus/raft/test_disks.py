@@ -7,7 +7,7 @@ import copy
 import pytest
 
 from consensus.raft.invariants import LogRolledBack
-from consensus.raft.messages import AppendEntries
+from consensus.raft.messages import AppendEntries, TimeoutNow
 from tests.consensus.raft.group import group_with_leader, of_kind
 
 TIMEOUT = 10
@@ -47,6 +47,15 @@ def test_leadership_goes_to_the_member_whose_machine_is_not_stalled(healthy):
     for name in "abc":
         group[name].machine_stalled = name != healthy
     assert leaders_after(group, 2 * TIMEOUT) == [healthy]
+
+
+@pytest.mark.parametrize("is_stalled", [False, True])
+def test_a_requested_transfer_away_from_a_stalled_machine_is_automatic(is_stalled):
+    group = group_with_leader()
+    group["a"].machine_stalled = is_stalled
+    group["a"].transfer_leadership("b")
+    group.run("a")
+    assert group.drop(lambda it: isinstance(it, TimeoutNow) and it.automatic == is_stalled)
 
 
 def test_reads_cause_no_retransmission_to_a_member_that_is_syncing():
