@@ -170,6 +170,13 @@ class Slowness:
         return len(blocks_s) >= BLOCKS_MIN and sum(blocks_s) >= slow_s
 
 
+def _unsynced_s(engine: Engine) -> float | None:
+    try:
+        return engine.stats().unsynced_s
+    except Exception:  # a custom engine without working statistics can still run a bare node
+        return None
+
+
 def _sample_of(engine: Engine, applier: Applier) -> _Sample:
     # A pause, a restore, a deployment and a long query have their own problems.
     applies = applier.layer.can_lead() and not (applier.paused.is_set() or applier.is_restoring)
@@ -179,7 +186,7 @@ def _sample_of(engine: Engine, applier: Applier) -> _Sample:
         applier.applied.index,
         sum(len(run.commands) for run in applier.scheduler.applying),
         applies and applier.scheduler.has_batches,
-        engine.stats().unsynced_s,
+        _unsynced_s(engine),
         lacks_descriptors(),
         applier.scheduler.batch_steps,
         applier.layer.applied_calls(),

@@ -8,6 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from consensus import Node, Proposal, ProposalId
+from consensus.machines.outcomes import large
 from consensus.node import slowness
 from consensus.node.slowness import SAMPLE_S, SLOW_S, Slowness, _Sample
 from consensus.problems import Code
@@ -161,3 +162,38 @@ async def test_a_node_that_has_ended_is_not_slow(halts):
             await node.stop()
         await asyncio.sleep(2 * SLOW_S)
         assert not node.status().slow_cause
+
+
+def not_implemented():
+    raise NotImplementedError
+
+
+@pytest.mark.parametrize("stats", [not_implemented, dict, {"sent": 0}])
+@simulated
+async def test_an_engine_needs_no_working_statistics(stats):
+    engine = ScriptedEngine()
+    engine.stats = stats
+    async with Node(Hung(), engine) as node:
+        commit(engine, 1)
+        await asyncio.sleep(2 * SLOW_S)
+        assert node.status().slow_cause == "commands"
+
+
+@pytest.mark.parametrize("kind", [InSteps, Hung, Polling])
+@simulated
+async def test_a_shutdown_ends_while_commands_keep_arriving(kind, monkeypatch):
+    monkeypatch.setattr(large, "time", SimpleNamespace(thread_time=float))  # an idle event loop
+    engine = ScriptedEngine()
+    node = Node(kind(), engine, compare=True)
+    await node.start()
+    node.group.attachment.may_save = lambda: True  # as if the engine had a data directory
+    commit(engine, 900)  # one batch that takes longer than SAVE_TIMEOUT_S
+    stopping = asyncio.create_task(node.stop())
+    for _ in range(100):
+        await asyncio.sleep(1)
+        commit(engine, 40)
+    has_stopped = stopping.done()
+    node.halt("the test is over")
+    await stopping
+    assert has_stopped
+    assert (node.status().applied_index >= 900) == (kind is InSteps)
