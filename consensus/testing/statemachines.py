@@ -36,7 +36,7 @@ from consensus.types import Entry, Position, Proposal, ProposalId
 
 CHILD_TIMEOUT_S: Final = 60.0
 KILLS_MAX: Final = 4  # number of steps at which a restore or a command is killed
-RESTORES_MAX: Final = 20  # number of commands after which a snapshot is restored
+CUTS_MAX: Final = 20  # number of commands after which a machine is restored or reopened
 STEPS_MAX: Final = 200
 
 CLOCK_MS: Final = 1_700_000_000_000
@@ -244,7 +244,7 @@ class StateMachineContract(abc.ABC):
                 self._machine(tmp_path, f"target{applied}", applied) as target,
             ):
                 restore(target, chunks_of(source), position_of(last))
-                self._check_restored(target, source, "(snapshot after the last command)")
+                self._check_restored(target, source, ahead, "(snapshot after the last command)")
                 if target.position().index:
                     same = target.position() == position_of(last)
                     assert same, "restore_steps must save its position together with the state"
@@ -259,8 +259,7 @@ class StateMachineContract(abc.ABC):
         This finds omitted state that neither the queries nor the hash of a snapshot show.
         """
         entries = entries_of(self.commands())
-        cuts = range(1, len(entries), len(entries) // (RESTORES_MAX + 1) + 1)
-        for cut in cuts:
+        for cut in _cuts(entries):
             with (
                 self._machine(tmp_path, f"source{cut}", cut) as source,
                 self._machine(tmp_path, f"twin{cut}", cut) as twin,
@@ -270,7 +269,7 @@ class StateMachineContract(abc.ABC):
                 chunks, when = chunks_of(source), f"(snapshot after command {cut})"
                 for target in empty, behind:
                     restore(target, chunks, position_of(entries[cut - 1]))
-                    self._check_restored(target, source, when)
+                    self._check_restored(target, source, twin, when)
                 for entry in entries[cut:]:
                     expected = source.apply_batch([entry])
                     is_comparable = twin.apply_batch([entry]) == expected
@@ -280,7 +279,7 @@ class StateMachineContract(abc.ABC):
                             f"has another result for {entry.command!r} {when}", target, source
                         )
                 for target in empty, behind:
-                    self._check_restored(target, source, f"after the last command {when}")
+                    self._check_restored(target, source, twin, f"after the last command {when}")
 
     def test_a_snapshot_is_frozen(self, tmp_path: Path) -> None:
         """Later commands do not change a snapshot, however late and often it is read."""
@@ -334,10 +333,8 @@ class StateMachineContract(abc.ABC):
         self._skip_unless_durable(tmp_path)
         for number in sorted({steps * kill // KILLS_MAX for kill in range(KILLS_MAX + 1)}):
             directory = _directory(tmp_path, f"killed{number}")
-            assert self._run_child(directory, work=partial(_kill_restore, number)) in (
-                "killed",
-                "done",
-            )
+            outcome = self._run_child(directory, work=partial(_kill_restore, number))
+            assert outcome in ("killed", "done")
             with self._machine(tmp_path, directory.name, 0) as machine:
                 _check_old_or_new(machine, hashes, f"killed at step {number} of {steps}")
 
@@ -346,15 +343,11 @@ class StateMachineContract(abc.ABC):
     def test_a_durable_machine_is_a_prefix_of_its_log(self, tmp_path: Path) -> None:
         """A reopened durable state machine has exactly the state of the log up to its position."""
         entries = entries_of(self.commands())
-        with self._machine(tmp_path, "machine"):
-            pass
-        with self._machine(tmp_path, "machine", 0) as again:
-            at = again.position()
-            with self._machine(tmp_path, "twin", at.index) as twin:
-                same = again.state_hash() == twin.state_hash()
-            assert same, WRONG_POSITION if at.index else NO_POSITION
+        at = self._check_reopened(tmp_path, len(entries))
         self._skip_unless_durable(tmp_path)
         assert at in map(position_of, entries), f"{at}: {WRONG_POSITION}"
+        for cut in _cuts(entries):  # a later command may delete the part that is never saved
+            self._check_reopened(tmp_path, cut)
 
     def test_a_killed_command_takes_effect_once(self, tmp_path: Path) -> None:
         """After a kill during or after a command, resuming from the position gives the right state.
@@ -366,18 +359,22 @@ class StateMachineContract(abc.ABC):
         entries = entries_of(self.commands()[:index])
         with self._machine(tmp_path, "expected", index) as expected:
             wanted = expected.state_hash()
+        when = f"after a kill in {entries[-1].command!r}"
         for writes in range(1, KILLS_MAX + 1):
             directory = _directory(tmp_path, f"killed{writes}")
             outcome = self._run_child(directory, work=partial(_kill_command, index, writes))
-            # A node rebuilds a machine that reports its own data as damaged.
-            with (
-                contextlib.suppress(DataDamaged),
-                self._machine(tmp_path, directory.name, 0) as again,
-            ):
-                if remaining := entries[again.position().index :]:
-                    again.apply_batch(remaining)
-                same = again.state_hash() == wanted
-                assert same, f"after a kill in {entries[-1].command!r}, {WRONG_POSITION}"
+            try:
+                with self._machine(tmp_path, directory.name, 0) as again:
+                    if remaining := entries[again.position().index :]:
+                        again.apply_batch(remaining)
+                    same = again.state_hash() == wanted
+            except DataDamaged:
+                pass  # a node rebuilds such a machine
+            except Exception as error:
+                error.add_note(f"{when}, the machine cannot resume. Write its files atomically")
+                raise
+            else:
+                assert same, f"{when}, {WRONG_POSITION}"
             if outcome == "done":
                 break
 
@@ -441,22 +438,39 @@ class StateMachineContract(abc.ABC):
     def _answers(self, machine: StateMachine) -> list[Any]:
         return [machine.query(request) for request in self.queries()]
 
-    def _check_restored(self, target: Adapter, source: Adapter, when: str) -> None:
+    def _check_restored(self, target: Adapter, source: Adapter, twin: Adapter, when: str) -> None:
+        """Compare ``target`` with ``source``, whose commands ``twin`` has also applied.
+
+        An answer that differs even for ``twin``, such as NaN or an exception, cannot be compared.
+        """
         same = target.state_hash() == source.state_hash()
         assert same, _describe_difference(f"has another state_hash {when}", target, source)
-        same = self._answers(target) == self._answers(source)
+        answers = zip(*map(self._answers, (target, source, twin)), strict=True)
+        same = all(found == expected for found, expected, again in answers if again == expected)
         assert same, _describe_difference(f"answers queries differently {when}", target, source)
+
+    def _check_reopened(self, tmp_path: Path, applied: int) -> Position:
+        """Reopen a machine after that many commands, check its state, and return its position."""
+        with self._machine(tmp_path, f"machine{applied}", applied):
+            pass
+        with self._machine(tmp_path, f"machine{applied}", 0) as again:
+            at = again.position()
+            with self._machine(tmp_path, f"twin{applied}", at.index) as twin:
+                same = again.state_hash() == twin.state_hash()
+        problem = WRONG_POSITION if at.index else NO_POSITION
+        assert same, f"after command {applied} and a restart, {problem}"
+        return at
 
     def _find_not_idempotent(self, tmp_path: Path) -> int:
         """Return the index of the first command that changes the state if repeated, or the last."""
         with self._machine(tmp_path, "repeating", 0) as machine:
             for index, command in enumerate(self.commands(), 1):
                 first, second = entries_of([command, command], 2 * index - 1)
-                machine.apply_batch([first])
-                once = machine.state_hash()
                 try:
+                    machine.apply_batch([first])
+                    once = machine.state_hash()
                     machine.apply_batch([second._replace(clock_ms=first.clock_ms)])
-                except Exception:  # the application may never send this command twice in a row
+                except Exception:  # the application may never send it twice, or at this index
                     return index
                 if machine.state_hash() != once:
                     return index
@@ -507,6 +521,11 @@ class StateMachineContract(abc.ABC):
 
 _Work = Callable[[StateMachineContract, Path, str], str]
 """The task of a child process. It gets the parent and the name of the machine's directory."""
+
+
+def _cuts(entries: Sequence[Entry]) -> range:
+    """Return evenly spaced indexes before the last entry."""
+    return range(1, len(entries), len(entries) // (CUTS_MAX + 1) + 1)
 
 
 def _directory(tmp_path: Path, name: str) -> Path:

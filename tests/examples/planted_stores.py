@@ -46,6 +46,15 @@ class NeverSyncs(Store):
         self.db.execute("PRAGMA synchronous = OFF")
 
 
+class ForgetsOneKey(Store):
+    """A restart loses a part of the state that the guide's commands delete later anyway."""
+
+    def open_storage(self, directory):
+        super().open_storage(directory)
+        with self.db:
+            self._run(b"del b")
+
+
 class OmitsVersions(Store):
     def snapshot(self):
         rows = self.db.execute("SELECT key, value FROM items ORDER BY key")

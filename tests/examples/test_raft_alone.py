@@ -83,6 +83,7 @@ class Planted(StateMachineContract):
     [
         ("SavesPositionAtClose", "a_killed_command_takes_effect_once", "the position does not"),
         ("SavesPositionApart", "a_killed_command_takes_effect_once", "the position does not"),
+        ("ForgetsOneKey", "a_durable_machine_is_a_prefix_of_its_log", "after command 2"),
         ("OmitsVersions", "a_restore_between_commands_changes_nothing", "another result"),
         ("KeepsOldKeys", "a_restore_between_commands_changes_nothing", "another state_hash"),
     ],
@@ -96,10 +97,8 @@ def test_the_contract_finds_a_planted_defect(tmp_path, monkeypatch, store, test,
 def chaos_command(engine):
     (block,) = blocks("RAFT", "Test under faults")
     (command,) = [line for line in block.replace("\\\n", "").splitlines() if engine in line]
-    if "power-loss" in command:
-        if unavailable_reason():
-            unavailable(unavailable_reason())
-        command = command.replace("kill+partition+", "")  # the other engine's run has these
+    if "power-loss" in command and unavailable_reason():
+        unavailable(unavailable_reason())
     small = "--seconds 2 --rate 40 --seed 1 --min-share 0 --available-within 0"
     return f"{command} {small} --out out"
 
@@ -108,7 +107,10 @@ def chaos_command(engine):
 @pytest.mark.timeout(400)
 @pytest.mark.parametrize(
     ("engine", "faults"),
-    [("pysyncobj", ["proc.kill", "net.partition"]), ("native", ["disk.power_loss"])],
+    [
+        ("pysyncobj", ["proc.kill", "net.partition"]),
+        ("native", ["proc.kill", "net.partition", "disk.power_loss"]),
+    ],
     ids=["pysyncobj", "native"],
 )
 def test_the_store_passes_under_faults(reader, tmp_path, engine, faults):
@@ -138,7 +140,7 @@ async def test_chaos_finds_a_store_that_never_syncs(tmp_path, monkeypatch):
     monkeypatch.setattr(cell, "LIVENESS_TIMEOUT_S", 0.0)
     options = cell.CellOptions(
         MachineTarget(f"{planted_stores.__name__}:NeverSyncs"),
-        tuple(re.search(r"--faults (\S+)", chaos_command("native"))[1].split("+")),
+        tuple(re.search(r"--faults (\S+)", chaos_command("native"))[1].split("+")[-1:]),
         seconds=2,
         seed=1,
         workload="examples.raft_alone.workload:Clients",

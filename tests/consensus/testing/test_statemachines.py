@@ -65,6 +65,22 @@ class TestDurable(TestMemory):
         return RecordingMachine(directory)
 
 
+class NotANumber(RecordingMachine):
+    """Correct, although its early answers equal nothing, like the average of no numbers."""
+
+    def query(self, request: Any) -> Any:
+        answer = super().query(request)
+        return answer if len(answer) > 3 else float("nan")
+
+
+class ByIndex(RecordingMachine):
+    """Correct for the suite's log: the first command is idempotent, and the next needs index 2."""
+
+    def apply(self, entry: Entry) -> int:
+        assert entry.command != b"1" or entry.index == 2
+        return 0 if entry.command == b"0" and entry.index > 1 else super().apply(entry)
+
+
 class BySet(RecordingMachine):
     """Wrong: its state depends on the order of a set."""
 
@@ -229,6 +245,14 @@ def test_the_suite_finds_faulty_machines(
 def test_attributes_missing_in_a_snapshot_are_named(tmp_path: Path) -> None:
     with pytest.raises(AssertionError, match=r"leaves something out.*; look at last_ms"):
         SuiteForgetful().test_a_snapshot_restores_the_state(tmp_path)
+
+
+def test_answers_that_cannot_be_compared_do_not_fail_a_restore(tmp_path: Path) -> None:
+    _suite(NotANumber, False)().test_a_restore_between_commands_changes_nothing(tmp_path)
+
+
+def test_a_command_may_depend_on_its_place_in_the_log(tmp_path: Path) -> None:
+    assert _suite(ByIndex, False)()._find_not_idempotent(tmp_path) == 2
 
 
 def test_without_pytest_the_error_names_the_extra() -> None:
