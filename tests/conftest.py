@@ -36,6 +36,7 @@ if TYPE_CHECKING:
 SLOW_CONTRACT_TESTS = {
     "test_another_process_changes_nothing",
     "test_a_killed_restore_leaves_old_or_new",
+    "test_a_killed_command_takes_effect_once",
 }
 collect_ignore = [] if IS_LINUX else ["chaos"]
 SLOW_MODULE = re.compile(rb"^pytestmark = \[?pytest\.mark\.(slow|interop)\b", re.MULTILINE)
