@@ -122,8 +122,7 @@ class BlockingConnection(ClientConnection):
         return await self.poll(poll, timeout_s)
 
     def send(self, frame: bytes) -> None:
-        if not self.transport.is_closing():
-            self.transport.write(frame)
+        self.transport.write(frame)
 
     def drain(self) -> None:
         self.transport.abort()  # it is replaced only between two requests
@@ -144,7 +143,12 @@ class BlockingConnection(ClientConnection):
     async def _establish(
         self, connected: socket.socket, tls: ssl.SSLContext | None, host: str
     ) -> None:
-        await SocketTransport(connected, self, tls, host).establish(self._greeted.is_set)
+        transport = SocketTransport(connected, self, tls, host)
+        try:
+            await transport.establish(self._greeted.is_set)
+        except BaseException:
+            transport.abort()
+            raise
         # From now on callers read the frames, and any other exception is the caller's own.
         self.frame_errors = (MalformedFrame, json.JSONDecodeError, UnicodeDecodeError)
 

@@ -33,6 +33,8 @@ class SocketTransport(asyncio.Transport):
     """One thread at a time uses it, but any thread may call ``abort``.
 
     TLS runs on buffers as in asyncio, because only then does ``VerifyingContext`` make its checks.
+    ``abort`` clears ``_socket`` and then ``_tls``. Other methods read them in the opposite order,
+    so they never mistake an aborted connection for one without TLS.
     """
 
     def __init__(
@@ -69,8 +71,11 @@ class SocketTransport(asyncio.Transport):
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
         """Keep data for ``transfer``."""
-        if self._tls is not None:
-            self._tls.write(data)
+        tls = self._tls
+        if self._socket is None:
+            return
+        if tls is not None:
+            tls.write(data)
             data = self._outgoing.read()
         self._unsent += data
 
@@ -99,6 +104,7 @@ class SocketTransport(asyncio.Transport):
         """End the connection, and wake the thread that waits for it."""
         connected = self._socket
         self._socket = None
+        self._tls = None  # this object is in a reference cycle with its protocol
         if connected is not None:
             self._try(connected.shutdown, socket.SHUT_RDWR)
 
@@ -112,12 +118,15 @@ class SocketTransport(asyncio.Transport):
         raise ConnectionResetError
 
     def _deliver(self, data: bytes) -> None:
-        if self._tls is None:
+        tls = self._tls
+        if self._socket is None:
+            return
+        if tls is None:
             self._protocol.data_received(data)
             return
         self._incoming.write(data)
         while self._incoming.pending:  # each read returns a whole record, of at most 16 KiB
-            plain = self._try(self._tls.read, RECEIVE_BYTES)
+            plain = self._try(tls.read, RECEIVE_BYTES)
             if plain == b"":
                 self.abort()
             if not plain:

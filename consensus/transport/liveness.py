@@ -65,5 +65,6 @@ class Receipts:
                 self.unanswered_checks = 0
         except BadFrame as error:
             return str(error)
-        except (OSError, asyncio.IncompleteReadError):
+        except (OSError, asyncio.IncompleteReadError) as error:
+            error.__traceback__ = None  # see ``ClosedTransport``
             return ""

@@ -189,6 +189,9 @@ class PeerConnection:
         while True:
             try:
                 await self._keep_connected()
+            except asyncio.CancelledError as error:  # ``self.task`` stores it
+                error.__traceback__ = None  # see ``ClosedTransport``
+                raise
             except Exception:  # a bug here must not separate two members for good
                 log.exception("the connection to a peer failed", peer=self._peer)
                 await asyncio.sleep(RETRY_MAX_S)
@@ -217,6 +220,7 @@ class PeerConnection:
                 self._traffic.disconnects += 1
                 with contextlib.suppress(OSError):
                     connection.writer.close()
+                del connection, writer  # the peer may be down for a long time
 
     async def _monitor(self, connection: Dialled, writer: SocketWriter) -> Dialled | None:
         """Watch a connection until it ends, or until it is silent and a new one can be returned."""
@@ -278,6 +282,7 @@ class PeerConnection:
                     failures[endpoint] = f"{endpoint.address}: {self._describe(endpoint, error)[1]}"
                     if failures.keys() == set(endpoints):
                         raise
+                    error.__traceback__ = None  # see ``ClosedTransport``
                     await asyncio.sleep(RETRY_MAX_S)
                 else:
                     self._endpoint = endpoint
@@ -290,7 +295,8 @@ class PeerConnection:
             connection = await first_success(
                 attempts, ATTEMPT_DELAY_S, lambda unused: unused.writer.close()
             )
-        except DIAL_ERRORS:
+        except DIAL_ERRORS as error:
+            error.__traceback__ = None  # see ``ClosedTransport``
             connection = None
         if self._config.network is not None:
             failure = "" if connection else "; ".join(failures.values())

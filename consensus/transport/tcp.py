@@ -262,10 +262,9 @@ class TcpTransport:
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:
             await self._handle_connection(reader, writer)
-        except (OSError, asyncio.IncompleteReadError):
-            pass  # the peer connects again
-        except BadFrame as error:
-            if self._refusals.is_due(str(error)):
+        except (OSError, asyncio.IncompleteReadError, BadFrame) as error:  # the peer connects again
+            error.__traceback__ = None  # see ``ClosedTransport``
+            if isinstance(error, BadFrame) and self._refusals.is_due(str(error)):
                 log.warning("a peer connection was ended", reason=str(error))
 
     async def _handle_connection(
@@ -284,6 +283,8 @@ class TcpTransport:
         if not welcome.refusal and hello.purpose == wire.Hello.MESSAGES:
             # The peer sends nothing before the welcome, so the stream has no unread bytes.
             messages = FrameReader(hello.sender, self._received, PeerTraffic(), writer.transport)
+            if stream := writer.transport.get_protocol():  # None if the connection is already lost
+                stream.connection_lost(None)  # ends its reference cycle with the writer
             writer.transport.set_protocol(messages)
             writer.write(pack(wire.Envelope(welcome=welcome)))
             await self._receive_messages(hello, messages)
@@ -334,7 +335,7 @@ class TcpTransport:
                 self._peers[hello.sender].retry_now()
             await messages.ended
         finally:
-            del self._senders[task]
+            del self._senders[task], task  # a cancelled task refers to this frame
             readers.remove(messages)
             if not readers:
                 del self._readers[hello.sender]

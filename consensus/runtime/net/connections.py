@@ -27,6 +27,9 @@ class ClosedTransport(asyncio.Transport):
 
     A TLS transport keeps a buffer of 256 KiB. Protocols are in reference cycles, so that buffer
     would stay until a full garbage collection, which is rare in a process with a large state.
+
+    The error that ends a connection forms a cycle too: a stream or future stores it, and the frames
+    of its traceback refer to that object. The code that handles it therefore drops the traceback.
     """
 
     def is_closing(self) -> bool:

@@ -10,8 +10,8 @@ from asyncio.sslproto import SSLProtocol
 
 import pytest
 
-from consensus import Client, NotLeader, proxy
-from consensus.launcher.ports import free_ports
+from consensus import Client, NotLeader, SyncClient, proxy
+from consensus.launcher.ports import free_addresses, free_ports
 from consensus.remote import dialer
 from consensus.remote.endpoints import Endpoints
 from consensus.runtime.net import connections
@@ -19,7 +19,9 @@ from consensus.runtime.net.addresses import split_address
 from consensus.runtime.net.descriptors import NEW_HANDSHAKES_MAX, Acceptor
 from consensus.runtime.security.secret import secret_contexts
 from consensus.runtime.system import IS_LINUX
+from consensus.transport.handshake import TransportConfig
 from tests.consensus.calls.ledger import Ledger
+from tests.consensus.transport.parties import Party
 from tests.waiting import wait_until
 
 SECRET = "the secret of this test group"
@@ -40,6 +42,19 @@ def tls_buffers(monkeypatch):
     gc.enable()
 
 
+@pytest.fixture
+def tls_objects(tls_buffers, monkeypatch):
+    """Like ``tls_buffers``, plus OpenSSL's connections, which uvloop and blocking calls use too."""
+    wrap = ssl.SSLContext.wrap_bio
+
+    def record(*args, **named):
+        tls_buffers.append(weakref.ref(session := wrap(*args, **named)))
+        return session
+
+    monkeypatch.setattr(ssl.SSLContext, "wrap_bio", record)
+    return tls_buffers
+
+
 def client_hello():
     outgoing = ssl.MemoryBIO()
     with contextlib.suppress(ssl.SSLWantReadError):
@@ -50,6 +65,14 @@ def client_hello():
 async def call(address):
     async with Client(address, secret=SECRET) as client:
         await proxy(client, Ledger, timeout_s=60).book.aio("a")
+
+
+async def call_blocking(address):
+    def book():
+        with SyncClient(address, secret=SECRET) as client:
+            proxy(client, Ledger, timeout_s=60).book("a")
+
+    await asyncio.to_thread(book)
 
 
 async def ask_over_http(address):
@@ -89,17 +112,61 @@ async def cancel_a_dial(_):
 
 @pytest.mark.slow_variants
 @pytest.mark.parametrize(
-    "visit", [call, ask_over_http, leave_during_the_handshake, use_a_wrong_secret, cancel_a_dial]
+    "visit",
+    [
+        call,
+        call_blocking,
+        ask_over_http,
+        leave_during_the_handshake,
+        use_a_wrong_secret,
+        cancel_a_dial,
+    ],
 )
-async def test_short_lived_clients_leave_no_buffers(start_members, tls_buffers, monkeypatch, visit):
+async def test_short_lived_clients_leave_no_buffers(start_members, tls_objects, monkeypatch, visit):
     monkeypatch.setattr(dialer, "CONNECT_TIMEOUT_S", 60)
     monkeypatch.setattr(connections, "ATTEMPT_DELAY_S", 60)
     (member,) = start_members(secret=SECRET)
     for count in (1, 10):
-        tls_buffers.clear()
+        tls_objects.clear()
         await asyncio.gather(*(visit(member.address) for _ in range(count)))
-        assert len(tls_buffers) >= count
-        await wait_until(lambda: not any(buffer() for buffer in tls_buffers), 20)
+        assert len(tls_objects) >= count
+        await wait_until(lambda: not any(buffer() for buffer in tls_objects), 20)
+
+
+def peer(name, address, secret=SECRET, cluster="c"):
+    server, client, _ = secret_contexts(secret)
+    return Party(
+        TransportConfig(
+            node_id=name, cluster=cluster, listen=address, tls_server=server, tls_client=client
+        )
+    ).transport
+
+
+@pytest.mark.parametrize("end", ["stop", "reset", "other secret", "other group"])
+async def test_peers_leave_no_buffers(tls_objects, end):
+    here, there = free_addresses(2)
+    mistake = {"other secret": {"secret": SECRET.upper()}, "other group": {"cluster": "d"}}.get(
+        end, {}
+    )
+    a, b = peer("a", here), peer("b", there, **mistake)
+    async with contextlib.AsyncExitStack() as stack:
+        for each in (a, b):
+            await each.start()
+            stack.push_async_callback(each.stop)
+        a.add_peer("b", there)
+        await wait_until(lambda: bool(a.failure("b")) if mistake else a.connected("b"), 60)
+        opened = tls_objects.copy()
+        assert opened
+        if end == "stop":
+            await b.stop()
+        elif end == "reset":
+            for reader in b._readers["a"]:
+                connections.reset(reader._receipts)
+            del reader
+        await wait_until(lambda: not any(each() for each in opened), 20)
+        opened = tls_objects.copy()
+        a.remove_peer("b")
+        await wait_until(lambda: not any(each() for each in opened), 20)
 
 
 @contextlib.asynccontextmanager
