@@ -8,10 +8,14 @@ is known only if the code spells out the whole way from a command to the variabl
 from __future__ import annotations
 
 from collections.abc import Container, Iterable, Mapping
+from itertools import islice
 from types import FunctionType, ModuleType
-from typing import Any
+from typing import Any, Final
 
 from consensus.machines.source.code import functions_of, names_in
+
+_FUNCTIONS_MAX: Final = 150
+"""Limits the time in the event loop. Uses in further functions count as assumed."""
 
 
 def known_uses(
@@ -41,7 +45,7 @@ def known_uses(
 
     for command in commands:
         use_attribute(machine, command)
-    for function, has_self in pending:  # grows with the functions that are named
+    for function, has_self in islice(pending, _FUNCTIONS_MAX):  # grows with the named functions
         code, value = function.__code__, None
         for operation, name, _ in names_in(code):
             if operation.endswith("_GLOBAL"):

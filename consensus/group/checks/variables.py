@@ -45,6 +45,7 @@ from consensus.machines.source.code import (
     names_in,
     own_functions,
     referenced_values,
+    symbols_in,
     usage_of,
 )
 from consensus.machines.state.attributes import attributes_in_class
@@ -62,8 +63,10 @@ _BOUND_BUILT_INS: Final = (BuiltinMethodType, MethodWrapperType)
 _CACHED_FUNCTION: Final = type(functools.cache(len))
 VARIABLES_MAX: Final = 1500
 """The wide search ends here. Each further collection or object in a variable counts as half."""
-_BYTECODE_MAX: Final = 30_000
-"""The bytes that it reads besides the commands' ``own_functions``: about 150 functions."""
+_FUNCTIONS_MAX: Final = 750
+"""It reads this many functions besides the commands' ``own_functions``."""
+_DISASSEMBLED_BYTES_MAX: Final = 10_000
+"""``constant_names`` is slow. In further code, every name in a ``getattr`` counts as computed."""
 
 
 class Variable(NamedTuple):
@@ -221,7 +224,8 @@ class WideSearch:
         self._imported_size = 0
         self._pending: list[Any] = []
         self._variables_left: float = VARIABLES_MAX
-        self._bytecode_left = _BYTECODE_MAX
+        self._functions_max = _FUNCTIONS_MAX
+        self._bytes_left = _DISASSEMBLED_BYTES_MAX
         self.has_reached_limit = False
         self.functions: set[FunctionType] = set()
         """The functions that it has read."""
@@ -229,8 +233,7 @@ class WideSearch:
         if not (bases and commands):
             return
         self._pending += own_functions(kind, commands)
-        # The narrow search has read these already, and ``names_in`` has a cache.
-        self._bytecode_left += sum(_size_of(each.__code__) for each in self._pending)
+        self._functions_max += len(self._pending)
         self._pending += kind._raftyard_methods.codec.classes.by_name().values()
         self._pending += map(type, sample(dict(vars(machine))))
         for function in own_functions(kind, ["__init__"]):
@@ -398,12 +401,11 @@ class WideSearch:
         self._pending.append(vars(function).get("__wrapped__"))
         if not self._is_own(module):
             return
+        if len(self.functions) >= self._functions_max:
+            self.has_reached_limit = True
+            return
         if code not in self._operations:  # the wrappers of one decorator share their code
-            if (size := _size_of(code)) > self._bytecode_left:
-                self.has_reached_limit = True
-                return
-            self._bytecode_left -= size
-            self._operations[code] = _operations_in(code)
+            self._operations[code] = self._operations_in(code)
         self.functions.add(function)
         self._add_function(function)
         for operation, name in self._operations[code]:
@@ -422,6 +424,18 @@ class WideSearch:
                 self._use_all_names(module)
             self._uses_all_names |= name in _COMPUTED_NAMES
 
+    def _operations_in(self, code: CodeType) -> list[tuple[str, str]]:
+        """Return the operations on names, with ``getattr(user, "mail")`` read as ``user.mail``."""
+        found = dict.fromkeys(symbols_in(code))
+        for function, operation in ("getattr", "LOAD_ATTR"), ("setattr", "STORE_ATTR"):
+            if ("LOAD_GLOBAL", function) in found and self._bytes_left > 0:
+                self._bytes_left -= _size_of(code)
+                names = constant_names(code, function)
+                found |= {(operation, name): None for name in names if name}
+                if None not in names:
+                    del found["LOAD_GLOBAL", function]
+        return list(found)
+
     def _add_function(self, function: FunctionType) -> None:
         """Add the variables that a function holds: attributes, its closure, and default values."""
         self._add_owner(function, function.__globals__)
@@ -438,18 +452,6 @@ class WideSearch:
 
 def _size_of(code: CodeType) -> int:
     return len(code.co_code) + sum(_size_of(it) for it in code.co_consts if type(it) is CodeType)
-
-
-def _operations_in(code: CodeType) -> list[tuple[str, str]]:
-    """Return the operations on names, with ``getattr(user, "mail")`` read as ``user.mail``."""
-    found = dict.fromkeys(each[:2] for each in names_in(code))
-    for function, operation in ("getattr", "LOAD_ATTR"), ("setattr", "STORE_ATTR"):
-        if ("LOAD_GLOBAL", function) in found:
-            names = constant_names(code, function)
-            found |= {(operation, name): None for name in names if name}
-            if None not in names:
-                del found["LOAD_GLOBAL", function]
-    return list(found)
 
 
 def _is_of_program(name: str) -> bool:

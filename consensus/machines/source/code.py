@@ -1,6 +1,6 @@
 """Reads the code of a machine: which functions belong to it, and which names they use.
 
-Only ``names_in`` and ``constant_names`` read bytecode for this.
+Only ``names_in``, ``symbols_in`` and ``constant_names`` read bytecode for this.
 """
 
 from __future__ import annotations
@@ -9,6 +9,7 @@ import contextlib
 import dis
 import functools
 import inspect
+import sys
 import sysconfig
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from types import CodeType, FunctionType, ModuleType
@@ -21,6 +22,13 @@ from consensus.runtime.imports import resolve_lazy
 
 _SYMBOL_OPERATIONS: Final = frozenset(dis.opname[each] for each in dis.hasname)
 """Operations on global variables, attributes and modules, unlike locals and constants."""
+_FLAG_BITS: Final = {
+    "LOAD_GLOBAL": 1,
+    "LOAD_ATTR": 1 if sys.version_info >= (3, 12) else 0,
+    "LOAD_SUPER_ATTR": 2,
+    "IMPORT_NAME": 2 if sys.version_info >= (3, 15) else 0,
+}
+"""The low bits of an operation's argument that are not part of the index into ``co_names``."""
 _WITHOUT_EFFECT: Final = ("EXTENDED_ARG", "NOP")
 _CONSTRUCTORS: Final = (
     "__new__",
@@ -44,6 +52,25 @@ def names_in(code: CodeType) -> list[tuple[str, str, tuple[str, str]]]:
                 name = name if type(name) is str else ""
                 found.append((operation, name, before))
                 before = (before[1], name)
+    return found
+
+
+def symbols_in(code: CodeType) -> list[tuple[str, str]]:
+    """Return each operation on a global variable, attribute or module, with its name.
+
+    This avoids ``dis``, so it is many times faster than ``names_in``. Use it only for warnings,
+    because a new version of Python may encode the arguments differently.
+    """
+    found, extension = [], 0
+    for opcode, argument in zip(code.co_code[::2], code.co_code[1::2], strict=True):
+        if opcode:  # zeros reserve space for the interpreter's caches
+            if (operation := dis.opname[opcode]) in _SYMBOL_OPERATIONS:
+                index = (extension | argument) >> _FLAG_BITS.get(operation, 0)
+                found.append((operation, code.co_names[index]))
+            extension = (extension | argument) << 8 if operation == "EXTENDED_ARG" else 0
+    for each in code.co_consts:
+        if type(each) is CodeType:
+            found += symbols_in(each)
     return found
 
 

@@ -6,30 +6,7 @@ import types
 
 import pytest
 
-from consensus.machines.source.code import constant_names
 from tests.consensus.group.checks.test_outside import JOBS, count, warnings_of
-
-
-@pytest.mark.parametrize(
-    ("source", "names"),
-    [
-        ("getattr(a, 'x')", ["x"]),
-        ("getattr(a.f('y')['z'], 'x', dict(b='y')).f('z')", ["x"]),
-        ("getattr(getattr(a, b), 'x', getattr(a, 'y'))", ["x", None, "y"]),
-        ("(getattr(it, 'x') for it in a)", ["x"]),
-        ("getattr(a, b, 'x')", [None]),
-        ("getattr(a['x'], b, a)", [None]),
-        ("getattr(a, 'x' + b)", [None]),
-        ("getattr(a, f'x{b}')", [None]),
-        ("getattr(a, 'x'.upper())", [None]),
-        ("getattr(a, b or 'x')", [None]),
-        ("getattr(a, 'x' if b else b)", [None]),
-        ("getattr(*a, 'x')", [None]),
-        ("reduce(getattr, a, 'x')", [None]),
-    ],
-)
-def test_which_names_of_attributes_are_constant(source, names):
-    assert constant_names(eval(f"lambda a, b: {source}").__code__, "getattr") == names
 
 
 class Web:

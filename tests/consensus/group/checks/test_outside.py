@@ -23,7 +23,6 @@ from consensus import MethodMachine, Node, command
 from consensus.engines.local import LocalEngine
 from consensus.group.checks.unstored import UnstoredVariables
 from consensus.group.checks.variables import VARIABLES_MAX
-from consensus.machines.source.code import names_in
 from tests.message_limits import WORDS_MAX
 
 ORDERS = {"tea": []}
@@ -304,14 +303,35 @@ async def test_the_wide_search_ends_at_a_limit_and_keeps_what_commands_name(line
         def add(self, name: str):
             program.last.append(getattr(program, name, 1))
 
-    read = names_in.cache_info().misses
-    assert len(UnstoredVariables(Shop(), ["add"], [])._watched) <= VARIABLES_MAX
-    assert names_in.cache_info().misses - read < 300
+    found = UnstoredVariables(Shop(), ["add"], [])
+    assert len(found._watched) <= VARIABLES_MAX and len(found._search.functions) < 800
     with capture_logs() as logs:
         async with Node(Shop(), LocalEngine()) as node:
             await node.propose(Shop.encode("add", name="tea"))
     assert str(logs).count("has reached its limit") == 1
     assert "program.last has changed" in str(logs)
+
+
+def test_the_wide_search_reads_all_of_a_medium_program(monkeypatch):
+    program, body = types.ModuleType(f"{__name__}.program"), "order.lines.append(order.name); " * 4
+    lines = ["SEEN = []", "class Service:", " def save(self): SEEN.append(1)"]
+    lines += [f" def step{i}(self, order): {body}self.save()" for i in range(400)]
+    lines += [" def run(self, order):", *(f"  self.step{i}(order)" for i in range(400))]
+    exec("\n".join(lines), vars(program))
+    monkeypatch.setitem(sys.modules, program.__name__, program)
+
+    class Shop(MethodMachine):
+        def __init__(self):
+            self.service = program.Service()
+
+        @command
+        def add(self, order):
+            self.service.run(order)
+
+    found = UnstoredVariables(shop := Shop(), ["add"], [])
+    shop.add(types.SimpleNamespace(lines=[], name="tea"))
+    assert [each.name for each in found.newly_changed(is_complete=True)] == ["SEEN"]
+    assert not found.has_reached_limit
 
 
 async def test_the_limit_does_not_apply_to_the_narrow_search(monkeypatch):
