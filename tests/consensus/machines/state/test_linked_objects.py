@@ -143,6 +143,19 @@ def test_the_previous_release_keeps_its_results(is_large):
     assert (chain.head.number, chain.prices[1]) == (LENGTH - 1, 10)
 
 
+@pytest.mark.parametrize("holder", ["list", "deque"])
+def test_a_recursive_copy_fails_at_the_same_length_as_in_release_0_10(holder, monkeypatch):
+    def divide(frames_per_link):
+        monkeypatch.setitem(globals(), "LENGTH", sys.getrecursionlimit() // frames_per_link)
+        adapter_of(chain := Chain(holder)).time.release = (0, 9)
+        return apply(chain, "divide", divisor=1)
+
+    frames = 5 if sys.version_info < (3, 12) else 4
+    assert divide(frames + 1) == LENGTH
+    with pytest.raises(RecursionError):
+        divide(frames)
+
+
 @pytest.mark.parametrize(("release", "is_shared"), [((0, 9), False), ((0, 10), True)])
 def test_a_set_that_its_items_refer_to_stays_one_object(release, is_shared):
     adapter_of(chain := Chain()).time.release = release
