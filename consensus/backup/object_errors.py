@@ -28,6 +28,7 @@ _CAUSES: Final = {
     "MissingSecretAccessKey": "AWS_SECRET_ACCESS_KEY is not set",
     "MissingAccount": "AZURE_STORAGE_ACCOUNT_NAME is not set",
     "Invalid Access Key": "AZURE_STORAGE_ACCOUNT_KEY is not valid Base64",
+    "MissingSasComponent|DecodeSasKey": "the SAS token is malformed. Copy its whole query string",
     "OpenCredentials": "the service account's key file cannot be read",
     "DecodeCredentials|ReadPem": "the service account's key is not valid",
     "BareRedirect|region.{0,40} is wrong": "the bucket is in another region. Set AWS_REGION",

@@ -354,6 +354,8 @@ MISTAKES = [
     (AZ, {"AZURE_STORAGE_ACCOUNT_KEY": "dummyKey"}, "403 Forbidden, Auth"),
     (AZ, {"AZURE_STORAGE_ACCOUNT_KEY": SECRET}, "not valid Base64"),
     (AZ, {"AZURE_STORAGE_ACCOUNT_KEY": None}, "no key is set"),
+    (AZ, {**WITH_SAS, "AZURE_STORAGE_SAS_KEY": TOKEN}, "SAS token is malformed"),
+    (AZ, {**WITH_SAS, "AZURE_STORAGE_SAS_KEY": f"sig={TOKEN}%ff"}, "SAS token is malformed"),
     (AZ, {"AZURE_STORAGE_ACCOUNT_NAME": None}, "ACCOUNT_NAME is not set"),
     (
         GS,
