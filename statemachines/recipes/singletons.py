@@ -326,7 +326,7 @@ class Singleton:
             return
         is_from_check = isinstance(error, LeaseLost) and lease._was_seen_lost
         if not (is_from_check or isinstance(error, _UnrecordedError)):
-            if self._log_limit.admits(type(error)):
+            if self._log_limit.admits(type(error).__qualname__):
                 log.error("a singleton failed", **_subject(request), exc_info=error)
         elif request.lease.lost and self._log_limit.admits("lost"):
             log.warning("a singleton has lost its lock during a run", **_subject(request))
