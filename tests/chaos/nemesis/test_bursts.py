@@ -214,7 +214,7 @@ async def test_a_rejected_command_that_is_sent_anyway_is_found(plant, tmp_path):
     plant(
         "from consensus import QueueFull\n"
         "from consensus.node.flow_control import FlowControl\n"
-        "def reject_and_keep(self, wanted, now_s):\n"
+        "def reject_and_keep(self, *_):\n"
         "    for sequence, command in self.waiting.items():\n"
         "        if b'push' in command:\n"
         "            self._fail(sequence, QueueFull('rejected'))\n"
