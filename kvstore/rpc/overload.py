@@ -17,16 +17,15 @@ from consensus.errors import ConsensusError, ProposalDropped, QueueFull
 from kvstore.errors import TIMEOUT, EtcdError
 
 MARGIN_SHARE: Final = 0.1
-MARGIN_S_MAX: Final = 0.25
-"""The timeout ends so long before the deadline."""
+"""The timeout leaves this share of the client's time for the response. Slow transactions block the
+event loop, so reading a request and sending its rejection can take as long as several of them."""
 STEP_S: Final = 0.02
 """Timeouts are rounded down to such steps, so that writes that arrive together can share one."""
 
 
 def timeout_before(ends_s: float, server_timeout_s: float) -> float:
     """Return the timeout for a write whose deadline is ``ends_s`` (``time.monotonic``)."""
-    left_s = ends_s - time.monotonic()
-    timeout_s = left_s - min(MARGIN_SHARE * left_s, MARGIN_S_MAX)
+    timeout_s = (1 - MARGIN_SHARE) * (ends_s - time.monotonic())
     if timeout_s >= server_timeout_s:
         return server_timeout_s
     return max(timeout_s // STEP_S, 1) * STEP_S

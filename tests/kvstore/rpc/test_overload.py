@@ -72,7 +72,6 @@ async def status_of(member, request, timeout_s):
 def wide_margin(monkeypatch):
     """A busy host needs more time for a response."""
     monkeypatch.setattr(overload, "MARGIN_SHARE", 0.93)
-    monkeypatch.setattr(overload, "MARGIN_S_MAX", 5)
 
 
 @both_paths
@@ -191,6 +190,12 @@ def test_other_errors_keep_the_messages_of_etcd():
     assert overload.reported_error(no_leader, long_ago_s, 7, 7) is no_leader
     assert overload.reported_error(no_leader, long_ago_s, 1000, 2000) is no_leader
     assert overload.timeout_before(float("inf"), 7) == 7
+
+
+def test_a_longer_deadline_leaves_more_time_for_the_rejection(monkeypatch):
+    monkeypatch.setattr(overload, "time", SimpleNamespace(monotonic=lambda: 0))
+    timeouts_s = [overload.timeout_before(ends_s, 7) for ends_s in (1, 5, 7, 10)]
+    assert timeouts_s == pytest.approx([0.9, 4.5, 6.3, 7], abs=2 * overload.STEP_S)
 
 
 async def test_a_canceled_lock_call_removes_its_entry_despite_rejections(member, monkeypatch):
