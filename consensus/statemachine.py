@@ -15,6 +15,7 @@ import asyncio
 import contextlib
 import functools
 import hashlib
+import inspect
 import time
 import traceback
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
@@ -254,11 +255,15 @@ class StateMachine(abc.ABC):
             cls._raftyard_options = attrs.evolve(
                 inherited, former_names=names_of(renamed_from), adapter=adapter or inherited.adapter
             )
-        if never_waits:
+        of_classes = (vars(each).get("_raftyard_options") for each in cls.__mro__)
+        declared = (each.never_waits for each in of_classes if each and each.never_waits)
+        if never_waits := never_waits or next(declared, ""):
             if cls._raftyard_options.adapter:
                 raise TypeError("never_waits is for a plain StateMachine, not for a MethodMachine")
             if not (isinstance(never_waits, str) and callable(getattr(cls, never_waits, None))):
                 raise TypeError(f"never_waits must be the name of a method of {cls.__name__}")
+            if inspect.iscoroutinefunction(getattr(cls, never_waits)):
+                raise TypeError(f"never_waits: {cls.__name__}.{never_waits} must not be async")
             cls._raftyard_options = attrs.evolve(cls._raftyard_options, never_waits=never_waits)
 
     def open_storage(self, directory: Path) -> None:
@@ -401,7 +406,9 @@ class StateMachine(abc.ABC):
         try:
             return bool(name and getattr(self, name)(command))
         except Exception as error:  # the other commands of the batch must still be sent
-            _warn_of_failed_exemption(type(self).__name__, type(error).__name__)
+            *_, (frame, line) = traceback.walk_tb(error.__traceback__)
+            cause = f"{type(error).__name__} at {frame.f_code.co_filename}:{line}"
+            _warn_of_failed_exemption(f"{type(self).__name__}.{name}(command: bytes)", cause)
             return False
 
     def _raftyard_is_never_shed(self, command: bytes) -> bool:
@@ -409,10 +416,10 @@ class StateMachine(abc.ABC):
 
 
 @functools.cache
-def _warn_of_failed_exemption(machine: str, error: str) -> None:
-    """Log each kind of error once, because every command of a burst may cause it."""
+def _warn_of_failed_exemption(method: str, error: str) -> None:
+    """Log each error once, as a whole burst may cause it. Its message could quote a command."""
     log.warning(
-        "the never_waits method has failed, so the command waits", machine=machine, error=error
+        "the never_waits method has failed, so the command waits", method=method, error=error
     )
 
 

@@ -220,7 +220,8 @@ class SessionMachine(StateMachine):
         return [encode_plain(each) for each in adapter_of(self.inner).due_commands(now_ms)]
 
     def _raftyard_never_waits(self, command: bytes) -> bool:
-        return self.inner._raftyard_never_waits(command)  # only the end of a call matters
+        is_wrapped = len(command) >= _HEADER.size and command[0] in (_RUN, _PLAIN)
+        return is_wrapped and self.inner._raftyard_never_waits(command[_HEADER.size :])
 
     def _raftyard_is_never_shed(self, command: bytes) -> bool:
         return self.inner._raftyard_is_never_shed(command)

@@ -48,11 +48,11 @@ class CallKinds(CommandKinds):
                         duration = self._methods.setdefault(ending.partition(b":")[2], _Duration())
                         duration.methods.append((adapter, method.name))
         machines = [adapter.machine for adapter in router.adapters.values()]
-        # A user's method needs whole commands, which can end with any bytes.
-        has_own_rule = any(machine._raftyard_options.never_waits for machine in machines)
+        # A plain machine needs whole commands, which can end with any bytes.
+        has_plain = len(router.with_methods) < len(machines)
         self._ordinary = tuple(
             ending
-            for ending in (b'"method":' + key for key in self._methods if not has_own_rule)
+            for ending in (b'"method":' + key for key in self._methods if not has_plain)
             if not any(machine._raftyard_never_waits(ending) for machine in machines)
             and not (is_activation(ending) or ending in _CONSUMER_RENEWAL)
         )

@@ -274,12 +274,16 @@ class BaseNode(NodeLifecycle):
     def withdraw(self, commands: Collection[bytes]) -> None:
         """Remove some commands of a running ``propose_batch``, if they still wait for the window.
 
-        Their outcome is then ``ProposalDropped``. To withdraw a whole call, cancel it instead.
+        Their outcome is then ``ProposalDropped``. Until you have that outcome, assume that they may
+        be applied. To withdraw a ``propose`` or a whole batch, cancel the call instead.
 
         Args:
-            commands: the same objects that you passed to ``propose_batch``, not equal copies. Each
-                call searches the whole queue, so pass many commands together.
+            commands: the same objects that you passed to ``propose_batch``, not equal copies. An
+                object that you passed several times, such as a constant, is removed everywhere.
+                Each call searches the whole queue, so pass many commands together.
         """
+        if isinstance(commands, bytes):
+            raise TypeError("withdraw takes a list of commands, not one command")
         self._proposals.withdraw(commands)
 
     async def query(

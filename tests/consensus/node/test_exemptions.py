@@ -5,7 +5,8 @@ import asyncio
 import pytest
 
 from consensus import MachineSet, MethodMachine, Node, ProposalDropped, StateMachine
-from statemachines import Locks
+from statemachines import Locks, SessionMachine
+from statemachines.sessions import encode_close, encode_plain, encode_run
 from tests.consensus.node.scripted import ScriptedEngine
 from tests.consensus.node.simulated import Group, Worker, simulated
 
@@ -16,17 +17,46 @@ async def test_a_command_waits_if_the_exempting_method_fails(monkeypatch, caplog
     async with Group() as group:
         assert await group.gather(100, 0.01, kind="secret") == {"Applied": 100}
     assert caplog.text.count("never_waits method has failed") == 1
+    assert f"ValueError at {__file__}:" in caplog.text
     assert "secret" not in caplog.text
 
 
 def test_a_subclass_inherits_the_exemption_even_in_a_set():
-    class Extended(Worker):
+    class Mixin(StateMachine):
+        pass
+
+    class Extended(Mixin, Worker):
         def is_renewal(self, command):
             return command.startswith(b"extend")
 
     kinds = Node(MachineSet(own=Extended(0), locks=Locks()), ScriptedEngine())._layer.kinds
     assert kinds.never_waits(b'own extend "method":"acquire"}')
     assert not kinds.never_waits(b"own renew")
+
+
+@pytest.mark.parametrize("name", [b"", b"own "], ids=["alone", "in a set"])
+def test_a_wrapped_machine_is_asked_only_about_its_own_commands(name):
+    asked, renewal = [], b'renew "method":"acquire"}'
+
+    class Wrapped(Worker):
+        def is_renewal(self, command):
+            asked.append(command)
+            return super().is_renewal(command)
+
+    own = SessionMachine(Wrapped(0))
+    kinds = Node(MachineSet(own=own, locks=Locks()) if name else own, ScriptedEngine())._layer.kinds
+    commands = encode_run(1, 1, 1, renewal), encode_plain(b"work"), encode_close(1), b""
+    assert [kinds.never_waits(name + each) for each in commands] == [True, False, False, False]
+    assert asked == [renewal, b"work"]
+
+
+@pytest.mark.parametrize("options", [{}, {"never_waits": "is_renewal"}])
+def test_an_async_method_is_rejected_because_it_would_exempt_everything(options):
+    with pytest.raises(TypeError, match=r"Invalid\.is_renewal must not be async"):
+
+        class Invalid(Worker, **options):
+            async def is_renewal(self, command):
+                return False
 
 
 def test_a_method_has_no_meaning_without_the_class_argument():
@@ -56,3 +86,19 @@ async def test_only_a_waiting_command_can_be_withdrawn():
         node.withdraw([commands[0], commands[30]])
         assert [n for n, each in enumerate(await batch) if type(each) is ProposalDropped] == [30]
         assert node.machine.applied == [f"work{n}" for n in range(40) if n != 30]
+
+
+@simulated
+async def test_withdrawing_does_not_reorder_single_proposals():
+    async with Group() as group:
+        (node,), commands = group.nodes, [b"work%d 0.01" % n for n in range(40)]
+        calls = asyncio.gather(*map(node.propose, commands))
+        await asyncio.sleep(0.01)
+        node.withdraw([commands[30]])
+        await calls
+        assert node.machine.applied == [f"work{n}" for n in range(40)]
+
+
+def test_one_command_is_not_taken_for_a_collection():
+    with pytest.raises(TypeError, match="list of commands"):
+        Node(Worker(0), ScriptedEngine()).withdraw(b"work 1")
