@@ -92,7 +92,7 @@ class Watches:
         """By the hash of a query that was not cheap when it last ran."""
         self._runs_begun = 0
         self._by_query = WeakValueDictionary[tuple[Node, bytes], _Shared]()
-        self._by_result = WeakValueDictionary[tuple[Node, bytes, str, bool], _Shared]()
+        self._by_result = WeakValueDictionary[tuple[Node, bytes, str], _Shared]()
 
     async def first_result(self, node: Node, poll: Poll) -> Answer:
         """Run the query immediately."""
@@ -105,8 +105,13 @@ class Watches:
 
         ``key`` is given if the query has the rule ``BY_KEY``.
         """
+        if last.index_min == ANY_INDEX and key is None:  # it must not wait behind an equal watch
+            answer = (await self._run_in_turn(node, poll)).answer
+            if answer.cursor.digest != last.digest:
+                return self._charged(poll, answer)
+            last = answer.cursor
         asked = self._runs_begun
-        equal = node, poll.addressed_request(), last.digest, last.index_min == ANY_INDEX
+        equal = node, poll.addressed_request(), last.digest
         shared = self._by_result.setdefault(equal, _Shared())
         async with shared.turn:
             if shared.run is not None and shared.run.number > asked:
@@ -115,13 +120,16 @@ class Watches:
                 shared.run = await self._run_after_changes(node, poll, last)
             else:
                 shared.run = await self._run_after_signals(node, poll, last, key)
-            answer = shared.run.answer
-            text = answer.result.text if type(answer.result) is EncodedResult else answer.result
-            self._charge(poll, ANSWER_S + (len(text) * CHARACTER_S if type(text) is str else 0))
-            return answer
+            return self._charged(poll, shared.run.answer)
+
+    def _charged(self, poll: Poll, answer: Answer) -> Answer:
+        """Count the time for sending an answer, and return that answer."""
+        text = answer.result.text if type(answer.result) is EncodedResult else answer.result
+        self._charge(poll, ANSWER_S + (len(text) * CHARACTER_S if type(text) is str else 0))
+        return answer
 
     async def _run_after_changes(self, node: Node, poll: Poll, last: ResultCursor) -> _Run:
-        index = last.index_min
+        index = min(last.index_min, last.index_max)  # a wrong cursor must not stall equal watches
         while True:
             await node.group.wait_changed(poll.machine, index)
             run = await self._run_in_turn(node, poll)

@@ -191,6 +191,22 @@ async def test_a_late_watch_reads_the_clock_again(member, sending):
     assert await results(late) >= [asked_s]
 
 
+async def test_a_poll_with_any_index_always_runs_its_query(member, monkeypatch):
+    monkeypatch.setattr(context, "time", lambda: 1.0)
+    poll = await member.watch(Clock, "read")
+    poll = poll._replace(cursor=[ANY_INDEX, 0, poll.cursor[2]])
+    await member.wait([poll])
+    monkeypatch.setattr(context, "time", lambda: 2.0)
+    assert await results(await member.wait([poll])) == [2.0]
+
+
+async def test_a_wrong_cursor_does_not_stall_equal_watches(member):
+    poll = await member.watch(Ledger, "balance", account="a")
+    _, other = await member.wait([poll._replace(cursor=[10**9, *poll.cursor[1:]]), poll])
+    await member.ledger.book.aio("a")
+    assert await results([other]) == [2]
+
+
 async def test_a_watch_from_a_restored_group_does_not_wait_behind_others(member):
     poll = await member.watch(Ledger, "balance", account="a")
     index, _, _ = poll.cursor
