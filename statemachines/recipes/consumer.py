@@ -126,6 +126,8 @@ class Job(Lease):
         self._has_failed = False
         self._pause_s = 0.0
         """The delay after an exception. Only ``run`` sets it."""
+        self._runner: asyncio.Task[Any] | None = None
+        """The task of ``run_async``. Other cancellations than its own are failures."""
         self._log_limit = LogLimit()
         self._on_settled: Callable[[], object] = lambda: None
 
@@ -179,13 +181,14 @@ class Job(Lease):
 
     def _note_exception(self, error: object) -> float:
         """Log this delivery's first failure, and return the delay. A shutdown is not a failure."""
-        if not isinstance(error, Exception):
+        goes_on = self._runner is not None and not self._runner.cancelling()
+        if not isinstance(error, (Exception, asyncio.CancelledError) if goes_on else Exception):
             return 0
         if not self._has_failed:
             self._has_failed = True
             if self._is_last and self._settling is None:
                 log.error("a job has failed for good", **self._subject(), exc_info=error)
-            elif self._log_limit.admits(self.id):
+            elif self._log_limit.admits(self.id) or self.deliveries == 1:
                 log.error("a job has failed", **self._subject(), exc_info=error)
         return self._pause_s
 
@@ -356,6 +359,7 @@ class Consumer:
         async with contextlib.aclosing(self.__aiter__()) as jobs:
             async for job in jobs:
                 job._pause_s = pause_s(job.deliveries, PAUSE_S_MAX)
+                job._runner = asyncio.current_task()
                 try:
                     await call_async(function, job, job._subject())
                 except Exception as error:

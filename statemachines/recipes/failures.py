@@ -20,6 +20,7 @@ PAUSE_S_MAX: Final = 3600.0
 SHORT_PAUSE_S_MAX: Final = 60.0
 """For work that other work waits for: an event, or a singleton without an interval."""
 LOG_PERIOD_S: Final = 60.0
+ITEMS_MAX: Final = 100
 REPEATS_MAX: Final = 10
 
 
@@ -29,10 +30,10 @@ def pause_s(failures: int, most_s: float) -> float:
 
 
 class LogLimit:
-    """Keeps repeated failures from flooding the log, without hiding any item that fails.
+    """Keeps repeated failures from flooding the log.
 
-    In each period, it admits the first failure of every item, and ``REPEATS_MAX`` others. Threads
-    share it without a lock, because a race only admits a further line.
+    In each period, it admits the first failure of ``ITEMS_MAX`` items, and ``REPEATS_MAX`` others.
+    Threads share it without a lock, because a race only admits a further line.
     """
 
     def __init__(self) -> None:
@@ -44,7 +45,7 @@ class LogLimit:
         """Count a failure, and return whether to log it."""
         if (now_s := time.monotonic()) >= self._ends_s:
             self._ends_s, self._items, self._repeats = now_s + LOG_PERIOD_S, set(), 0
-        if item not in self._items:
+        if item not in self._items and len(self._items) < ITEMS_MAX:
             self._items.add(item)
             return True
         self._repeats += 1
@@ -73,7 +74,11 @@ def check_function(function: Callable[[Any], object], argument: str, *, is_async
 
 def call_blocking(function: Callable[[Any], object], argument: object) -> None:
     """Call a function, and fail if it has only returned a coroutine, as a lambda can."""
-    if inspect.iscoroutine(result := function(argument)):
+    try:
+        result = function(argument)
+    except asyncio.CancelledError as error:  # from its own event loop; the caller is not a task
+        raise RuntimeError("the function awaited something cancelled") from error
+    if inspect.iscoroutine(result):
         result.close()
         raise _CoroutineReturnedError(
             "the function returned a coroutine, which was not run: pass the `async def` function "

@@ -83,6 +83,43 @@ async def test_run_async_survives_a_cancellation_that_is_not_its_own(jobs, caplo
     assert jobs.size()["delayed"] == 1 and "CancelledError" in caplog.text
 
 
+def test_run_survives_a_cancellation_in_the_event_loop_of_its_function(jobs):
+    async def work():
+        asyncio.current_task().cancel()
+
+    jobs.push("x")
+    consume(jobs, idle_s=0).run(lambda _: asyncio.run(work()))
+    assert jobs.size()["delayed"] == 1
+
+
+@pytest.mark.parametrize("is_stopping", [False, True])
+async def test_a_block_pauses_after_a_timeout_but_not_for_a_shutdown(jobs, caplog, is_stopping):
+    async def work(job):
+        async with asyncio.timeout(None if is_stopping else 0), job:
+            if is_stopping:
+                running.cancel()
+            await asyncio.Event().wait()
+
+    jobs.push("x")
+    running = asyncio.create_task(consume(jobs, idle_s=0, deliveries_max=3).run_async(work))
+    await asyncio.wait([running])
+    wait_until_sync(lambda: not jobs.size()["claimed"], PATIENCE_S)
+    assert jobs.size().get("free" if is_stopping else "delayed") == 1
+    assert caplog.text.count("a job has failed") == (not is_stopping)
+
+
+def test_an_outage_logs_every_job_but_a_limited_number_of_retries(group, jobs, caplog, monkeypatch):
+    monkeypatch.setattr(failures, "ITEMS_MAX", 2)
+    monkeypatch.setattr(failures, "REPEATS_MAX", 1)
+    for number in range(5):
+        jobs.push(number)
+    for lines in 5, 3, 5:  # the first delivery, a retry, and the last delivery
+        caplog.clear()
+        consume(jobs, idle_s=0, deliveries_max=3).run(fail)
+        assert caplog.text.count("a job has failed") == lines
+        group.advance(2)
+
+
 @pytest.mark.parametrize("clean_up", [id, fail])
 async def test_a_function_cannot_suppress_the_cancellation_of_run_async(jobs, clean_up):
     async def work(job):
