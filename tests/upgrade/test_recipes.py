@@ -10,8 +10,10 @@ from pathlib import Path
 import pytest
 
 from consensus import Entry, InvalidCommand, SyncClient, proxy
+from consensus.group.descriptions.programs import _describe_machine
 from consensus.group.events.consumers import PREFIX
 from consensus.group.events.history import EventHistory
+from consensus.group.program.recorder import digests_of
 from consensus.launcher.ports import free_addresses
 from consensus.machines.adapter import adapter_of
 from consensus.methods import encode_call
@@ -80,6 +82,22 @@ def test_an_argument_that_the_first_release_refused_has_no_effect_in_its_log():
     adapter_of(queue).attach(NodeContext())
     assert refused(queue.apply(Entry(1, 1, 0, encode_call("push", arguments))))
     assert queue.apply(Entry(1, 2, 0, encode_call("push", arguments, checked=True))) == {"id": 1}
+
+
+def test_a_discard_that_an_old_member_has_logged_and_refused_has_no_effect():
+    """A member logs unknown calls, unchecked, if its subclass has its own ``apply``."""
+    adapter_of(queue := Queue()).attach(NodeContext())
+    queue.apply(Entry(1, 1, 0, encode_call("push", {"item": "x"})))
+    assert refused(queue.apply(Entry(1, 2, 0, encode_call("discard_item", {"id": 1}))))
+    assert queue.size()["free"] == 1
+
+
+def test_an_unchanged_program_has_the_digests_that_release_0_10_recorded():
+    """Otherwise a replay stops at the upgrade, and a rollback is not recognized as one."""
+    machines = Locks(), Queue(), Semaphores()
+    program = {type(each).__name__: _describe_machine(adapter_of(each)) for each in machines}
+    recorded = {"commands": "7a12dab280e9e2ff", "code source": "09c70822b369cdb4"}
+    assert digests_of(program, None).items() >= recorded.items()
 
 
 def run_fails_once(recipe):

@@ -23,6 +23,7 @@ from consensus.group.program.switch.entries import digest_of
 from consensus.group.program.switch.gate import ProgramGate
 from consensus.group.service import AppliedState, Service
 from consensus.machines.source.distributions import RELEASE_NAMES
+from consensus.machines.source.fingerprints import fingerprint
 from consensus.machines.source.sources import source_files
 from consensus.runtime.logs import get_logger
 from consensus.storage.program_record import (
@@ -36,6 +37,9 @@ from consensus.storage.program_record import (
 log = get_logger("consensus.group.recorder")
 
 REPORTED_LABELS: Final = 20
+_ADDED_COMMANDS: Final = frozenset({"discard_item"})
+"""Commands that built-in machines have gained since release 0.10.0. They do not count, so that an
+unchanged program keeps its recorded digests when Raftyard is upgraded."""
 
 
 def digests_of(program: Program, label: str | None) -> Digests:
@@ -47,15 +51,18 @@ def digests_of(program: Program, label: str | None) -> Digests:
     fingerprints = []
     parts: list[str] = []
     further_parts: list[str] = []
+    without_own_code = fingerprint(object, "")
     for machine in program.values():
         fingerprints.append(machine["code"])
         parts += machine.get("parts", {}).values()
         further_parts += machine.get("further_parts", {}).values()
         for name, command in (machine["commands"] or {}).items():
+            if name in _ADDED_COMMANDS and command["code"] == without_own_code:
+                continue
             names.append(name)
             fingerprints.append(f"{command['code']}:{name}")
     # Fingerprints of source code and of bytecode cannot be compared with each other.
-    kinds = sorted({fingerprint.partition(":")[0] for fingerprint in fingerprints} - {""})
+    kinds = sorted({each.partition(":")[0] for each in fingerprints} - {""})
     digests = {"commands": _digest(names), " ".join(["code", *kinds]): _digest(fingerprints)}
     if parts:
         digests["parts"] = _digest(parts)
