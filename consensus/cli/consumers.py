@@ -89,7 +89,14 @@ def move(client: SyncClient, name: str, after: str, machine: str) -> None:
     position = _propose(client, "move", machine, name, position=position)
     click.echo(f"the consumer {name!r} continues after position {position}")
     for state in before:
-        if state.name == name and state.position <= position < (state.next_position or 0):
+        if state.name != name:
+            continue
+        if position < state.position:
+            click.echo(
+                f"it had already reached position {state.position}, so it receives events again. "
+                f"To stop that, rerun this command immediately with `--after {state.position}`"
+            )
+        elif position < (state.next_position or 0):
             click.echo(f"no event was skipped: the next one is at position {state.next_position}")
 
 

@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from statemachines import Queue, consume, subscribe
+from statemachines import Queue, consume, subscribe, subscriptions
 from tests.drills.shop import SECRET, WAIT_S, adding
 from tests.drills.shop import drill as drill
 from tests.drills.test_catalogue import sections
@@ -91,7 +91,13 @@ def test_the_printed_command_skips_only_the_event_that_fails(drill, monkeypatch,
         assert f" {position} " in drill.raftyard("consumers", at="a")
         guess = drill.raftyard("consumer", "move", "the mailer", "--after", position - 1, at="a")
         assert f"no event was skipped: the next one is at position {position}" in guess
-        drill.raftyard(*shlex.split(re.search("`raftyard (.*?)`", advice.remedy)[1]))
+        skip = shlex.split(re.search("`raftyard (.*?)`", advice.remedy)[1])
+        assert "again" not in drill.raftyard(*skip)
         drill.until(lambda: len(sent) == 3)
         assert sent == [drill.acknowledged[0], "good", drill.acknowledged[1]]
         drill.ends_well()
+
+    # The advice is now out of date, and moves the consumer back.
+    reached = subscriptions(drill.shop())["the mailer"]["position"]
+    drill.until(lambda: f'"position": {reached}' in drill.raftyard("consumers", "--json", at="a"))
+    assert re.search(f"receives events again.*`--after {reached}`", drill.raftyard(*skip, at="a"))
