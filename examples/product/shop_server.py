@@ -90,7 +90,8 @@ async def lifespan(app: FastAPI) -> AsyncGenerator[None]:
 
 
 def log_in(password: Annotated[str, Header()]) -> None:
-    if not secrets.compare_digest(password.encode(), admin_password.encode()):
+    # FastAPI decodes headers as Latin-1, so this restores the bytes that the client has sent.
+    if not secrets.compare_digest(password.encode("latin-1"), admin_password.encode()):
         raise HTTPException(403)
 
 

@@ -30,7 +30,7 @@ until test -s "$SHOP_HOME/status"; do sleep 0.05; done
 read status <"$SHOP_HOME/status" && rm "$SHOP_HOME/status" && exit "$status"
 """
 """A stand-in, whose requests ``Server.upgrade`` carries out."""
-PASSWORD = "the password of these tests"
+PASSWORD = "the password of these tests, with é and €"
 SNAPSHOT_OPTION = 'snapshot_entries=int(os.environ["SNAPSHOT_ENTRIES"])'
 """The only change of the example, so that a test needs fewer commands for a compaction."""
 TIMEOUT_S = 180
@@ -228,7 +228,7 @@ class Server:
             self.process.wait(TIMEOUT_S)
 
     def request(self, method, path, key="", **options):
-        headers = {"Password": PASSWORD, "Request-Id": key}
+        headers = {"Password": PASSWORD.encode(), "Request-Id": key}
         url = f"http://{self.web_address}{path}"
         return self._http.request(method, url, **{"headers": headers} | options)
 
