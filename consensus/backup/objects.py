@@ -121,8 +121,11 @@ class Location(NamedTuple):
             keys = (each["path"] for page in store.list(self.key or None) for each in page)
             backups = (key for key in keys if key.endswith(".backup"))
             newest = heapq.nlargest(LISTED_MAX, backups, key=posixpath.basename)
-            if denial and not newest:
-                raise denial
+        if denial and not newest:
+            raise StorageError(
+                f"{failed}: it is a folder without backups, or a file that these credentials "
+                f"may not read ({explain(denial, self.scheme)})"
+            )
         if not newest:
             raise StorageError(
                 f"{failed}: it does not exist, or is a folder without backups. Give the URL of "

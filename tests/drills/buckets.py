@@ -480,6 +480,7 @@ def test_a_group_is_restored_from_the_bucket_alone(seaweedfs, faulty, drill, tmp
     release, folder, saved = drill.release(), "s3://bucket/shop", tmp_path / "saved"
     monkeypatch.setenv("AWS_ACCESS_KEY_ID", "dummy-folder")
     drill.found(release)
+    assert "a folder without backups" in drill.invoke("backup", "verify", folder).output
     drill.stop_load()
     drill.group.restart("a", backup_directory=saved, backup_upload=folder)
     drill.until(lambda: len(objects_in("shop")) == 1)
