@@ -31,6 +31,7 @@ from typing import Final
 
 from consensus.engine import Engine
 from consensus.errors import ConsensusError, NotLeader, ProposalDropped, QueueFull
+from consensus.node.batch_ends import BatchEnds
 from consensus.node.layer import Layer
 from consensus.node.overload import SIMILAR, Overload
 from consensus.node.window import APPLY_S, SENT_S, Window
@@ -84,6 +85,7 @@ class FlowControl:
         self._fail = fail
         self._wake = wake
         self.overload = Overload()
+        self.batch_ends = BatchEnds()
         self.waiting: OrderedDict[int, bytes] = OrderedDict()
         self._arrivals: dict[int, tuple[float, float]] = {}
         """When each waiting command arrived, and its timeout."""
@@ -108,6 +110,7 @@ class FlowControl:
         """
         window, now_s = self._window, monotonic()
         window.review(now_s)
+        self.batch_ends.note_arrivals(new, min(timeouts_s.values(), default=math.inf), now_s)
         if not self.waiting and len(new) < window.room():
             window.expect(len(new), self.layer.kinds.expected_s(new.values()))
             if len(new) < window.room() and window.fitting_bytes(new.values()) == len(new):
@@ -177,7 +180,7 @@ class FlowControl:
         """Return the longest timeout to shed if the first command is too late to succeed, or 0."""
         since_s, timeout_s = self._first_arrival()
         # One slow command can distort a measured latency, so use the lower of the last two.
-        needed_s = LOST_SHARE * min(*self._window.latencies_s, MARGIN_S)
+        needed_s = LOST_SHARE * min(*self._window.latencies_s, _margin_s(timeout_s))
         return SIMILAR * timeout_s if since_s + timeout_s - now_s < needed_s else 0.0
 
     def _first_arrival(self) -> tuple[float, float]:
@@ -194,7 +197,7 @@ class FlowControl:
             if place - len(late) == wanted:
                 break
             since_s, timeout_s = self._arrivals[sequence]
-            needed_s = MARGIN_S * min(1, timeout_s / PROPOSE_TIMEOUT_S) + 2 * latency_s
+            needed_s = _margin_s(timeout_s) + 2 * latency_s
             is_late = now_s > since_s + max(timeout_s - needed_s, RECENT_SHARE * timeout_s)
             if is_late and timeout_s <= timeout_s_max and not kinds.is_never_shed(command):
                 late.append(sequence)
@@ -245,6 +248,7 @@ class FlowControl:
     def committed(self, run: Committed) -> None:
         """Record that some of this member's commands are committed, which may make room."""
         self._window.committed(run)
+        self.batch_ends.committed(run, self._window.overtaking)
         if self.waiting:
             self._wake()
 
@@ -317,3 +321,7 @@ class FlowControl:
         self._dropped = None
         for sequence in sequences:
             self._fail(sequence, error)
+
+
+def _margin_s(timeout_s: float) -> float:
+    return MARGIN_S * min(1, timeout_s / PROPOSE_TIMEOUT_S)

@@ -10,7 +10,7 @@ from tests.consensus.node.workloads import Workload
 
 
 @pytest.mark.slow_variants
-@pytest.mark.parametrize("seed", range(60))
+@pytest.mark.parametrize("seed", [*range(60), 415, 448, 584, 758])
 @simulated
 async def test_a_workload_that_fits_into_its_timeouts_has_no_failures(seed):
     workload = Workload.generate(seed)

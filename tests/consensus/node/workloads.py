@@ -52,10 +52,7 @@ class Workload:
         )
         size = rng.choice([0, 0, 0, 200_000]) if rounds == 1 else 0
         commits = FIRST_COMMITS + COMMITS_PER_SLOW_COMMAND * costs_s.count(SLOW_S)
-        # The calls of a window return together, as the manual says. So a call in a loop can wait
-        # for another caller's expensive command twice: in the running window, and in its own.
-        work_s = sum(costs_s) * (2 if rounds > 1 and len({*costs_s}) > 1 else 1)
-        needed_s = work_s + (commits + callers * size // BYTES_PER_COMMIT) * commit_s
+        needed_s = sum(costs_s) + (commits + callers * size // BYTES_PER_COMMIT) * commit_s
         return cls(
             costs_s=tuple(costs_s),
             rounds=rounds,
