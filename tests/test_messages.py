@@ -49,7 +49,7 @@ DNS_NAME = re.compile(r"host|srv|target")
 FIELDS_OF_CODE = {"remedy", "severity"}
 MAY_READ = {
     "consensus/runtime/reasons.py": "the texts of members of release 0.6",
-    "consensus/backup/objects.py": "obstore's texts",
+    "consensus/backup/objects/": "obstore's texts",
     "consensus/calls/channels.py": "Python's texts",
     "consensus/machines/calls/arguments.py": "the texts of a user's class",
     "consensus/runtime/security/": "OpenSSL's texts",

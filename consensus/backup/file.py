@@ -19,7 +19,7 @@ from typing import Any, BinaryIO, Final, Self
 
 import attrs
 
-from consensus.backup.objects import Location, is_url, name_of
+from consensus.backup.objects.location import Location, is_url, name_of
 from consensus.errors import DataDamaged, StorageError
 from consensus.machines.state.machine_record import FILE_NAME
 from consensus.runtime.system.files import replace_file

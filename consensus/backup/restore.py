@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from consensus.backup.file import BackupInfo, BackupReader, open_backup, storage_errors
-from consensus.backup.objects import name_of
+from consensus.backup.objects.location import name_of
 from consensus.engines.native.membership.limits import check_founders
 from consensus.engines.native.startup.bootstrap import (
     DIGEST_DIGITS,

@@ -9,7 +9,7 @@ from typing import Final
 import click
 
 from consensus.backup.file import BackupInfo, open_backup
-from consensus.backup.objects import name_of
+from consensus.backup.objects.location import name_of
 from consensus.backup.restore import restore_backup
 from consensus.backup.show import write_backup_json
 from consensus.cli.common import with_client

@@ -157,7 +157,7 @@ class Replica(ThreadedMember):
         switch_interval_s: float | None = None,
         **engine_options: Unpack[MemberOptions],
     ) -> None:
-        from consensus.backup.objects import is_url
+        from consensus.backup.objects.location import is_url
         from consensus.hosting.backups import create_schedule
         from consensus.hosting.provider import create_provider
         from consensus.hosting.runner import Runner

@@ -12,7 +12,7 @@ from typing import Final, Protocol
 
 import attrs
 
-from consensus.backup.objects import is_url
+from consensus.backup.objects.location import is_url
 from consensus.calls.member.link import NodeLink
 from consensus.engine import Engine
 from consensus.engines.native import NativeEngine

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from consensus.backup.file import storage_errors
-from consensus.backup.objects import Location
+from consensus.backup.objects.location import Location
 from consensus.errors import StorageError
 from consensus.problems import Code, Problem, advised
 from consensus.runtime.concurrency.threads import in_thread

@@ -35,7 +35,7 @@ from consensus import (
     proxy,
 )
 from consensus.backup.file import open_backup
-from consensus.backup.objects import PART_BYTES, Location
+from consensus.backup.objects.location import PART_BYTES, Location
 from consensus.hosting.uploads import Uploads
 from statemachines import Database, Map
 from statemachines.sqlite import import_database
@@ -393,7 +393,7 @@ MISTAKES = [
 async def test_a_mistake_is_harmless_or_explained_and_uploads_continue(
     url, mistake, cause, mocks, request, tmp_path, monkeypatch, capfd, caplog
 ):
-    monkeypatch.setattr("consensus.backup.objects._RETRIES", {"max_retries": 0})
+    monkeypatch.setattr("consensus.backup.objects.location._RETRIES", {"max_retries": 0})
     monkeypatch.chdir(mocks)
     if url.startswith("az:"):
         set_variables(monkeypatch, request.getfixturevalue("azurite"))
@@ -438,8 +438,8 @@ def test_a_restart_uploads_the_latest_backup(seaweedfs, tmp_path):
 def test_a_large_file_is_copied_in_parts_and_only_once(
     url, seaweedfs, request, tmp_path, monkeypatch
 ):
-    monkeypatch.setattr("consensus.backup.objects.PARTS_MAX", 2)
-    monkeypatch.setattr("consensus.backup.objects.is_unsupported", lambda _: False)
+    monkeypatch.setattr("consensus.backup.objects.location.PARTS_MAX", 2)
+    monkeypatch.setattr("consensus.backup.objects.location.is_unsupported", lambda _: False)
     if url == AZ:
         set_variables(monkeypatch, request.getfixturevalue("azurite"))
     content = secrets.token_bytes(2 * PART_BYTES + 1)

@@ -8,11 +8,10 @@ and ends with one healthy group that has the data. Its mark ``drill`` names a pr
 import ast
 import functools
 import re
-from pathlib import Path
 
 from consensus.problems import Code
+from tests.drills.manual import ROOT, sections
 
-ROOT = Path(__file__).resolve().parents[2]
 REFUSAL = "refusal: "
 
 REASONS = {
@@ -38,19 +37,6 @@ def drilled():
                 case ast.Call(ast.Attribute(ast.Attribute(attr="mark"), "drill"), arguments):
                     names.update(map(ast.literal_eval, arguments))
     return names
-
-
-@functools.cache
-def sections():
-    """Return the text of each section of the users' manual, by ``PAGE.md#anchor``."""
-    found = {}
-    for page in (ROOT / "docs").glob("*/*.md"):
-        _, *parts = re.split(r"^##+ (.*)", page.read_text(encoding="utf-8"), flags=re.MULTILINE)
-        for title, text in zip(parts[::2], parts[1::2], strict=True):
-            anchor = re.sub(r"[^\w -]", "", title.lower()).replace(" ", "-")
-            if page.name != "ARCHITECTURE.md":
-                found[f"{page.name}#{anchor}"] = text
-    return found
 
 
 def test_each_code_and_each_numbered_procedure_has_a_drill_or_a_reason():

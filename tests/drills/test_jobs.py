@@ -11,9 +11,9 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from statemachines import Queue, consume, subscribe, subscriptions
+from tests.drills.manual import sections
 from tests.drills.shop import SECRET, WAIT_S, adding
 from tests.drills.shop import drill as drill
-from tests.drills.test_catalogue import sections
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 

@@ -15,7 +15,7 @@ from typing import Any
 
 from consensus.calls.links import ANY_INDEX, Poll, PollResult, ResultCursor
 from consensus.calls.member.wakeups import Line, Signals, rule_of
-from consensus.calls.member.watches import Answer, Watches, run_query
+from consensus.calls.member.watches import WatchAnswer, Watches, run_query
 from consensus.calls.wakeups import BY_KEY, SIGNALLED, SignalKey
 from consensus.errors import EventsCompacted, Halted, Stopped
 from consensus.group.events import requests as consumers
@@ -47,7 +47,7 @@ class Polls:
             return await _answer_consumer(node, poll), "consumer"
         return await _changed_status(node, poll)
 
-    async def _changed_result(self, node: Node, poll: Poll, timeout_s: float) -> Answer:
+    async def _changed_result(self, node: Node, poll: Poll, timeout_s: float) -> WatchAnswer:
         """Wait in the way that the machine declares for the query; see ``calls.wakeups``."""
         last = ResultCursor(*poll.cursor or ())
         # The last result may come from a member that was ahead of this one, or from a part of a
@@ -68,7 +68,7 @@ class Polls:
 
     async def _result_after_signal(
         self, node: Node, poll: Poll, last: ResultCursor, key: SignalKey
-    ) -> Answer:
+    ) -> WatchAnswer:
         """Repeat the query after each signal with its arguments."""
         request = poll.addressed_request()
         with self._signals.listen(node, poll.machine, key) as woken:
@@ -79,7 +79,7 @@ class Polls:
                 await woken.wait()
                 woken.clear()
 
-    async def _result_in_line(self, node: Node, poll: Poll) -> Answer:
+    async def _result_in_line(self, node: Node, poll: Poll) -> WatchAnswer:
         """Wait behind the earlier watches of the machine, and then for a free item."""
         request = poll.addressed_request()
         line = self._lines[poll.machine]

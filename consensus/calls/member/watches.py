@@ -48,7 +48,7 @@ BURST_S: Final = 1.0
 """A shared result is sent without pauses until its queue has used the share of this much time."""
 
 
-class Answer(NamedTuple):
+class WatchAnswer(NamedTuple):
     """The result of a watched query."""
 
     result: Any
@@ -58,7 +58,7 @@ class Answer(NamedTuple):
 class _Run(NamedTuple):
     number: int
     """A run that began later has a higher number."""
-    answer: Answer
+    answer: WatchAnswer
     watched: WatchedQuery
 
 
@@ -94,13 +94,13 @@ class Watches:
         self._by_query = WeakValueDictionary[tuple[Node, bytes], _Shared]()
         self._by_result = WeakValueDictionary[tuple[Node, bytes, str], _Shared]()
 
-    async def first_result(self, node: Node, poll: Poll) -> Answer:
+    async def first_result(self, node: Node, poll: Poll) -> WatchAnswer:
         """Run the query immediately."""
         return (await self._run(node, poll)).answer
 
     async def next_result(
         self, node: Node, poll: Poll, last: ResultCursor, key: SignalKey | None
-    ) -> Answer:
+    ) -> WatchAnswer:
         """Wait for a result that differs from the last one, which this member must have reached.
 
         ``key`` is given if the query has the rule ``BY_KEY``.
@@ -122,7 +122,7 @@ class Watches:
                 shared.run = await self._run_after_signals(node, poll, last, key)
             return self._charged(poll, shared.run.answer)
 
-    def _charged(self, poll: Poll, answer: Answer) -> Answer:
+    def _charged(self, poll: Poll, answer: WatchAnswer) -> WatchAnswer:
         """Count the time for sending an answer, and return that answer."""
         text = answer.result.text if type(answer.result) is EncodedResult else answer.result
         self._charge(poll, ANSWER_S + (len(text) * CHARACTER_S if type(text) is str else 0))
@@ -200,8 +200,8 @@ def _cpu_s(node: Node) -> float:
     return time.thread_time() + node.queries.watched_cpu_s
 
 
-async def run_query(node: Node, request: bytes) -> Answer:
+async def run_query(node: Node, request: bytes) -> WatchAnswer:
     """Run a query on this member's state, outside the limit for watches."""
     index_min = node.group.machine.applied_index
     result = await node.query(request, Consistency.SERIALIZABLE, ATTEMPT_S_MAX)
-    return Answer(result, ResultCursor(index_min, node.visible_index(), result_digest(result)))
+    return WatchAnswer(result, ResultCursor(index_min, node.visible_index(), result_digest(result)))

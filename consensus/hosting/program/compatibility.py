@@ -13,7 +13,7 @@ from typing import Any, Final
 import attrs
 
 from consensus.backup.file import open_backup, storage_errors
-from consensus.backup.objects import Location, is_url, name_of
+from consensus.backup.objects.location import Location, is_url, name_of
 from consensus.engines.native.startup.startup import REPLACING
 from consensus.errors import IncompatibleProgram, StorageError, Unsupported
 from consensus.group.attachment import takes_calls

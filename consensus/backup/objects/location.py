@@ -16,7 +16,7 @@ from datetime import timedelta
 from pathlib import Path
 from typing import Any, BinaryIO, Final, NamedTuple
 
-from consensus.backup.object_errors import explain, is_rejection, is_unsupported
+from consensus.backup.objects.errors import explain, is_rejection, is_unsupported
 from consensus.errors import ConfigError, StorageError
 from consensus.runtime.extras import needs_extra
 

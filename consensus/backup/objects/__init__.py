@@ -1,0 +1,1 @@
+"""Backups in object storage: transfers, and the explanations of their errors."""
