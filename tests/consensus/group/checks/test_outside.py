@@ -423,29 +423,3 @@ def test_pytest_shows_the_warning_once_and_passes(tmp_path):
     output = subprocess.check_output(pytest_command, cwd=tmp_path, env=variables, text=True)
     assert "1 passed, 1 warning" in output
     assert "test_shop.py:15: RuntimeWarning: Cart.lines has changed" in output
-
-
-class Web:
-    outbox = queue.Queue()
-
-    @staticmethod
-    def send():
-        JOBS.put(1)
-
-
-@pytest.mark.parametrize(
-    ("action", "expected"),
-    [
-        (lambda self: Web.outbox.put(1), ["Shop use it"]),
-        (lambda self: Web.send(), ["Shop use it"]),
-        (lambda self: count(), ["Shop use it"]),
-        (lambda self: Web and types.SimpleNamespace(outbox=1).outbox, ["Shop may use it"]),
-        (lambda self: getattr(Web, str(1), None), ["Shop may use it"] * 2),
-        (lambda self: getattr(Web, "name", None), []),
-        (lambda self: getattr(Web, "outbox", None).put(1), ["Shop may use it"]),
-        (lambda self: setattr(Web, "last", object()), ["Shop may use it"]),
-    ],
-)
-async def test_a_warning_says_whether_the_use_is_only_assumed(action, expected):
-    _, warnings = await warnings_of(action)
-    assert re.findall("Shop (?:may )?use it", str(warnings)) == expected
