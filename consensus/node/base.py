@@ -237,16 +237,20 @@ class BaseNode(NodeLifecycle):
         proposals = self._proposals
         room = PROPOSALS_PENDING_MAX - len(proposals.pending) - len(self._leader_retry.waiting)
         limit = self._command_bytes_max
-        batched = min(len(commands) - 1, BATCHED_MAX - self._batched) if _is_one_request else 0
+        batched = 0
+        if _is_one_request and len(commands) > 1:
+            batched = min(len(commands) - 1, BATCHED_MAX - self._batched)
         room += self._batched + batched
         if not refused and 0 < len(commands) <= room and max(map(len, commands)) <= limit:
-            self._batched += batched
+            if batched:
+                self._batched += batched
             try:
                 return await proposals.propose_for_callers(
                     commands, timeout_s, self._loop, _spare_s
                 )
             finally:
-                self._batched -= batched
+                if batched:
+                    self._batched -= batched
         accepted: list[bytes] = []
         for place, command in enumerate(commands):
             if place in refused:

@@ -31,7 +31,7 @@ class BatchEnds:
     def __init__(self) -> None:
         self._span_end_s = math.inf
         self._last = 0
-        self._sequences = deque[int](maxlen=ENDS_MAX)
+        self.sequences = deque[int](maxlen=ENDS_MAX)
         """For each division that is not in the log yet, the last sequence number before it."""
         self.indexes = deque[int](maxlen=ENDS_MAX)
         """For each division in the log, the first index after it."""
@@ -40,13 +40,13 @@ class BatchEnds:
         """Note new commands, if any, and the shortest of their timeouts."""
         if now_s > self._span_end_s:
             self._span_end_s = math.inf
-            self._sequences.append(self._last)
+            self.sequences.append(self._last)
         self._last = next(reversed(sequences), self._last)
         self._span_end_s = min(self._span_end_s, now_s + SPAN_SHARE * timeout_s)
 
     def committed(self, run: Committed, overtaking: Container[int]) -> None:
         """Find the divisions in a run of own commands."""
-        if (ends := self._sequences) and run.sequences[-1] > ends[0]:
+        if (ends := self.sequences) and run.sequences[-1] > ends[0]:
             for index, sequence in enumerate(run.sequences, run.index):
                 while ends and sequence > ends[0] and sequence not in overtaking:
                     ends.popleft()

@@ -248,7 +248,8 @@ class FlowControl:
     def committed(self, run: Committed) -> None:
         """Record that some of this member's commands are committed, which may make room."""
         self._window.committed(run)
-        self.batch_ends.committed(run, self._window.overtaking)
+        if self.batch_ends.sequences:
+            self.batch_ends.committed(run, self._window.overtaking)
         if self.waiting:
             self._wake()
 
