@@ -325,7 +325,10 @@ class Singleton:
         if request.portal.closed and isinstance(error, ConsensusError | _UnrecordedError):
             return
         is_from_check = isinstance(error, LeaseLost) and lease._was_seen_lost
-        if not (is_from_check or isinstance(error, _UnrecordedError)):
+        if isinstance(error, UNAVAILABLE):  # every deployment can cause these
+            if self._log_limit.admits(reason := type(error).__qualname__):
+                log.warning("a singleton was interrupted", **_subject(request), reason=reason)
+        elif not (is_from_check or isinstance(error, _UnrecordedError)):
             if self._log_limit.admits(type(error).__qualname__):
                 log.error("a singleton failed", **_subject(request), exc_info=error)
         elif request.lease.lost and self._log_limit.admits("lost"):

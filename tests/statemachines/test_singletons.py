@@ -6,7 +6,7 @@ import threading
 
 import pytest
 
-from consensus import InvalidCommand
+from consensus import InvalidCommand, ReadFailed
 from statemachines import Locks, singleton
 from statemachines.recipes import singletons
 from statemachines.recipes.leases import until
@@ -105,6 +105,17 @@ def test_pauses_and_lines_are_limited(task, pauses, monkeypatch, caplog, interva
         wait_until_sync(lambda: len(pauses) >= 14, PATIENCE_S)
     assert pauses[:14] == [min(2**n, most_s) for n in range(14)]
     assert caplog.text.count("in charge") == 11 and PRIVATE not in caplog.text
+
+
+def test_an_unavailable_group_is_only_a_warning(group, task, name, pauses, caplog):
+    def read(lease):
+        if not pauses:
+            raise ReadFailed(PRIVATE)
+
+    with task(read):
+        wait_until_sync(lambda: is_recorded(group, name), PATIENCE_S)
+    assert "a singleton was interrupted" in caplog.text and "ReadFailed" in caplog.text
+    assert "Traceback" not in caplog.text and PRIVATE not in caplog.text
 
 
 def test_pauses_restart_when_another_process_has_recorded_a_run(group, task, name, pauses):
