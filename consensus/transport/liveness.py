@@ -15,6 +15,7 @@ So a receipt says where the incomplete frame ends, and the sender compares that 
 from __future__ import annotations
 
 import asyncio
+import math
 from typing import Final
 
 from consensus.transport.codec import BadFrame
@@ -37,10 +38,42 @@ CHECKS_PER_SAMPLE: Final = 16
 CLOSE_AFTER_SILENCES: Final = 6
 """The system closes a connection whose packets are not acknowledged for this multiple."""
 
+REPEATED_HANGS: Final = 3
+SILENCES_BETWEEN_HANGS: Final = 4
+"""A path is faulty after so many hangs in a row, each within this many silences of the last."""
+
 
 def silence_s(election_timeout_s: float) -> float:
     """Return the time without receipts after which a connection is replaced."""
     return max(SILENCE_MIN_S, SILENCE_ELECTIONS * election_timeout_s)
+
+
+class Hangs:
+    """Counts the incoming connections that one peer has replaced because they had hung.
+
+    A path that drops large packets still passes handshakes, heartbeats and reports. The peer then
+    looks healthy, although none of its large commands arrives.
+    """
+
+    def __init__(self, silence_s: float) -> None:
+        self._silence_s = silence_s
+        self._count = 0
+        self._last_s = -math.inf
+
+    def note_replacement(self, received_s: float, now_s: float) -> None:
+        """Note a new connection next to an open one, whose last data arrived at ``received_s``.
+
+        It does not count if data has just arrived, as after a pause of this process. Attempts that
+        arrive together after a partition count once.
+        """
+        if now_s - max(received_s, self._last_s) > self._silence_s / 2:
+            self._count, self._last_s = self._in_a_row(now_s) + 1, now_s
+
+    def are_repeated(self, now_s: float) -> bool:
+        return self._in_a_row(now_s) >= REPEATED_HANGS
+
+    def _in_a_row(self, now_s: float) -> int:
+        return self._count if now_s - self._last_s < SILENCES_BETWEEN_HANGS * self._silence_s else 0
 
 
 class Receipts:

@@ -16,6 +16,7 @@ import asyncio
 import socket
 import ssl
 import time
+from collections import defaultdict
 from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Protocol
@@ -41,7 +42,7 @@ from consensus.transport.handshake import (
     answer_hello,
 )
 from consensus.transport.listening import listen_for_peers
-from consensus.transport.liveness import CLOSE_AFTER_SILENCES, silence_s
+from consensus.transport.liveness import CLOSE_AFTER_SILENCES, Hangs, silence_s
 from consensus.transport.peer import PeerConnection
 from consensus.transport.refusals import VALID_S, Refusal, RefusedPeers
 from consensus.transport.streams import (
@@ -85,6 +86,9 @@ class TcpTransport:
         self.releases: dict[NodeId, str] = {}  # of members that have connected
         self.oldest_release = OLDEST_RELEASE  # of members that may connect
         self._readers: dict[NodeId, list[FrameReader]] = {}
+        self._hangs = defaultdict[NodeId, Hangs](
+            partial(Hangs, silence_s(config.election_timeout_s))
+        )
         self._ending: set[asyncio.Task[None]] = set()
         self._is_stopped = False
         self._refusals = LogThrottle()
@@ -186,6 +190,10 @@ class TcpTransport:
     def hears(self, peer: NodeId) -> bool:
         """Whether a peer has a connection to this member, and so can answer its messages."""
         return peer in self._readers
+
+    def keeps_hanging(self, peer: NodeId) -> bool:
+        """Whether a peer can connect to this member, but its connections repeatedly hang."""
+        return self.hears(peer) and self._hangs[peer].are_repeated(time.monotonic())
 
     def interruptions(self, peer: NodeId) -> int:
         """Return a count that changes when a message to or from a peer may have been lost.
@@ -331,6 +339,8 @@ class TcpTransport:
             self._receiver.peers.peer_introduced(hello.sender, hello.address, hello.feature_level)
             messages.traffic = self.traffic.get(hello.sender, messages.traffic)
             messages.traffic.accepted_connections += 1
+            if len(readers) > 1 and (received_s := messages.traffic.received_s) is not None:
+                self._hangs[hello.sender].note_replacement(received_s, time.monotonic())
             if hello.sender in self._peers:
                 self._peers[hello.sender].retry_now()
             await messages.ended

@@ -67,6 +67,13 @@ def can_answer(engine: Engine, peer: NodeId) -> bool:
     return running is None or running.transport.hears(peer)
 
 
+def keeps_hanging(engine: Engine, peer: NodeId) -> bool:
+    """Return whether this member leads, and a peer's connections to it repeatedly hang."""
+    running = running_member(engine)
+    hangs = running is not None and running.transport.keeps_hanging(peer)
+    return hangs and engine.status().leader == engine.node_id
+
+
 def lasting_failure(engine: Engine, peer: NodeId, lasting_s: float) -> str:
     """Return why this member has been unable to connect to a peer for that long; otherwise ""."""
     running = running_member(engine)

@@ -12,7 +12,7 @@ from typing import Final
 
 from consensus.engine import Engine
 from consensus.group.node import Node
-from consensus.hosting.reports.membership import can_answer, lasting_failure
+from consensus.hosting.reports.membership import can_answer, keeps_hanging, lasting_failure
 from consensus.problems import Code, Problem, advised
 from consensus.report import MemberDetails, cut_off, is_slow
 from consensus.types import Member, NodeId
@@ -22,8 +22,8 @@ BEHIND_S: Final = 4.0
 
 
 def keeps_up(engine: Engine, name: NodeId) -> bool:
-    """Return False if this member leads, and knows that a member is behind."""
-    return name not in engine.stats().members_behind
+    """Return False if this member leads, and knows that a member is behind or loses messages."""
+    return name not in engine.stats().members_behind and not keeps_hanging(engine, name)
 
 
 class SlowPeers:
@@ -48,6 +48,8 @@ class SlowPeers:
     ) -> Problem | None:
         """Return why a member that is not available is behind; None if it is down or knows why."""
         engine, name = self._engine(), member.id
+        if keeps_hanging(engine, name):
+            return _slow_network(name, f"messages from {name} to {engine.node_id}")
         if not (can_answer(engine, name) and self._is_heard(name)):
             return None
         if lasting_failure(engine, name, engine.scaled_timeout_s(self._silence_s)):
@@ -61,15 +63,19 @@ class SlowPeers:
             return None
         if name in engine.stats().members_awaiting_snapshot:
             return _awaits_snapshot(name, leader)
-        cause = f"the network does not deliver the log from {engine.node_id} to {name} in time"
-        remedy = "Check the bandwidth, packet loss and MTU between these members"
-        return advised(Code.MEMBER_SLOW, cause, [name], remedy=remedy)
+        return _slow_network(name, f"the log from {engine.node_id} to {name}")
 
     def _is_heard(self, name: NodeId) -> bool:
         engine = self._engine()
         traffic = engine.stats().peers.get(name)
         since_s = monotonic() - engine.scaled_timeout_s(self._silence_s)
         return traffic is not None and (traffic.received_s or since_s) > since_s
+
+
+def _slow_network(name: NodeId, what: str) -> Problem:
+    cause = f"the network does not deliver {what} in time"
+    remedy = "Check the bandwidth, packet loss and MTU between these members"
+    return advised(Code.MEMBER_SLOW, cause, [name], remedy=remedy)
 
 
 def _awaits_snapshot(name: NodeId, leader: Node) -> Problem:
