@@ -69,7 +69,13 @@ class Runner:
     def outcomes(self, line):
         """Return the outcomes of etcd's tool and of kvctl."""
         theirs = line._replace(words=line.equivalent or line.words)
-        return self._run(theirs, is_kvctl=False), self._run(line, is_kvctl=True)
+        outcomes = self._run(theirs, is_kvctl=False), self._run(line, is_kvctl=True)
+        if line.command == "endpoint status":
+            # The server commits earlier writes in the background, which changes its size.
+            later = self._run(theirs, is_kvctl=False)
+            if later.output != outcomes[0].output:
+                return later, self._run(line, is_kvctl=True)
+        return outcomes
 
     def _run(self, line, *, is_kvctl):
         has_tls = line.has("--cert", "--cert-file")
