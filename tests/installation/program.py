@@ -23,7 +23,14 @@ def serve(web_socket, options):
     options = json.loads(options)
     os.environ["SHOP_ADDRESS"] = options.pop("address", "")
     os.environ["SHOP_MEMBERS"] = json.dumps(options.pop("members", {}))
-    Replica.open = partial(Replica.open, **options)
+    open_replica = partial(Replica.open, **options)
+
+    def open_without_uploads(*arguments, backup_upload, **named):
+        """Some hosts run a release that has no ``backup_upload``."""
+        assert backup_upload is None
+        return open_replica(*arguments, **named)
+
+    Replica.open = open_without_uploads
     uvicorn.run("shop_server:app", uds=web_socket, access_log=False, timeout_graceful_shutdown=5)
 
 
