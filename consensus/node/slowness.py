@@ -164,10 +164,15 @@ class Slowness:
         return all(each.due_index for each in samples) and not catches_up
 
     def _is_blocked(self, blocked_s: float, slow_s: float) -> bool:
-        """Return whether the event loop was blocked repeatedly, and for half of the time."""
+        """Return whether the event loop was blocked repeatedly, and for half of the time.
+
+        A reported problem needs no further repetition. Several slow commands can run between two
+        samples, so a loop that is always blocked may show only one or two long blocks.
+        """
         gaps_s = [after.time_s - before.time_s for before, after in pairwise(self._samples)]
         blocks_s = [gap_s for gap_s in gaps_s if gap_s >= blocked_s]
-        return len(blocks_s) >= BLOCKS_MIN and sum(blocks_s) >= slow_s
+        is_repeated = len(blocks_s) >= BLOCKS_MIN or self.cause == _COMMANDS
+        return is_repeated and sum(blocks_s) >= slow_s
 
 
 def _unsynced_s(engine: Engine) -> float | None:

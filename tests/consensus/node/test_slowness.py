@@ -57,6 +57,19 @@ async def test_a_member_that_falls_behind_stays_slow(monkeypatch, load):
         assert all(found[found.index(True) :])
 
 
+async def test_a_blocked_member_stays_slow_when_its_blocks_get_longer(monkeypatch):
+    engine = SimpleNamespace(node_id="a", election_timeout_s=1, scaled_timeout_s=float)
+    watch, causes = Slowness(engine, None), {}
+    for time_s in 0, 2, 4, 8, 14, 20, *(20 + n * SAMPLE_S for n in range(1, 45)), 40:
+        sample = _Sample(time_s, 1, 1, 0, False, None, False, 0, 0)
+        monkeypatch.setattr(slowness, "_sample_of", lambda *_, sample=sample: sample)
+        watch._sample()
+        watch._timer.cancel()
+        causes[time_s] = watch.cause
+    assert causes[8] == causes[14] == causes[20] == "commands"
+    assert causes[31] == causes[40] == "", "it has recovered, and one pause is no problem"
+
+
 @pytest.fixture(autouse=True)
 def enough_descriptors(monkeypatch):
     """The process remembers the shortages of other tests."""
