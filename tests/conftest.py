@@ -76,6 +76,22 @@ def pytest_collection() -> Generator[None, object, object]:
 
 
 @pytest.hookimpl(wrapper=True)
+def pytest_runtest_protocol(
+    item: pytest.Item, nextitem: pytest.Item | None
+) -> Generator[None, object, object]:
+    """Also exempt what remains after a module, such as caches and modules that it has imported.
+
+    Otherwise each full collection takes longer than the previous one, and one follows every
+    asynchronous test. All fixtures of the module have ended here, so their objects are freed.
+    """
+    result = yield
+    if nextitem is not None and nextitem.path != item.path:
+        gc.collect()
+        gc.freeze()
+    return result
+
+
+@pytest.hookimpl(wrapper=True)
 def pytest_make_collect_report(collector: pytest.Collector) -> Generator[None, object, object]:
     """Let one process compile a module and its imports. The others then read the bytecode."""
     if not isinstance(collector, pytest.Module):
