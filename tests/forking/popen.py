@@ -16,8 +16,8 @@ from tests.forking.commands import PYTHON, parse, without_env
 
 PARENTS = 3
 """For each program. Each parent has its own hash seed, so the members of a group differ in that."""
-STARTS_FOR_PARENT = 4
-"""A parent costs about two starts, so a program gets a further parent after so many starts."""
+STARTS_FOR_PARENTS = 4
+"""A parent costs about two starts, so a program that starts only one group gets none."""
 ROOM = " " * 2**13
 """Lengthens a parent's command line and environment, which its children overwrite."""
 INTERPRETER_VARIABLES = re.compile(r"PYTHON(?!PATH$)|LD_|LC_|LANG|TZ$|SSL_|OPENSSL_|COV")
@@ -172,11 +172,10 @@ class Forking:
         return fits and os.path.isdir(directory) and inherited() == self._inherited
 
     def _next_parent(self, command):
-        """Return the parents of a program in turn; None for each that it does not have yet."""
+        """Return the parents of a program in turn; None while it does not have them."""
         key = command.tree, command.imports
         self._starts[key] += 1
         parents = self._parents[key]
-        if len(parents) < min(PARENTS, self._starts[key] // STARTS_FOR_PARENT):
-            parents.append(Parent(*key, self._environment))
-        turn = self._starts[key] % PARENTS
-        return parents[turn] if turn < len(parents) else None
+        if self._starts[key] == STARTS_FOR_PARENTS:
+            parents.extend(Parent(*key, self._environment) for _ in range(PARENTS))
+        return parents[self._starts[key] % PARENTS] if parents else None
