@@ -13,11 +13,22 @@ from tests.gate.matrix import cells_of, missing_cells
 from tests.gate.parts import FIXED, NOT_ROTATING, PARTS, QUARTERS, ROTATING
 from tests.upgrade.releases import PREVIOUS_COMMIT, RELEASE_0_4, ROOT
 
+COLLECT = """
+import sys, pytest
+for options in sys.argv[1:]:
+    imported = "-Wignore::pytest.PytestAssertRewriteWarning"  # the plugin, by an earlier collection
+    assert pytest.main(["--collect-only", "-q", imported, *options.splitlines()]) == 0
+    print("end of collection")
+"""
 
-def collect(*options):
-    command = [sys.executable, "-m", "pytest", "--collect-only", "-q", *options]
+
+def collect(*selections):
+    """Return the tests for each list of options. One process imports the modules for all."""
+    command = [sys.executable, "-c", COLLECT, *map("\n".join, selections)]
     output = subprocess.check_output(command, cwd=ROOT, text=True, timeout=600)
-    return [line for line in output.splitlines() if re.match(r"tests/\S+\.py::", line)]
+    output = re.sub(r"\\+", "/", output)  # each collection escapes the IDs of parameters once more
+    *outputs, _ = output.split("end of collection\n")
+    return [re.findall(r"(?m)^tests/\S+\.py::.*", each) for each in outputs]
 
 
 def gate(script):
@@ -28,12 +39,12 @@ def gate(script):
 @pytest.mark.slow
 @pytest.mark.timeout(900)
 def test_the_fixed_part_and_the_quarters_have_each_collected_test_once():
-    tests = {
-        part: collect("-m", "slow", "-p", "tests.gate.parts", f"--part={part}") for part in PARTS
-    }
-    tests[FIXED] += collect("-m", "not slow")
+    parts = [["-m", "slow", "-p", "tests.gate.parts", f"--part={part}"] for part in PARTS]
+    everything, essential, *slow = collect([], ["-m", "not slow"], *parts)
+    tests = dict(zip(PARTS, slow, strict=True))
+    tests[FIXED] += essential
     counts = collections.Counter(test for part in PARTS for test in tests[part])
-    assert counts == collections.Counter(collect())
+    assert counts == collections.Counter(everything)
 
     rotating = [test for quarter in QUARTERS for test in tests[quarter]]
     assert min(len(tests[quarter]) for quarter in QUARTERS) > len(rotating) / 8
