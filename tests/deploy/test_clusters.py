@@ -38,7 +38,7 @@ def running(hosts, directory):
 
     def is_healthy(host):
         with contextlib.suppress(httpx.TransportError):
-            return httpx.get(localize(host, f"http://{host}:2379/health")).is_success
+            return httpx.get(localize(host, f"http://{host}:2379/health"), verify=False).is_success
         return False
 
     with contextlib.ExitStack() as stack:
@@ -49,7 +49,9 @@ def running(hosts, directory):
             stack.callback(stack.enter_context(subprocess.Popen(command, env=environment)).kill)
         wait_until_sync(lambda: all(map(is_healthy, hosts)), TIMEOUT_S)
         url = localize(host, f"http://{host}:2379/v3/cluster/member/list")
-        members = httpx.post(url, json={"linearizable": True}, timeout=TIMEOUT_S).json()["members"]
+        members = httpx.post(
+            url, json={"linearizable": True}, timeout=TIMEOUT_S, verify=False
+        ).json()["members"]
         expected = {localize(host, f"http://{host}:2379") for host in hosts}
         assert {member["clientURLs"][0] for member in members} == expected
         yield localize
@@ -86,7 +88,10 @@ def test_pods_pass_their_probes(tmp_path):
     hosts = {f"{pod}.{spec['serviceName']}.test.svc": pod_variables(container, pod) for pod in pods}
     ports = {port["name"]: port["containerPort"] for port in container["ports"]}
     probes = [value["httpGet"] for name, value in container.items() if name.endswith("Probe")]
-    with running(hosts, tmp_path) as localize, httpx.Client(timeout=TIMEOUT_S) as client:
+    with (
+        running(hosts, tmp_path) as localize,
+        httpx.Client(timeout=TIMEOUT_S, verify=False) as client,
+    ):
         urls = [
             localize(host, f"http://{host}:{ports[probe['port']]}{probe['path']}")
             for host in hosts

@@ -24,7 +24,9 @@ BOOK = {"method": "book", "args": {"account": "a"}}
 
 @pytest.fixture
 def http(member):
-    with httpx.Client(base_url=f"http://{member.address}", trust_env=False, timeout=60) as client:
+    with httpx.Client(
+        base_url=f"http://{member.address}", trust_env=False, timeout=60, verify=False
+    ) as client:
         yield client
 
 
@@ -42,7 +44,9 @@ def test_pages_of_other_sites_are_refused(start_members):
         rebound,
         {**rebound, "Sec-Fetch-Site": "same-origin"},
     ]
-    with httpx.Client(base_url=f"http://{member.address}", trust_env=False, timeout=60) as http:
+    with httpx.Client(
+        base_url=f"http://{member.address}", trust_env=False, timeout=60, verify=False
+    ) as http:
         for headers in pages:
             responses = (
                 http.post("/propose", json=BOOK, headers=headers),
@@ -184,7 +188,9 @@ def test_every_exception_of_a_query_is_answered(tmp_path, machine):
     replica.replicate(machine())
     with (
         replica,
-        httpx.Client(base_url=f"http://{address}", trust_env=False, timeout=60) as http,
+        httpx.Client(
+            base_url=f"http://{address}", trust_env=False, timeout=60, verify=False
+        ) as http,
         SyncClient(address) as client,
     ):
 

@@ -50,7 +50,9 @@ def desk(request, group):
 
 def post(group, **body):
     url = f"http://{group.client_address('a')}/propose"
-    return httpx.post(url, json={"timeout_s": 60, **body}, timeout=90, trust_env=False).json()
+    return httpx.post(
+        url, json={"timeout_s": 60, **body}, timeout=90, trust_env=False, verify=False
+    ).json()
 
 
 @pytest.mark.parametrize("paper", [1, [1], date(2030, 1, 1), {"a": 1, "meta": {"user": "eve"}}])

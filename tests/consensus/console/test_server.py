@@ -18,7 +18,7 @@ async def http():
 
     async with (
         serving({"report": answer}, 0) as address,
-        httpx.AsyncClient(base_url=address, trust_env=False) as client,
+        httpx.AsyncClient(base_url=address, trust_env=False, verify=False) as client,
     ):
         yield client
 
@@ -73,7 +73,7 @@ async def test_a_stop_during_a_request_logs_no_error(caplog):
         handler.set_result(asyncio.current_task())
         await asyncio.Event().wait()
 
-    async with httpx.AsyncClient(trust_env=False, timeout=60) as client:
+    async with httpx.AsyncClient(trust_env=False, timeout=60, verify=False) as client:
         async with serving({"report": never_answer}, 0) as address:
             request = asyncio.create_task(client.post(f"{address}api/report", json={}))
             task = await handler

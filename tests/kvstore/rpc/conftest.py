@@ -15,6 +15,6 @@ from tests.kvstore.rpc.member import Member, running_member
 async def member(tmp_path: Path) -> AsyncIterator[Member]:
     async with (
         running_member(tmp_path) as (server, address),
-        httpx.AsyncClient(base_url=f"http://{address}", timeout=10) as client,
+        httpx.AsyncClient(base_url=f"http://{address}", timeout=10, verify=False) as client,
     ):
         yield server, client

@@ -21,7 +21,7 @@ ENABLED = {"enabled": True, "targetVersion": "3.6.0"}
 
 
 def post(url: str, path: str, **request: object) -> Any:
-    return httpx.post(f"{url}/v3/{path}", json=request, timeout=60).json()
+    return httpx.post(f"{url}/v3/{path}", json=request, timeout=60, verify=False).json()
 
 
 def downgrade(url: str, action: str | int, version: str = "") -> str:
@@ -32,7 +32,7 @@ def downgrade(url: str, action: str | int, version: str = "") -> str:
 def wait_for(url: str, version: str, info: dict[str, object]) -> None:
     def is_reported() -> bool:
         status = post(url, "maintenance/status")
-        page = httpx.get(f"{url}/version", timeout=60).json()
+        page = httpx.get(f"{url}/version", timeout=60, verify=False).json()
         versions = {page["etcdcluster"], page["storage"], status.get("storageVersion")}
         return versions == {version} and status["downgradeInfo"] == info
 

@@ -33,7 +33,9 @@ async def member(tmp_path):
     async with (
         running_member(tmp_path, "--enable-v2") as (server, address),
         Api(address) as api,
-        httpx.AsyncClient(base_url=f"http://{address}", timeout=30, trust_env=False) as http,
+        httpx.AsyncClient(
+            base_url=f"http://{address}", timeout=30, trust_env=False, verify=False
+        ) as http,
     ):
         await api.count(b"k")
         yield SimpleNamespace(server=server, address=address, api=api, http=http)

@@ -32,7 +32,7 @@ process_open_fds process_max_fds
 
 def samples(member: MemberProcess) -> list[Sample]:
     """Return the samples with the names on the page: for counters the parser would change them."""
-    lines = httpx.get(f"http://{member.client}/metrics", timeout=30).text.splitlines()
+    lines = httpx.get(f"http://{member.client}/metrics", timeout=30, verify=False).text.splitlines()
     comments = [line for line in lines if line.startswith("#")]
     assert len(comments) == len(set(comments))
     page = "\n".join(line for line in lines if not line.startswith("#"))
@@ -51,7 +51,9 @@ def test_names_labels_and_buckets_are_those_of_etcd(tmp_path: Path) -> None:
         with Cluster(program, tmp_path, 1, ["--metrics=extensive"]) as cluster:
             (member,) = cluster.members
             for key in ("YQ==", "YQ==", "Yg=="):
-                httpx.post(f"http://{member.client}/v3/kv/put", json={"key": key}, timeout=30)
+                httpx.post(
+                    f"http://{member.client}/v3/kv/put", json={"key": key}, timeout=30, verify=False
+                )
             assert total(member, "etcd_debugging_mvcc_keys_total") == 2
             assert total(member, "grpc_server_handling_seconds_count") == 3
             found.append(
@@ -85,6 +87,13 @@ def test_peers_and_failures(tmp_path: Path) -> None:
         wait_until_sync(lambda: total(first, "etcd_network_active_peers") == 0, 30)
         assert total(first, "etcd_network_disconnected_peers_total") >= 1
         failures = total(first, "etcd_server_health_failures")
-        assert httpx.get(f"http://{first.client}/health", timeout=30).status_code == 503
+        assert (
+            httpx.get(f"http://{first.client}/health", timeout=30, verify=False).status_code == 503
+        )
         assert total(first, "etcd_server_health_failures") == failures + 1
-        assert httpx.post(f"http://{first.client}/v3/lease/leases", timeout=30).status_code == 200
+        assert (
+            httpx.post(
+                f"http://{first.client}/v3/lease/leases", timeout=30, verify=False
+            ).status_code
+            == 200
+        )

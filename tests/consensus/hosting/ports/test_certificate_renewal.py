@@ -41,7 +41,7 @@ class Group(Served):
 
     def get(self, path, name="ann"):
         try:
-            return httpx.get(f"http://{self.metrics[name]}{path}", trust_env=False)
+            return httpx.get(f"http://{self.metrics[name]}{path}", trust_env=False, verify=False)
         except httpx.TransportError:
             return httpx.Response(599)
 
