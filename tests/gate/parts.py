@@ -5,6 +5,7 @@ A test is in the fixed part unless ``rotates`` says otherwise. Tests of Raft, st
 switches and the machines guard the guarantees, and never rotate.
 """
 
+import re
 import zlib
 
 import pytest
@@ -84,7 +85,8 @@ def part_of(item):
     """Return the part of a test. A new test moves no other test to another quarter."""
     if not rotates(item):
         return FIXED
-    return QUARTERS[zlib.crc32(group_of(item).encode()) % len(QUARTERS)]
+    group = re.sub(r"\\+", "/", group_of(item))  # a repeated collection escapes IDs once more
+    return QUARTERS[zlib.crc32(group.encode()) % len(QUARTERS)]
 
 
 def pytest_addoption(parser):

@@ -67,21 +67,21 @@ def test_only_a_drawn_cell_may_be_absent():
     assert missing_cells(records) == [cells[0].name]
 
 
-@pytest.mark.parametrize("failing", ["a", "b", "c", "none"])
+@pytest.mark.parametrize("failing", ["a", "b", "c", "d", "none"])
 def test_a_failed_command_fails_the_gate_and_the_other_stages_run(tmp_path, failing):
     script = f"""
-        LOGS='{tmp_path}' FIXED_STAGES=(a+b) DIVIDED_STAGES=(c)
+        LOGS='{tmp_path}' FIXED_STAGES=(a+b+c) DIVIDED_STAGES=(d)
         for name in install_tools require_clean_tree require_no_leftovers; do
           eval "$name() {{ true; }}"
         done
-        for name in a b c; do
+        for name in a b c d; do
           eval "stage_$name() {{ [ $name != {failing} ]; echo ran $name; }}"
         done
         trap 'echo status $?; exit 0' EXIT
         main --part fixed
     """
     output = gate(script)
-    assert set(re.findall(r"^ran (\w)", output, re.MULTILINE)) == set("abc") - {failing}
+    assert set(re.findall(r"^ran (\w)", output, re.MULTILINE)) == set("abcd") - {failing}
     result, status = ("all green", 0) if failing == "none" else ("FAILED", 1)
     assert output.endswith(f"{result}: the fixed part\nstatus {status}")
 
