@@ -19,7 +19,8 @@ from tests.kvstore.apply.driver import Driver, WatchRecorder, keys_of
 from tests.waiting import wait_until_sync
 
 
-def test_a_sliced_range_reads_one_revision(driver: Driver) -> None:
+def test_a_sliced_range_reads_one_revision(driver: Driver, monkeypatch) -> None:
+    monkeypatch.setattr(reader, "SLICE_S", 0)
     driver.fill(5000)
     expected = driver.range(b"\0", b"\0")
     steps = driver.machine.query_steps(pb.RangeRequest(key=b"\0", range_end=b"\0"))
@@ -39,7 +40,8 @@ def test_a_sliced_range_reads_one_revision(driver: Driver) -> None:
     assert len(keys_of(driver.range(b"\0", b"\0"))) == 4001
 
 
-def test_compaction_continues_after_an_abandoned_read(driver: Driver) -> None:
+def test_compaction_continues_after_an_abandoned_read(driver: Driver, monkeypatch) -> None:
+    monkeypatch.setattr(reader, "SLICE_S", 0)
     driver.fill(5000)
     steps = driver.machine.query_steps(pb.RangeRequest(key=b"\0", range_end=b"\0"))
     next(steps)
