@@ -101,6 +101,9 @@ def fail_in_replay(run: Run) -> None:
     def needs_state(name: str) -> bool:
         return "needs the state" in str(run.group.replicas[name].status().problems)
 
+    # If b were behind, it would fail at an earlier command than a.
+    a, b = (run.group.replicas[name] for name in "ab")
+    wait_until_sync(lambda: b.status().applied_index == a.status().applied_index, 60)
     with patch.object(Driver, "_send_state"):
         break_hosts(run, members=(1,))
         calls.command(run, "Vault", "transfer", {"amount": 1}, timeout_s=30)()
