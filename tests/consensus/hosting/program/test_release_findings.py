@@ -1,5 +1,6 @@
 """Findings about labels, shutdowns, SQL scripts and rollbacks, and their remedies."""
 
+import asyncio
 import importlib
 import inspect
 import signal
@@ -10,6 +11,7 @@ import pytest
 
 from consensus import IncompatibleProgram, ReadFailed, check_release, source_label
 from consensus.group.program.rollout import rules
+from consensus.group.program.versions.service import VersionService
 from consensus.hosting.program.compatibility import check_against, program_label
 from consensus.machines.commands import migrations
 from consensus.machines.source import sources
@@ -291,12 +293,21 @@ def test_a_replay_omits_the_wrapped_migration_that_release_0_8_has_overlooked(re
         group.proxy(first).keep(1)
         with monkeypatch.context() as patch:
             patch.setattr(migrations, "is_method", inspect.isfunction)
+            # The snapshot that follows a migration would leave nothing to replay.
+            patch.setattr(VersionService, "_save_migrations", lambda _: asyncio.sleep(0))
             group.restart(machines=[second := release(*edits).Shop])
             group.proxy(second).keep(2)
             assert group.replicas["a"].status().versions["Shop"].active == 2
+            programs = group.directory / "a" / "group.json"
+            wait_until_sync(lambda: "activate_version_2" in programs.read_text(), 30)
             group.stop(crash=True)
         group.start(machines=[third := release(*edits).Shop])
         assert group.proxy(third).read()[:2] == (2, [1, 2])
+        (problem,) = group.problems()
+        assert "the code of Shop.activate_version_2 has changed" in problem
+        group.restart()
+        assert group.proxy(third).read()[:2] == (2, [1, 2])
+        assert not group.replicas["a"].status().problems
 
 
 @pytest.mark.parametrize("lookup", ["return self", "raise RuntimeError"])
