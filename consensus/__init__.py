@@ -94,7 +94,7 @@ if TYPE_CHECKING:
         UpdateMember,
     )
 
-__version__ = "0.11.0"
+__version__ = "0.12.0"
 
 __all__ = [
     "AddMember",

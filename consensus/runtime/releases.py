@@ -19,6 +19,7 @@ RELEASE_0_8: Final[Release] = (0, 8)
 RELEASE_0_9: Final[Release] = (0, 9)
 RELEASE_0_10: Final[Release] = (0, 10)
 RELEASE_0_11: Final[Release] = (0, 11)
+RELEASE_0_12: Final[Release] = (0, 12)
 RELEASES: Final = (
     RELEASE_0_3,
     RELEASE_0_4,
@@ -29,6 +30,7 @@ RELEASES: Final = (
     RELEASE_0_9,
     RELEASE_0_10,
     RELEASE_0_11,
+    RELEASE_0_12,
 )
 NEWEST_RELEASE: Final = RELEASES[-1]
 OLDEST_RELEASE: Final = "0.5"

@@ -35,7 +35,8 @@ RELEASE_0_7: Final = "ed689ca"
 RELEASE_0_8: Final = "2733dfc"
 RELEASE_0_9: Final = "6abdff0"
 RELEASE_0_10: Final = "a7ae3ac"
-PREVIOUS_COMMIT: Final = RELEASE_0_10
+RELEASE_0_11: Final = "9cd1ab6"
+PREVIOUS_COMMIT: Final = RELEASE_0_11
 ALL_COMMITS: Final = (
     *RELEASES_0_1,
     RELEASE_0_2,
@@ -47,6 +48,7 @@ ALL_COMMITS: Final = (
     RELEASE_0_8,
     RELEASE_0_9,
     RELEASE_0_10,
+    RELEASE_0_11,
 )
 """Every release, in order."""
 

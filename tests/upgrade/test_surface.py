@@ -54,6 +54,7 @@ NEW_MODULES = {
     "2733dfc": [],
     "6abdff0": [],
     "a7ae3ac": [],
+    "9cd1ab6": [],
 }
 """The modules that have become public with each release."""
 
