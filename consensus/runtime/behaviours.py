@@ -162,3 +162,8 @@ COMPILED_PROGRAMS: Final = Behaviour((0, 10))
 a class with a compiled constructor."""
 CALL_METADATA: Final = Behaviour((0, 10))
 """``context.metadata()`` exists. Until then, a member may drop the metadata of a call."""
+
+IDLE_CALLERS_FINISH: Final = Behaviour((0, 12))
+"""A new caller ends the records of concurrent calls whose caller has sent nothing for an hour."""
+PERIODS_INCLUDE_DOWNTIME: Final = Behaviour((0, 12))
+"""A periodic timer stays on its schedule after a reboot of all hosts, and after a restore."""
