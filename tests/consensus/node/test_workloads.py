@@ -1,10 +1,13 @@
-"""A program that does not overload its group does not notice flow control. Time is simulated."""
+"""A program that does not overload its group does not notice flow control."""
 
 import asyncio
+import logging
+import re
 
 import pytest
 
 from consensus.problems import Code
+from tests.consensus.node.maintenance import Maintenance
 from tests.consensus.node.simulated import Group, simulated
 from tests.consensus.node.workloads import Workload
 
@@ -40,3 +43,13 @@ async def test_a_load_below_the_capacity_is_served_again_after_a_burst(members):
         await asyncio.gather(group.gather(300, 0.05), *loads)
         failed = [name for name, outcome in group.outcomes.items() if outcome != "Applied"]
         assert max(map(group.ends_s.get, failed)) < 20
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(4))
+def test_no_operation_fails_while_commands_wait_in_the_queue(seed, replica_group, tmp_path, caplog):
+    history = Maintenance(seed, replica_group, tmp_path)
+    history.run()
+    assert [each for each in caplog.records if each.levelno >= logging.ERROR] == []
+    assert not re.search("no snapshot can be sent|was not saved|checkpoint", caplog.text)
+    history.check()
