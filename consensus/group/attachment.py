@@ -47,6 +47,7 @@ if TYPE_CHECKING:
 log = get_logger(__name__)
 
 CHECKPOINT_INTERVAL_S: Final = 0.5
+"""How often a member asks whether a checkpoint is due; see ``CheckpointRule``."""
 CHECKPOINT_SHARE: Final = 0.05
 """Checkpoints are less frequent if they would take more than this share of the time."""
 
@@ -292,7 +293,8 @@ class DurableAttachment(Attachment):
             self._group.monitor.ask_machines()
             began_s = time.monotonic()
             try:
-                await self._write_state()
+                if self._machine.is_checkpoint_due():
+                    await self._write_state()
             except (SnapshotFailed, TypeError):
                 pass  # the monitor reports the cause
             except Exception as error:

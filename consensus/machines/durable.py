@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import wait
 from functools import partial
 from pathlib import Path
+from time import thread_time
 from typing import Any, NamedTuple
 
 from consensus.codec import dumps_json
@@ -97,6 +98,10 @@ class DurableCommands(CommandRunner):
         self._events: dict[int, Sequence[str]] = {}
         self._stored: dict[int, tuple[str | None, Sequence[str]]] | None = None
         self._checkpoint_index = 0
+        self.outcome_bytes = 0
+        """The size of all stored results and events. The store keeps them until a checkpoint."""
+        self.writer_cpu_s = 0.0
+        """The CPU time of all commands that did not run in the event loop."""
         self._last_begun: Entry | None = None
 
     def apply_steps(self, entries: Sequence[Entry]) -> Steps[list[Any]]:
@@ -104,7 +109,7 @@ class DurableCommands(CommandRunner):
         results = self._apply_short(entries)
         try:
             if len(results) < len(entries):
-                yield from self._in_writer(self._apply_rest, entries, results)
+                yield from self._in_writer(self._apply_measured, entries, results)
         except UncertainFailure:
             self._publish_committed()
             raise
@@ -140,6 +145,11 @@ class DurableCommands(CommandRunner):
     def apply_batch(self, entries: Sequence[Entry]) -> list[Any]:
         self._events = {}
         return self._apply_rest(entries, [])
+
+    def _apply_measured(self, entries: Sequence[Entry], results: list[Any]) -> None:
+        began_cpu_s = thread_time()
+        self._apply_rest(entries, results)
+        self.writer_cpu_s += thread_time() - began_cpu_s
 
     def _apply_rest(self, entries: Sequence[Entry], results: list[Any]) -> list[Any]:
         """Apply the entries that have no result yet, and extend ``results``."""
@@ -203,7 +213,9 @@ class DurableCommands(CommandRunner):
         ]
         term, index, clock_ms, _ = entries[-1]
         position = Position(index, term, clock_ms)
-        self._store.commit_batch(position, dumps_json(outcomes).encode(), self._checkpoint_index)
+        data = dumps_json(outcomes).encode()
+        self._store.commit_batch(position, data, self._checkpoint_index)
+        self.outcome_bytes += len(data)
 
     def _in_writer(self, function: Callable[..., Any], *args: Any) -> Steps[Any]:
         done = self.writer.submit(function, *args)

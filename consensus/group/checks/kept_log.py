@@ -31,10 +31,12 @@ class KeptLog:
     def __init__(self, needs_log: Callable[[], bool], on_compaction: Callable[[], None]) -> None:
         self._needs_log = needs_log
         self._on_compaction = on_compaction
-        self._bytes = 0
+        self.total_bytes = 0
+        """The size of all commands since startup."""
+        self._replaced_bytes = 0
 
     def add(self, entries: Sequence[Entry]) -> None:
-        self._bytes += sum(map(len, map(_command_of, entries)))
+        self.total_bytes += sum(map(len, map(_command_of, entries)))
 
     def check_compaction(self) -> None:
         """Raise ``SnapshotFailed`` unless a snapshot of the current state may replace the log.
@@ -42,8 +44,8 @@ class KeptLog:
         No command may run between this call and the snapshot, or its change would be lost.
         """
         if not self._needs_log():
-            self._bytes = 0
-        elif self._bytes < KEPT_BYTES_MAX:
+            self._replaced_bytes = self.total_bytes
+        elif self.total_bytes - self._replaced_bytes < KEPT_BYTES_MAX:
             raise SnapshotFailed(
                 "the log is kept, because a snapshot would lose the changes to a class attribute "
                 "or keep the result of a wrong replay; see the member's status"

@@ -96,7 +96,7 @@ class Resolver:
         self.marked = decisions.marked
         self._restored_index = 0
         """The commands up to this index came from a snapshot, so this member did not run them."""
-        self._failed_index = 0
+        self.failed_index = 0
         """The last command that failed on this member, and after which it has continued."""
 
     def open_steps(self, at_start: EngineStatus, applied_index: int) -> Steps[None]:
@@ -251,7 +251,7 @@ class Resolver:
         yield from self._pass(index, note)
         if failure is None:
             return ErrorResult(note.result or {"refused": "skipped: an operator has skipped it"})
-        self._failed_index = index
+        self.failed_index = index
         self._voter.tasks.run_once("snapshot", partial(self._save_state, index))
         return failure.result
 
@@ -442,15 +442,15 @@ class Resolver:
             except ConsensusError:
                 saved_index = index  # the next failure or start removes the files
             else:
-                # On-disk machines restart from their checkpoint, which may still be older.
+                # On-disk machines restart from their checkpoint, which follows within seconds.
                 stored_index = self._parts.applier.layer.machine.position().index
                 saved_index = min(index, stored_index or index)
                 self._decisions.notes.forget_before(saved_index)
                 self._states.remove_up_to(saved_index)
-            if saved_index >= self._failed_index:
+            if saved_index >= self.failed_index:
                 return
             await asyncio.sleep(engine.election_timeout_s)
-            index = self._failed_index
+            index = self.failed_index
 
 
 def _stands(verdict: Verdict | None) -> bool:

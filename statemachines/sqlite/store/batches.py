@@ -107,19 +107,20 @@ class Batches:
 
     def commit(self, position: Position | None, outcomes: bytes, obsolete_index: int) -> None:
         """End the batch. Without a position it is a command that a unit test has called."""
-        batches = [each for each in self._pending if each.position.index > obsolete_index]
-        if position is not None:
-            batches.append(pending.Batch(position, outcomes))
+        # Thousands of batches that write nothing can wait here, so they are not copied each time.
+        if self._pending and self._pending[0].position.index <= obsolete_index:
+            self._pending = [each for each in self._pending if each.position.index > obsolete_index]
+        ended = [] if position is None else [pending.Batch(position, outcomes)]
         self._obsolete_index = obsolete_index
         if self.has_writer:
-            self._store(batches, self.new_leases)
+            self._store(self._pending + ended, self.new_leases)
             self.writes += 1
             with self.writer.storage_errors():
                 if self._wants_vacuum:
                     self._vacuum_if_marked()
                 self._after_commit()
         else:
-            self._pending = batches
+            self._pending += ended
         self.position, self.leases = position or self.position, self.new_leases
 
     def end(self) -> None:
