@@ -32,13 +32,15 @@ from consensus.machines.outcomes.results import (
     unknown_result,
 )
 from consensus.machines.router import Router
-from consensus.statemachine import StateSnapshot, Steps
+from consensus.runtime.behaviours import IDLE_CALLERS_FINISH
+from consensus.statemachine import GroupTime, StateSnapshot, Steps
 
-# These four are part of the log's meaning: all members of all releases must have the same.
+# These five are part of the log's meaning: all members of all releases must have the same.
 CALLERS_MAX: Final = 10_000
 NUMBERED_MAX: Final = 1_000_000
 KEYS_MAX: Final = 100_000
 CLOCK_DIFFERENCE_MS: Final = 60_000
+IDLE_CALLER_MS: Final = 3_600_000
 
 RESULT_BYTES_MAX: Final = 64 * 1024 * 1024
 
@@ -68,6 +70,11 @@ class CallRecords:
     def __init__(self, router: Router | None = None) -> None:
         self._router = router or Router()
         self._callers: OrderedDict[bytes, _CallerRecord] = OrderedDict()
+        self._unchecked: OrderedDict[bytes, _CallerRecord] = OrderedDict()
+        """The callers that ``_finish_idle_callers`` has not passed since their last call, in the
+        same order. It has all callers with several records, so snapshots do not need it."""
+        self.time = GroupTime()
+        """Tells the active release. ``CallService`` replaces it with the time of its group."""
         self._last_caller = b""
         self._numbered = 0
         self._keys: OrderedDict[str, tuple[int, int, int]] = OrderedDict()
@@ -89,11 +96,16 @@ class CallRecords:
         _, name, sequence, finished = headers.NUMBERED.unpack_from(header)
         caller = self._callers.get(name)
         if caller is None:
-            caller = self._callers[name] = _CallerRecord(self._evicted_caller_ms)
+            if IDLE_CALLERS_FINISH.applies_in(self.time.release):
+                self._finish_idle_callers(clock_ms - IDLE_CALLER_MS)
+            caller = _CallerRecord(self._evicted_caller_ms)
+            self._callers[name] = self._unchecked[name] = caller
             if len(self._callers) > CALLERS_MAX:
                 self._evict_caller()
         elif name != self._last_caller:
             self._callers.move_to_end(name)
+            self._unchecked[name] = caller
+            self._unchecked.move_to_end(name)
         self._last_caller, caller.used_ms = name, clock_ms
         if finished > caller.finished:
             self._finish(caller, finished)
@@ -194,8 +206,25 @@ class CallRecords:
         self._numbered -= len(ended)
         self._drop_results(ended)
 
+    def _finish_idle_callers(self, before_ms: int) -> None:
+        """End the last concurrent calls of the callers that have sent nothing since a time.
+
+        A caller confirms its calls only with its next command, so one that has exited never does.
+        The caller itself is not evicted. A first attempt has no time, so only ``finished`` keeps it
+        from being applied again if it arrives after its own retry.
+        """
+        while self._unchecked:
+            caller = next(iter(self._unchecked.values()))
+            if len(caller.indexes) > 1:
+                if caller.used_ms >= before_ms:
+                    return
+                self._finish(caller, max(caller.indexes) + 1)
+            caller.indexes = dict(caller.indexes.items())  # an emptied dictionary keeps its memory
+            self._unchecked.popitem(last=False)
+
     def _evict_caller(self) -> None:
-        caller = self._callers.popitem(last=False)[1]
+        name, caller = self._callers.popitem(last=False)
+        self._unchecked.pop(name, None)
         self._evicted_caller_ms = caller.used_ms
         self._numbered -= len(caller.indexes)
         self._drop_results(caller.indexes.values())
@@ -233,7 +262,8 @@ class CallRecords:
             case "evicted":
                 self._evicted_caller_ms, self._evicted_key_ms = items
             case "caller":
-                self._callers[bytes.fromhex(items[0])] = _CallerRecord(*items[1:])
+                name = bytes.fromhex(items[0])
+                self._callers[name] = self._unchecked[name] = _CallerRecord(*items[1:])
             case "numbers":
                 next(reversed(self._callers.values())).indexes.update(items)
                 self._numbered += len(items)

@@ -6,6 +6,7 @@ from consensus.group.calls.records import CallRecords
 from consensus.group.service import Service
 from consensus.group.snapshots import CALLS
 from consensus.machines.router import Router
+from consensus.statemachine import GroupTime
 
 
 class CallService(Service):
@@ -15,9 +16,14 @@ class CallService(Service):
     omits_empty_section = False
     state: CallRecords
 
-    def __init__(self, router: Router) -> None:
+    def __init__(self, router: Router, time: GroupTime) -> None:
         self._router = router
-        self.state = self.new_state()
+        self._time = time
+        self.replace_state(self.new_state())
 
     def new_state(self) -> CallRecords:
         return CallRecords(self._router)
+
+    def replace_state(self, state: CallRecords) -> None:
+        """Set the time here, because the compatibility check also creates records."""
+        self.state, state.time = state, self._time
