@@ -8,7 +8,7 @@ The leader changes it with calls of the machine ``$time``, which the group appli
 - ``set_offset(offset_ms, back)`` sets the difference between ``context.now()`` and
   ``Entry.clock_ms``. Without ``back`` the offset only grows.
 - ``resume(from_ms, offset_ms, group_id)`` is the entry at which ``Entry.clock_ms`` jumps from
-  ``from_ms`` to its own timestamp. Durations do not count that time.
+  ``from_ms`` to its own timestamp. Durations do not count that time, but periodic timers do.
 """
 
 from __future__ import annotations
@@ -28,9 +28,11 @@ from consensus.machines.router import Router
 from consensus.machines.timers.pending import Timer, Timers
 from consensus.runtime.behaviours import (
     KEYED_TIMER_RUNS,
+    PERIODS_INCLUDE_DOWNTIME,
     STORED_TIMER_FAILURES,
     TIMERS_SURVIVE_SKIP,
 )
+from consensus.runtime.clock import UNSET_BEFORE_MS
 from consensus.runtime.logs import get_logger
 from consensus.statemachine import GroupTime, StateSnapshot, Steps
 from consensus.types import Entry
@@ -189,8 +191,10 @@ class Schedule:
     def resume(self, clock_ms: int, from_ms: int, offset_ms: int, group_id: str) -> None:
         """Apply ``resume`` at an entry with this timestamp."""
         self.time.offset_ms, self.time.group_id = offset_ms, group_id
+        is_downtime = UNSET_BEFORE_MS <= from_ms <= clock_ms  # not the first setting of the clocks
+        keeps_periods = is_downtime and PERIODS_INCLUDE_DOWNTIME.applies_in(self.time.release)
         for timers in self.timers.values():
-            timers.postpone(clock_ms - from_ms)
+            timers.postpone(clock_ms - from_ms, periodic=not keeps_periods)
 
     def snapshot(self) -> StateSnapshot:
         """Return a frozen copy for ``load_steps``."""

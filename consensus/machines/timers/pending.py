@@ -304,10 +304,10 @@ class Timers:
             heapq.heappush(heap, item)
         return iter(first)
 
-    def postpone(self, by_ms: int) -> None:
+    def postpone(self, by_ms: int, *, periodic: bool = True) -> None:
         """Move the timers with a duration, because ``Entry.clock_ms`` has jumped."""
         for number, timer in self.pending.items():
-            if not timer.is_date:
+            if not timer.is_date and (periodic or not timer.every_ms):
                 self.pending[number] = timer._replace(
                     due_ms=timer.due_ms + by_ms, first_ms=timer.first_ms + by_ms
                 )
