@@ -8,6 +8,7 @@ refuses tokens that are smaller than the largest it has seen.
 
 from __future__ import annotations
 
+import heapq
 from collections.abc import Iterator
 from itertools import islice
 from typing import Any, ClassVar, Final
@@ -22,7 +23,9 @@ from statemachines.holders import NAMES_MAX, HolderMachine
 from statemachines.rows import Rows
 
 _GAUGES_MAX: Final = 100
-"""Periodic tasks in the metrics. Those whose last run is the oldest come first."""
+"""Periodic tasks in the metrics."""
+_RETIRED_MS: Final = 30 * 86_400_000
+"""A task is left out of the metrics if its lock is free, and its last run is older than this."""
 
 
 class Locks(HolderMachine):
@@ -63,8 +66,17 @@ class Locks(HolderMachine):
             self._last_runs[name] += min(by_ms, 0)
 
     def _raftyard_gauges(self, now_ms: int) -> Iterator[tuple[str, str, float]]:
-        for name, finished_ms in [*islice(self._last_runs.items(), _GAUGES_MAX)]:
-            yield "singleton_age_seconds", name, max(now_ms - finished_ms, 0) / 1000
+        """List the tasks whose lock is held, the oldest run first, and then the most recent ones.
+
+        A lock with waiters is always held.
+        """
+        runs = self._last_runs
+        live = self._holders.keys() & runs.keys()
+        names = heapq.nsmallest(_GAUGES_MAX, sorted(live), key=runs.__getitem__)
+        recent = islice(reversed(runs), _GAUGES_MAX)
+        names += [it for it in recent if it not in live and now_ms - runs[it] <= _RETIRED_MS]
+        for name in names[:_GAUGES_MAX]:
+            yield "singleton_age_seconds", name, max(now_ms - runs[name], 0) / 1000
 
     def dump(self) -> Rows:
         rows = super().dump()

@@ -174,11 +174,42 @@ async def test_each_candidate_outside_a_full_queue_costs_the_same(
         await wait_until(lambda: len(runs) == 1, PATIENCE_S)
 
 
-def test_the_gauges_show_the_hundred_oldest_runs():
-    driver = Driver(Locks)
-    for name in map(str, range(101)):
-        token = driver.do("acquire", name=name, owner="a", ttl_ms=10)["token"]
+def finish_runs(driver, names, ttl_ms):
+    for name in map(str, names):
+        token = driver.do("acquire", name=name, owner="a", ttl_ms=ttl_ms)["token"]
         driver.do("finish_run", name=name, token=token, owner="a")
         driver.clock_ms += 1000
-    ages_s = [age_s for _, _, age_s in driver.machine._raftyard_gauges(driver.clock_ms)]
-    assert ages_s == [*range(101, 1, -1)]
+    driver.do("cancel", name="other", owner="a")  # a command ends the expired locks
+
+
+def gauges(driver):
+    return {name: age_s for _, name, age_s in driver.machine._raftyard_gauges(driver.clock_ms)}
+
+
+def test_the_gauges_show_the_hundred_oldest_runs_of_held_locks():
+    driver = Driver(Locks)
+    finish_runs(driver, range(101), ttl_ms=1_000_000)
+    assert [*gauges(driver).values()] == [*range(101, 1, -1)]
+
+
+@pytest.mark.parametrize("retired_first", [0, 75, 150])
+def test_retired_singletons_do_not_displace_a_live_one(retired_first):
+    driver = Driver(Locks)
+    finish_runs(driver, range(retired_first), ttl_ms=10)
+    finish_runs(driver, ["live"], ttl_ms=1_000_000)
+    finish_runs(driver, range(retired_first, 150), ttl_ms=10)
+    assert [*gauges(driver)] == ["live", *map(str, range(149, 50, -1))]
+
+
+def test_a_singleton_leaves_the_gauges_after_thirty_days_unless_its_lock_is_held():
+    driver = Driver(Locks)
+    finish_runs(driver, ["monthly", "retired"], ttl_ms=10)
+    driver.clock_ms += 30 * 86_400_000 - 1000
+    token = driver.do("acquire", name="monthly", owner="a", ttl_ms=10)["token"]
+    assert [*gauges(driver)] == ["monthly", "retired"]
+    driver.clock_ms += 1
+    assert [*gauges(driver)] == ["monthly"]
+    driver.do("release", name="monthly", token=token)
+    token = driver.do("acquire", name="retired", owner="a", ttl_ms=10)["token"]
+    due = driver.do("next_run", name="retired", token=token, owner="a", interval_ms=31 * 86_400_000)
+    assert due == {"wait_ms": 86_400_000 - 1}  # the state still has its last run
