@@ -264,7 +264,7 @@ class LeaseExpiry:
         if isinstance(applied.result, Status):
             log.warning("lease expiry was refused", term=term, reason=applied.result.message)
         else:
-            log.info("revoked expired leases", term=term, leases=len(ids))
+            log.debug("revoked expired leases", term=term, leases=len(ids))
 
     def _expired(self) -> list[int]:
         """Return up to ``EXPIRE_BATCH_MAX`` expired leases, the oldest deadline first."""
