@@ -167,3 +167,5 @@ IDLE_CALLERS_FINISH: Final = Behaviour((0, 12))
 """A new caller ends the records of concurrent calls whose caller has sent nothing for an hour."""
 PERIODS_INCLUDE_DOWNTIME: Final = Behaviour((0, 12))
 """A periodic timer stays on its schedule after a reboot of all hosts, and after a restore."""
+JOB_FAILURES: Final = Behaviour((0, 12))
+"""A queue's item remembers its last failure, and ``retry_failed`` also ends the pause after one."""
