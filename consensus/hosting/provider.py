@@ -115,10 +115,14 @@ class _NativeProvider(EngineProvider):
     def _diagnose(self) -> Diagnosis:
         name, status = self._settings.name, self.engine.status()
         votes = any(member.id == name and not member.learner for member in status.members)
+        transport = self.engine.member.transport
         return Diagnosis(
             name=name,
             address=self._settings.address,
             listen=self._settings.listen,
+            bound_hosts=transport.bound_hosts,
+            aliases=transport.own_aliases,
+            has_had_leader=status.log_index > 1,
             links=self.engine.member.peers.links(),
             answers=self._survey.answers,
             leader=status.leader,

@@ -209,6 +209,12 @@ def _address_refusal(config: TransportConfig, registry: PeerRegistry, hello: wir
             f"it replaces {hello.receiver} by itself. If it keeps waiting, its health check says "
             "why"
         )
+    if hello.sender == config.node_id:
+        return (
+            f"{mismatch}: the address of {hello.receiver} leads to this member itself. If the "
+            f"group lists this member twice, remove {hello.receiver} from it. Otherwise correct "
+            "that address"
+        )
     return (
         f"{mismatch}. {hello.sender} has a wrong address for {hello.receiver}: compare the URLs "
         "in --initial-cluster and `member list` with each member's --listen-peer-urls (in Python: "

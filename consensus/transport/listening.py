@@ -19,6 +19,7 @@ from consensus.runtime.system.sockets import error_text
 log = get_logger(__name__)
 
 LISTEN_EVERYWHERE: Final = 'set listen="0.0.0.0:{port}" (--listen-peer-urls)'
+_MAPPED: Final = ". Behind a port mapping, listen= needs the inner port"
 
 
 async def listen_for_peers(address: str) -> list[socket.socket]:
@@ -69,18 +70,19 @@ def listen_error(address: str, error: Exception) -> ConfigError:
     number = getattr(error, "errno", None)
     if isinstance(error, socket.gaierror | TimeoutError | UnicodeError):
         detail = getattr(error, "strerror", None) or error
-        reason = f"the host name cannot be resolved ({detail}); correct it, or {remedy}"
+        reason = f"the host name cannot be resolved ({detail}); correct it, or {remedy}{_MAPPED}"
     elif number == errno.EADDRNOTAVAIL:
         reason = (
-            f"{host} is not an address of this machine. If the machine has a new address, start "
-            "the member with that address (address= of Replica.open). If other members reach this "
-            f"one through NAT or a load balancer, {remedy}"
+            f"{host} is not an address of this machine. If its address has changed, pass the new "
+            f"one (address= of Replica.open). Behind NAT or a load balancer, {remedy}{_MAPPED}"
         )
     elif number == errno.EADDRINUSE:
         reason = (
             f"{error_text(number)}; is another member running with this address, in this process "
             "or in another one?"
         )
+    elif number == errno.EINVAL:
+        reason = f"{error_text(number)}; if {host} is only a link-local address, {remedy}"
     elif number == errno.EACCES:
         reason = f"{error_text(number)}; ports below 1024 need privileges"
     else:

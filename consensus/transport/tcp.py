@@ -81,6 +81,8 @@ class TcpTransport:
         self._receiver = receiver
         self._peers: dict[NodeId, PeerConnection] = {}
         self._acceptors: list[Acceptor] = []
+        self.bound_hosts: list[str] = []  # the IP addresses that ``listen`` had at startup
+        self.own_aliases: set[NodeId] = set()  # peers at whose addresses this member reached itself
         self._incoming: set[asyncio.Task[None]] = set()
         self._senders: dict[asyncio.Task[None], NodeId] = {}
         self.releases: dict[NodeId, str] = {}  # of members that have connected
@@ -106,6 +108,7 @@ class TcpTransport:
             tls.on_refusal = partial(self._log_refusal, "")
         if network is None:
             for bound in await listen_for_peers(self._config.listen):
+                self.bound_hosts.append(bound.getsockname()[0])
                 self._accept(tls, bound)
             return
         for bound, secure in network.listen():
@@ -144,6 +147,8 @@ class TcpTransport:
             return
         known = self._peers.get(peer)
         if known is not None:
+            if known.address != address:
+                self.own_aliases.discard(peer)
             known.address = address
             return
         traffic = self.traffic.setdefault(peer, PeerTraffic())
@@ -155,6 +160,7 @@ class TcpTransport:
         known = self._peers.pop(peer, None)
         self.traffic.pop(peer, None)
         self.releases.pop(peer, None)
+        self.own_aliases.discard(peer)
         if known is not None:
             known.stop()
             self._ending.add(known.task)
@@ -286,6 +292,8 @@ class TcpTransport:
             welcome = answer_hello(
                 self._config, self._receiver.peers, envelope, self.oldest_release
             )
+        if hello.sender == self._config.node_id and hello.receiver in self._peers:
+            self.own_aliases.add(hello.receiver)
         if hello.sender and hello.purpose == wire.Hello.MESSAGES:
             self.refused_peers.note(hello.sender, welcome.refusal, welcome.other_group)
         if not welcome.refusal and hello.purpose == wire.Hello.MESSAGES:

@@ -3,10 +3,13 @@
 import ctypes
 import json
 import os
+import subprocess
 import sys
 from functools import partial
 
 from consensus import Replica
+
+CLONE_NEWNS = 0x20000
 
 
 def enter(namespace):
@@ -14,6 +17,14 @@ def enter(namespace):
     with open(namespace) as file:
         if ctypes.CDLL(None, use_errno=True).setns(file.fileno(), 0):
             raise OSError(ctypes.get_errno(), f"cannot enter {namespace}")
+
+
+def replace_hosts_file(path):
+    """Replace /etc/hosts for this process only."""
+    if ctypes.CDLL(None, use_errno=True).unshare(CLONE_NEWNS):
+        raise OSError(ctypes.get_errno(), "cannot create a mount namespace")
+    subprocess.run(["mount", "--make-rprivate", "/"], check=True)
+    subprocess.run(["mount", "--bind", path, "/etc/hosts"], check=True)
 
 
 def serve(web_socket, options):
@@ -36,6 +47,8 @@ def serve(web_socket, options):
 
 if __name__ == "__main__":
     enter(sys.argv.pop(1))
+    if os.path.exists("hosts"):
+        replace_hosts_file("hosts")
     if sys.argv[1] == "serve":
         serve(*sys.argv[2:])
     else:

@@ -6,15 +6,18 @@ quorum loss is then right. It is dangerous in each case that this module recogni
 
 from __future__ import annotations
 
+import ipaddress
 import json
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
 import attrs
 
 from consensus.engines.native.membership.peers import LinkState
 from consensus.hosting.start.wildcards import is_remote
-from consensus.runtime.net.sockets import is_wildcard
+from consensus.runtime.net.addresses import split_address
+from consensus.runtime.net.resolver import known_addresses
+from consensus.runtime.net.sockets import UNSPECIFIED, is_wildcard
 from consensus.transport.handshake import Description
 
 
@@ -31,6 +34,9 @@ class Diagnosis:
 
     Args:
         name, address, listen: those in its settings.
+        bound_hosts: the IP addresses that ``listen`` had at startup.
+        aliases: the members at whose addresses this member has reached itself.
+        has_had_leader: its log has more than the entry that lists the founders.
         links: the other members by name.
         answers: see ``Survey``.
         leader: the leader that the member itself knows.
@@ -42,6 +48,9 @@ class Diagnosis:
     name: str
     address: str
     listen: str
+    bound_hosts: Sequence[str] = ()
+    aliases: Collection[str] = ()
+    has_had_leader: bool = True
     links: Mapping[str, LinkState]
     answers: Mapping[str, Description]
     leader: str | None = None
@@ -52,12 +61,17 @@ class Diagnosis:
     def finding(self) -> LinkFault | None:
         """Return the most relevant fault. If a leader is known, only its connections matter."""
         leader = self._known_leader()
+        if found := self._listed_twice():
+            return found
         for peer in [leader] if leader else sorted(self.links):
             if found := self._outgoing(peer, bool(leader)) or self._incoming(peer, bool(leader)):
                 return found
         if self.has_moved and not leader:
             cause = f"this member has moved to {self.address}, and finds no leader"
             return LinkFault(cause, self.remedy_for_move())
+        is_heard = any(link.is_heard for link in self.links.values())
+        if not is_heard and (found := self._wrong_listener()):
+            return found._replace(cause=f"no member has connected, and {found.cause}")
         if leader and not (self.leader or self.is_joining):
             if self.links[leader].is_heard:
                 return LinkFault(
@@ -90,6 +104,41 @@ class Diagnosis:
         told = [it.leader for it in self.answers.values() if self.is_joining or it.name not in lost]
         return next((leader for leader in (self.leader, *told) if leader in self.links), None)
 
+    def _listed_twice(self) -> LinkFault | None:
+        """Explain a founder that waits for itself. A group that has worked only needs a removal."""
+        if self.has_had_leader or self.is_joining or self.has_moved:
+            return None
+        for peer, link in sorted(self.links.items()):
+            if peer in self.aliases and link.is_refused:
+                return LinkFault(
+                    f"{link.address} leads to this member itself, whose address is {self.address}, "
+                    "so it counts as two members",
+                    f"Stop it, and move its directory away, which has no commands yet. List it "
+                    f"once in {self._argument('members=')}, and spell its address the same way "
+                    "on all hosts",
+                )
+        return None
+
+    def _wrong_listener(self) -> LinkFault | None:
+        """Explain a port that is not open at the IP addresses that the other hosts dial."""
+        if not self.bound_hosts or is_wildcard(self.listen):
+            return None
+        host, port = split_address(self.listen, listen=True)
+        cause = f"this member listens only on {', '.join(self.bound_hosts)}"
+        listen = self._argument(f'listen="0.0.0.0:{port}"', "--listen-peer-urls")
+        if (current := known_addresses(host)) and set(current).isdisjoint(self.bound_hosts):
+            cause += f", but {host} now resolves to {', '.join(current)}"
+            return LinkFault(cause, f"Restart it. With {listen}, a new IP address needs no restart")
+        if _leaves_host(self.bound_hosts) or not is_remote(self.address):
+            return None
+        for link in self.links.values():
+            if is_remote(link.address) and _leaves_host(
+                known_addresses(split_address(link.address)[0])
+            ):
+                cause += f", which is what {host} resolves to here" * is_remote(self.listen)
+                return LinkFault(cause, f"Restart it with {listen}")
+        return None
+
     def _outgoing(self, peer: str, leads: bool) -> LinkFault | None:
         link = self.links[peer]
         if not link.failure or not (self.is_joining or link.is_heard or leads):
@@ -107,8 +156,8 @@ class Diagnosis:
             remedy = "Correct that, and restart the member"
         else:
             remedy = (
-                f"Check that {peer} runs and that the firewall allows that port, or restart it "
-                f"with the right {self._argument()}"
+                f"Check that {peer} runs, read its health check, and check the firewall. Or "
+                f"restart it with the right {self._argument()}"
             )
         return LinkFault(cause, remedy)
 
@@ -139,9 +188,19 @@ class Diagnosis:
             cause += f", because this member listens only on {self.listen}"
             listen = self._argument("listen=", "--listen-peer-urls")
             remedy = f"Restart it with its real address in {listen}"
+        elif found := self._wrong_listener():
+            return found._replace(cause=f"{cause}, because {found.cause}")
         else:
+            if self.bound_hosts:
+                hosts = ("all addresses" if it in UNSPECIFIED else it for it in self.bound_hosts)
+                port = split_address(self.listen, listen=True)[1]
+                cause += f". It listens on port {port} of {', '.join(hosts)}"
             remedy = (
                 "Open that port in the firewall, and check listen= and the secret. If the address "
-                f"is wrong, restart this member with the right {self._argument()}"
+                f"is wrong, restart with the right {self._argument()}"
             )
         return LinkFault(cause, remedy)
+
+
+def _leaves_host(ips: Sequence[str]) -> bool:
+    return not all(ipaddress.ip_address(ip).is_loopback for ip in ips)

@@ -30,6 +30,8 @@ from consensus.hosting.start.survey import ASK_TIMEOUT_S, Survey, ask, scaled_ti
 from consensus.problems import Code, Problem, advised
 from consensus.runtime.concurrency.tasks import cancel_and_wait
 from consensus.runtime.logs import get_logger
+from consensus.runtime.net.addresses import AddressError, split_address
+from consensus.runtime.net.resolver import resolve
 from consensus.runtime.net.sockets import is_wildcard
 from consensus.runtime.timeouts import CHANGE_TIMEOUT_S, READ_TIMEOUT_S
 from consensus.settings import MemberSettings
@@ -194,6 +196,7 @@ async def check_founding(settings: MemberSettings, cluster: str) -> None:
             group = await _ask_to_join(settings, address, error.cluster)
         names = [member.id for member in group.members]
         if names and settings.name not in names:
+            await _refuse_alias(settings, address)
             raise errors.ConfigError(
                 f"cannot bootstrap a new group: {address} already has one, of {', '.join(names)}. "
                 f'To add {settings.name} to that group, start it with join="{address}" (--join) '
@@ -206,6 +209,28 @@ async def check_founding(settings: MemberSettings, cluster: str) -> None:
             for answer in answers:
                 with contextlib.suppress(OSError):
                     await answer
+
+
+async def _refuse_alias(settings: MemberSettings, asked: str) -> None:
+    """Raise ``ConfigError`` if ``members`` has this member's address under another spelling too.
+
+    The advice to join would not help then, because the other group may have the same mistake.
+    """
+
+    async def sockets_of(address: str) -> set[tuple[str, int]]:
+        with contextlib.suppress(OSError, UnicodeError, AddressError):
+            host, port = split_address(address)
+            return {(ip, port) for ip in await resolve(host)}
+        return set()
+
+    own = await sockets_of(settings.address)
+    for listed in sorted(set(settings.members.values()) - {settings.address, asked}):
+        if own & await sockets_of(listed):
+            raise errors.ConfigError(
+                f"cannot bootstrap a new group: {listed} in members= (--initial-cluster) is this "
+                f"member's own address, {settings.address}, under another spelling. List each "
+                "member once, and spell its address the same way on all hosts"
+            )
 
 
 async def check_added(settings: MemberSettings, cluster: str) -> str:

@@ -22,6 +22,7 @@ from typing import Final
 import attrs
 
 from consensus.runtime.concurrency.threads import unpatched
+from consensus.runtime.net.sockets import needs_zone
 from consensus.runtime.system.forksafety import call_in_children
 
 LOOKUP_TIMEOUT_S: Final = 20.0
@@ -107,9 +108,14 @@ call_in_children(_names.clear)
 
 
 def look_up(host: str) -> list[str]:
-    """Ask the system for the addresses of a name. Blocks the thread."""
+    """Ask the system for the addresses of a name. Blocks the thread.
+
+    A host's own name often has a link-local IPv6 address too. That address is left out, because no
+    socket can use it without its zone.
+    """
     found = unpatched("socket", "getaddrinfo")(host, None, type=socket.SOCK_STREAM)
-    return list(dict.fromkeys(str(address[0]) for *_, address in found))
+    addresses = list(dict.fromkeys(str(address[0]) for *_, address in found))
+    return [address for address in addresses if not needs_zone(address)] or addresses
 
 
 async def resolve(host: str, function: LookUp = look_up) -> list[str]:

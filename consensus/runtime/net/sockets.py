@@ -7,6 +7,7 @@ machine, IPv4 and IPv6, on one socket. Python and asyncio limit an IPv6 socket t
 from __future__ import annotations
 
 import errno
+import ipaddress
 import socket
 from typing import Final
 
@@ -39,7 +40,9 @@ def listen(
         bound = _listen_everywhere(host, port, backlog)
     else:
         found = socket.getaddrinfo(host or "::", port, type=socket.SOCK_STREAM)
-        family, _, _, _, address = min(found, key=lambda entry: entry[0] != socket.AF_INET)
+        family, _, _, _, address = min(
+            found, key=lambda entry: (entry[0] != socket.AF_INET, needs_zone(str(entry[4][0])))
+        )
         bound = socket.create_server((str(address[0]), port), family=family, backlog=backlog)
     # Inherited by accepted connections, on which asyncio does not set them.
     bound.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -61,6 +64,11 @@ def _listen_everywhere(host: str, port: int, backlog: int) -> socket.socket:
     if host == "::":
         log.warning("this machine has no IPv6: [::] serves IPv4 clients only", port=port)
     return socket.create_server(("", port), backlog=backlog)
+
+
+def needs_zone(ip: str) -> bool:
+    """Return whether an IP address is a link-local IPv6 address without a zone such as "%eth0"."""
+    return ":" in ip and "%" not in ip and ipaddress.ip_address(ip).is_link_local
 
 
 def client_host(host: str) -> str:

@@ -57,3 +57,28 @@ def test_each_fault_beside_a_running_peer_has_a_short_message_with_its_address()
         assert "Wait" not in remedy or is_learner or state == "moved", "no move is requested"
         assert (PEER if link.failure else listed) in cause
         assert len(f"{NOT_JOINED} {cause} {remedy}".split()) <= WORDS_MAX
+
+
+def test_a_member_that_nobody_reaches_names_the_addresses_that_it_listens_on(monkeypatch):
+    def finding(bound, link, listen="b.test:7001"):
+        answers = {PEER: Description((), {}, name="a", leader="a")} if link.is_connected else {}
+        settings = {"name": "b", "address": "b.test:7001", "listen": listen, "bound_hosts": [bound]}
+        found = Diagnosis(**settings, links={"a": link}, answers=answers).finding()
+        assert found is None or len(" ".join(found).split()) <= WORDS_MAX
+        return found
+
+    names = {"b.test": ["127.0.1.1"]}
+    monkeypatch.setattr(
+        "consensus.hosting.start.diagnosis.known_addresses", lambda host: names.get(host, [host])
+    )
+    silent = LinkState(PEER, failure="X")  # its host has the same line in /etc/hosts
+    for link in LINKS[0], silent:
+        names["b.test"] = ["127.0.1.1"]
+        assert "listens only on 127.0.1.1" in finding("127.0.1.1", link).cause
+        names["b.test"] = ["10.0.9.2"]
+        assert "10.0.0.2, but b.test now resolves to 10.0.9.2" in finding("10.0.0.2", link).cause
+    assert "port 7001 of 10.0.9.2" in finding("10.0.9.2", LINKS[0]).cause
+    assert "port 81 of all addresses" in finding("::", LINKS[0], "0.0.0.0:81").cause
+    assert finding("10.0.9.2", silent) is None
+    names["b.test"] = ["127.0.1.1"]
+    assert finding("127.0.1.1", LinkState("127.0.0.1:7002", failure="X")) is None, "one host"
