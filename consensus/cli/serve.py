@@ -188,7 +188,12 @@ YOUNG_OBJECTS_MAX: Final = 50_000
     type=click.Path(path_type=Path),
     help="File with the peer password for --engine pysyncobj.",
 )
-@click.option("--cert-file", metavar="PATH", help="Certificate for https:// client URLs.")
+@click.option(
+    "--cert-file",
+    metavar="PATH",
+    help="Certificate for https:// client URLs. It replaces the secret on the client port, so "
+    "also set --trusted-ca-file.",
+)
 @click.option("--key-file", metavar="PATH", help="Private key of --cert-file.")
 @click.option(
     "--trusted-ca-file", metavar="PATH", help="CA file for verifying client certificates."
@@ -197,6 +202,11 @@ YOUNG_OBJECTS_MAX: Final = 50_000
     "--client-cert-auth",
     is_flag=True,
     help="Reject clients without a trusted certificate (implied by --trusted-ca-file).",
+)
+@click.option(
+    "--expect-anonymous-clients",
+    is_flag=True,
+    help="Do not warn if the client port admits anyone. This does not open a protected port.",
 )
 @click.option(
     "--peer-cert-file", metavar="PATH", help="This member's certificate for https:// peer URLs."
@@ -300,7 +310,14 @@ def serve(machine: str, data_dir: Path | None, **options: Any) -> None:
         tls: ssl.SSLContext | None = certificates.clients
         if tls is None and settings.secret is not None:
             tls = accepted.client_tls if accepted else context_of_client_port(settings.secret)
-        runner.ports.append(ClientPort(runner, clients, tls))
+        port = ClientPort(
+            runner,
+            clients,
+            tls,
+            has_secret=settings.secret is not None,
+            expects_anonymous=flags["expect-anonymous-clients"],
+        )
+        runner.ports.append(port)
         runner.ports.append(MetricsPort(runner, metrics_addresses(flags)))
         return await run_process(runner, clients)
 

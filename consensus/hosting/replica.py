@@ -104,7 +104,10 @@ class Replica(ThreadedMember):
         accepted_secret: a second secret that this member also accepts while you rotate the group's
             secret.
         client_address: "host:port" on which to serve clients.
-        client_tls: TLS settings that protect the client port instead of the secret.
+        client_tls: TLS settings that protect the client port instead of the secret. Unless they
+            require client certificates, anyone can use that port.
+        expect_anonymous_clients: declare that the client port is open on purpose. This only
+            silences the warnings about it, and does not open a protected port. New in 0.12.
         metrics_address: "host:port" on which to serve only health checks and metrics, over plain
             HTTP.
         restore: a backup from which to bootstrap a new group. It is read only at the first startup.
@@ -144,6 +147,7 @@ class Replica(ThreadedMember):
         accepted_secret: str | bytes | None = None,
         client_address: str | None = None,
         client_tls: ssl.SSLContext | None = None,
+        expect_anonymous_clients: bool = False,
         metrics_address: str | None = None,
         restore: Path | str | None = None,
         backup_directory: Path | str | None = None,
@@ -226,7 +230,14 @@ class Replica(ThreadedMember):
                 from consensus.hosting.ports.port import ClientPort, MetricsPort
 
                 if client_address:
-                    runner.ports.append(ClientPort(runner, [client_address], client_tls))
+                    port = ClientPort(
+                        runner,
+                        [client_address],
+                        client_tls,
+                        has_secret=secret is not None,
+                        expects_anonymous=expect_anonymous_clients,
+                    )
+                    runner.ports.append(port)
                 if metrics_address:
                     runner.ports.append(MetricsPort(runner, [metrics_address]))
                 if fault_test:

@@ -20,6 +20,7 @@ class ReplicaOptions(MemberOptions, total=False):
     accepted_secret: str | bytes | None
     client_address: str | None
     client_tls: ssl.SSLContext | None
+    expect_anonymous_clients: bool
     metrics_address: str | None
     backup_directory: Path | str | None
     backup_interval_s: float | None

@@ -13,10 +13,10 @@ from consensus.hosting.ports import forwarded
 from consensus.hosting.ports.application import ClientApplication, MonitoringApplication
 from consensus.hosting.ports.forwarding import Forwarder
 from consensus.hosting.runner import Runner
-from consensus.hosting.start.exposure import warn_if_unprotected
+from consensus.hosting.start.exposure import check_client_port, is_loopback
 from consensus.remote.server import CallServer
 from consensus.remote.unread import AnswerBuffer
-from consensus.runtime.net.addresses import split_address
+from consensus.runtime.net.addresses import join_address, split_address
 from consensus.runtime.net.http1 import STOP_TIMEOUT_S, App, Http1Server
 from consensus.runtime.net.sockets import listen
 from consensus.runtime.security.trust import without_added_trust
@@ -71,21 +71,39 @@ class MetricsPort(_HttpPort):
 
 
 class ClientPort(_HttpPort):
-    """Serves the HTTP API, and the protocol to which Python clients upgrade their connections."""
+    """Serves the HTTP API, and the protocol to which Python clients upgrade their connections.
+
+    Args:
+        has_secret: whether the member has a secret, even if ``tls`` does not use it.
+        expects_anonymous: whether the operator has declared that the port may be open.
+    """
 
     def __init__(
-        self, runner: Runner, addresses: Sequence[str], tls: ssl.SSLContext | None = None
+        self,
+        runner: Runner,
+        addresses: Sequence[str],
+        tls: ssl.SSLContext | None = None,
+        *,
+        has_secret: bool = False,
+        expects_anonymous: bool = False,
     ) -> None:
         application = ClientApplication(runner)
         super().__init__(application, addresses, tls, "clients")
+        self._problems = runner.port_problems
+        self._has_secret = has_secret
+        self._expects_anonymous = expects_anonymous
         self._calls = CallServer(runner.link)
         forwarder = Forwarder(runner.link)
         forwarder.wrap(self._calls, application)
         runner.answers[forwarded.PREFIX] = forwarder.served.answer
 
     async def start(self) -> None:
-        for address in self._addresses:
-            warn_if_unprotected("client", address, self.tls)
+        if not self._expects_anonymous:
+            for address, bound in zip(self._addresses, self.sockets, strict=True):
+                is_local = is_loopback(join_address(*bound.getsockname()[:2]))
+                self._problems += check_client_port(
+                    address, self.tls, has_secret=self._has_secret, is_local=is_local
+                )
         await super().start()
 
     async def drain(self, timeout_s: float) -> None:

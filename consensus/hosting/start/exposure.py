@@ -1,4 +1,4 @@
-"""Warns of ports that other hosts can use without authentication."""
+"""Warns of ports that anyone can use without authentication."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ import ssl
 from consensus.engine import Engine
 from consensus.engines.native import NativeEngine
 from consensus.errors import ConfigError
+from consensus.problems import Code, Problem
 from consensus.runtime.logs import get_logger
 from consensus.runtime.net.addresses import split_address
 
@@ -31,12 +32,43 @@ def check_peer_port(engine: Engine) -> None:
 
 def warn_if_unprotected(port: str, address: str, tls: ssl.SSLContext | None) -> None:
     """Log a warning unless ``address`` is on loopback, or ``tls`` requires certificates."""
-    if (tls is None or tls.verify_mode != ssl.CERT_REQUIRED) and not is_loopback(address):
+    if _admits_anyone(tls) and not is_loopback(address):
+        remedy = "Set secret= (--secret-file), or require certificates"
+        if tls is not None:  # a secret does not apply to a port that has a certificate
+            flag = "--peer-trusted-ca-file" if port == "peer" else "--trusted-ca-file"
+            remedy = f"Require certificates ({flag}, CERT_REQUIRED)"
         log.warning(
             f"the {port} port is not protected: everyone who can connect to it can read and change "
-            "the state. Set secret= (--secret-file), or require certificates",
+            f"the state. {remedy}",
             address=address,
         )
+
+
+def check_client_port(
+    address: str, tls: ssl.SSLContext | None, *, has_secret: bool, is_local: bool
+) -> list[Problem]:
+    """Log a warning if the client port admits anyone, and return the problems for the status.
+
+    Only a member with a secret gets a problem, because its operator believes that it is protected.
+
+    Args:
+        is_local: whether ``address`` has been resolved to a loopback address.
+    """
+    if not (has_secret and _admits_anyone(tls)):
+        warn_if_unprotected("client", address, tls)
+        return []
+    text = (
+        f"the client port is not protected at {address}: its certificate replaces the secret, so "
+        "every client has full access"
+    )
+    problem = Problem(Code.PORT_UNPROTECTED, text, [address])
+    log.warning(problem.text, remedy=problem.remedy)
+    return [] if is_local else [problem]
+
+
+def _admits_anyone(tls: ssl.SSLContext | None) -> bool:
+    # With ``post_handshake_auth``, a server of TLS 1.3 does not ask for a certificate by itself.
+    return tls is None or tls.verify_mode != ssl.CERT_REQUIRED or bool(tls.post_handshake_auth)
 
 
 def is_loopback(address: str) -> bool:
