@@ -7,6 +7,7 @@ import ssl
 from collections.abc import Mapping
 from typing import Final
 
+from consensus.runtime.security.secret import FORBIDDEN_BY_POLICY, check_policy
 from consensus.runtime.security.verification import VerifyingContext
 
 _ALERTS: Final[Mapping[str, str]] = {
@@ -16,6 +17,9 @@ _ALERTS: Final[Mapping[str, str]] = {
     "CERTIFICATE_REQUIRED": "it requires a certificate, and this member has none",
 }
 """Alerts that end a handshake (RFC 8446, section 6.2)."""
+
+_NO_ED25519: Final = ("NO_SHARED_SIGNATURE_ALGORITHMS", "NO_SUITABLE_SIGNATURE_ALGORITHM")
+"""A server's errors if its client does not offer that algorithm."""
 
 CLOSED_WITHOUT_ALERT: Final = (
     "it ended the connection at once: it may not accept this member's certificate, or not speak TLS"
@@ -31,7 +35,16 @@ def tls_error_reason(error: Exception, context: ssl.SSLContext | None = None) ->
     """Describe an error of a TLS handshake; empty if the error has another cause."""
     reason = _reason_with_certificates(error)
     has_secret = isinstance(context, VerifyingContext) and context.identity is not None
-    return OTHER_SECRET if reason and has_secret else reason
+    return (policy_reason(error) or OTHER_SECRET) if reason and has_secret else reason
+
+
+def policy_reason(error: Exception) -> str:
+    """Return which host's OpenSSL policy has ended a handshake with a secret; otherwise ""."""
+    if not check_policy():
+        return FORBIDDEN_BY_POLICY
+    if getattr(error, "reason", "") in _NO_ED25519:
+        return "it does not allow Ed25519, which a secret needs. In FIPS mode, use certificates"
+    return ""
 
 
 def _reason_with_certificates(error: Exception) -> str:

@@ -58,6 +58,7 @@ def context_of_client(secret: str | bytes) -> ssl.SSLContext:
     if credential is None:
         return shared.secret_client_context(secret)
     shared.require_cryptography()
+    shared.check_policy()
     token, members_key = (bytes.fromhex(part.decode()) for part in credential.groups())
     seed, own, of_members = _certificates(token, members_key)
     context = VerifyingContext(ssl.PROTOCOL_TLS_CLIENT)

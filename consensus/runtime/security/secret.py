@@ -24,8 +24,11 @@ from collections.abc import Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
 from consensus.errors import ConfigError
+from consensus.runtime.logs import get_logger
 from consensus.runtime.security.verification import VerifyingContext
 from consensus.runtime.system.files import memory_file
+
+log = get_logger("consensus.runtime.secret")
 
 HAS_CRYPTO: Final = importlib.util.find_spec("cryptography") is not None
 """Whether the ``cryptography`` package, which is required for secrets, is installed."""
@@ -33,6 +36,11 @@ HAS_CRYPTO: Final = importlib.util.find_spec("cryptography") is not None
 SECRET_LENGTH_MIN: Final = 16
 
 SALT: Final = b"raftyard secret 1"
+
+FORBIDDEN_BY_POLICY: Final = (
+    "a secret needs TLS 1.3 with Ed25519, which this host's OpenSSL policy, such as FIPS mode, "
+    "does not allow. Use certificates instead"
+)
 
 _KEY_BYTES: Final = 32
 _NAME_BYTES: Final = 16
@@ -55,6 +63,29 @@ def require_cryptography() -> None:
     """Raise ``ConfigError`` if the package that secrets need is missing."""
     if not HAS_CRYPTO:
         raise ConfigError("a secret needs the package cryptography: pip install cryptography")
+
+
+@functools.cache
+def check_policy() -> bool:
+    """Return whether a handshake with a secret can succeed on this host; warn once if it cannot.
+
+    Between hosts, such a failure would look like a wrong secret. It is not an error, because a
+    member that nobody connects to with its secret still works.
+    """
+    seed = bytes(_KEY_BYTES)
+    own = certificate("raftyard", public_key(seed), "raftyard", seed)
+    client, server = map(VerifyingContext, (ssl.PROTOCOL_TLS_CLIENT, ssl.PROTOCOL_TLS_SERVER))
+    client.check_hostname = False
+    up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
+    try:
+        load_identity(server, seed, own, trusted=own)
+        for end in client.wrap_bio(down, up), server.wrap_bio(up, down, server_side=True):
+            with contextlib.suppress(ssl.SSLWantReadError):
+                end.do_handshake()
+    except ssl.SSLError as error:
+        log.warning(FORBIDDEN_BY_POLICY, error=error.reason)
+        return False
+    return True
 
 
 def match_credential(secret: str | bytes) -> re.Match[bytes] | None:
@@ -179,6 +210,7 @@ def derive_contexts(
 
 
 def _derive_client_context(secret: bytes, salt: bytes, common_name: str) -> ssl.SSLContext:
+    check_policy()
     seed, server_name = derive_key(secret, salt)
     own = certificate(common_name, public_key(seed), common_name, seed)
     client = VerifyingContext(ssl.PROTOCOL_TLS_CLIENT)
