@@ -25,6 +25,7 @@ from consensus.remote.connection import ClientConnection
 from consensus.remote.failures import TIMEOUT, Failure
 from consensus.remote.history import EndpointHistory
 from consensus.remote.http import HttpLink
+from consensus.remote.refusals import Refusals
 
 CONNECT_TIMEOUT_S: Final = 1.0
 """Seconds that a call waits for a dial. The dial then continues beside the next one."""
@@ -54,12 +55,14 @@ class Dialer:
 
     Args:
         connect: makes a dial; returns the link, or the reason why there is none.
+        refusals: shared by all dialers of the client.
     """
 
     def __init__(
         self,
         history: EndpointHistory,
         connect: Callable[[Dial], Coroutine[Any, Any, RemoteLink | Failure]],
+        refusals: Refusals | None = None,
     ) -> None:
         self.link: RemoteLink | None = None
         self.successor: RemoteLink | None = None
@@ -68,6 +71,7 @@ class Dialer:
         self.dials: dict[asyncio.Task[None], Dial] = {}
         self._history = history
         self._connect = connect
+        self._refusals = refusals or Refusals([history.endpoint])
         self._dialled_s = -math.inf
         self._redial_s = REDIAL_S
         self._failure: Failure | None = None
@@ -179,7 +183,10 @@ class Dialer:
         if isinstance(outcome, Failure):
             self._failure = outcome
             self._history.avoid(dial.address)
+            self._refusals.note_failure(self._history.endpoint, outcome)
             return
+        serves = not isinstance(outcome, ClientConnection) or outcome.serves()
+        self._refusals.note_accepted(self._history.endpoint, serves=serves)
         if isinstance(self.successor, ClientConnection):
             self.successor.transport.abort()
         self.successor = outcome
