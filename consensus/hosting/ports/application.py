@@ -17,6 +17,7 @@ import attrs
 from consensus.backup.entries import LogFilter
 from consensus.errors import ConfigError, QueueFull, Stopped
 from consensus.hosting.operations import LocalOperations
+from consensus.hosting.ports.audit import Audit
 from consensus.hosting.ports.browsing import StateBrowser
 from consensus.hosting.ports.call_routes import CallRoutes
 from consensus.hosting.ports.capturing import capture_state
@@ -36,13 +37,9 @@ from consensus.remote.wire import (
     encode_result,
 )
 from consensus.report import to_json
-from consensus.runtime.logs import get_logger
-from consensus.runtime.net.addresses import join_address
 from consensus.runtime.security.rights import Right, needed_by, needs
 from consensus.statemachine import releasing
 from consensus.types import Consistency, NodeStatus
-
-log = get_logger("consensus.administration")
 
 METRICS_CONTENT_TYPE: Final = b"text/plain; version=0.0.4; charset=utf-8"
 SERVE_STATE_VARIABLE: Final = "RAFTYARD_SERVE_STATE"
@@ -147,6 +144,7 @@ class ClientApplication(MonitoringApplication):
 
     def __init__(self, runner: Runner) -> None:
         super().__init__(runner)
+        self.audit = Audit()
         self._backups = 0
         self._reading_log = asyncio.Lock()
         self.routes = {
@@ -176,9 +174,10 @@ class ClientApplication(MonitoringApplication):
     def _note_administration(self, request: str, scope: MutableMapping[str, Any]) -> None:
         """Log the request without its body, which can quote stored data."""
         if request != "GET /hash":  # it neither changes nor reveals anything, and tests poll it
-            peer = join_address(*scope["client"]) if scope.get("client") else "unknown"
-            credential = scope["state"]["credential"]
-            log.info("administrative request", request=request, peer=peer, credential=credential)
+            self.audit.permitted(request, scope.get("client"), scope["state"]["identity"])
+
+    def _note_denial(self, request: str, scope: MutableMapping[str, Any]) -> None:
+        self.audit.denied(request, scope.get("client"), scope["state"]["identity"])
 
     async def _status(self, _: Request) -> dict[str, Any]:
         """Return this member's status.

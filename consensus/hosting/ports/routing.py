@@ -113,6 +113,9 @@ class HttpRouter:
         if scope["type"] != "http":
             return
         body, content_type, status, rest = await self._respond(scope, receive)
+        if status is HTTPStatus.FORBIDDEN:
+            route = _method_of(scope), scope["path"]
+            self._note_denial(" ".join(route) if route in self.routes else "unknown", scope)
         try:
             headers = [(b"content-type", content_type), (b"x-content-type-options", b"nosniff")]
             if status is HTTPStatus.REQUEST_TIMEOUT:
@@ -135,7 +138,7 @@ class HttpRouter:
                 "web pages of other sites cannot use this port. A proxy that has checked the "
                 "page can remove the headers Origin and Sec-Fetch-Site",
             )
-        method = "GET" if scope["method"] == "HEAD" else scope["method"]
+        method = _method_of(scope)
         right: Right = scope["state"]["right"]
         path: str = scope["path"]
 
@@ -152,6 +155,9 @@ class HttpRouter:
 
     def _note_administration(self, request: str, scope: MutableMapping[str, Any]) -> None:
         """Called before a permitted request runs, if its route is only for administrators."""
+
+    def _note_denial(self, request: str, scope: MutableMapping[str, Any]) -> None:
+        """Called before a response with the status 403 is sent."""
 
     async def post(
         self, path: str, headers: dict[str, str], right: Right, body: bytes, attempt: Attempt
@@ -223,6 +229,10 @@ class HttpRouter:
                     self._misspelled.add(meant)
                     log.warning("a request has a misspelled field, which is ignored", meant=meant)
             request.warnings.append(warning)
+
+
+def _method_of(scope: MutableMapping[str, Any]) -> str:
+    return "GET" if scope["method"] == "HEAD" else str(scope["method"])
 
 
 def is_from_other_site(headers: dict[str, str]) -> bool:

@@ -24,7 +24,7 @@ from consensus.runtime.concurrency.tasks import cancel_and_wait
 from consensus.runtime.net.descriptors import Acceptor
 from consensus.runtime.net.request_limits import UnfinishedRequest
 from consensus.runtime.net.sockets import client_host
-from consensus.runtime.security.rights import credential_of, right_of
+from consensus.runtime.security.rights import identity_of, right_of
 from consensus.runtime.system import forksafety
 
 App = Callable[[Any, Any, Any], Awaitable[None]]
@@ -116,7 +116,7 @@ class _Http1Connection(H11Protocol):
         super().connection_made(transport)
         forksafety.close_connection_in_children(transport)
         # Each request gets this as scope["state"].
-        self.app_state = {"right": right_of(transport), "credential": credential_of(transport)}
+        self.app_state = {"right": right_of(transport), "identity": identity_of(transport)}
         self.app = _cancellable(self.config.loaded_app, weakref.ref(self))
         self._header = UnfinishedRequest(transport.abort, transport.abort)
         self._header.update(0)

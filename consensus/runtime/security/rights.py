@@ -12,11 +12,14 @@ import enum
 import functools
 from collections.abc import Callable
 from typing import Any, Final, TypeVar, cast
+from urllib.parse import quote
 
 from consensus.errors import PermissionDenied
 from consensus.runtime.security.verification import VerifyingContext, has_outlived_certificate
 
 Handler = TypeVar("Handler", bound=Callable[..., Any])
+
+SUBJECT_CHARACTERS_MAX: Final = 500
 
 
 class Right(enum.IntEnum):
@@ -57,12 +60,28 @@ def right_of(transport: asyncio.BaseTransport) -> Right:
     return context.right if isinstance(context, RestrictedContext) else Right.ADMIN
 
 
-def credential_of(transport: asyncio.BaseTransport) -> str:
-    """Return what has given an accepted connection ``Right.ADMIN``, for the log."""
+def identity_of(transport: asyncio.BaseTransport) -> dict[str, str]:
+    """Return the log fields that say how an accepted connection was authenticated."""
     session = transport.get_extra_info("ssl_object")
     if session is None or not session.getpeercert(binary_form=True):
-        return "none"
-    return "secret" if getattr(session.context, "identity", None) else "certificate"
+        return {"credential": "none"}
+    if isinstance(context := session.context, RestrictedContext):
+        return {"credential": "calls" if context.right is Right.CALL else "queries"}
+    if getattr(context, "identity", None):
+        return {"credential": "secret"}
+    names = session.getpeercert().get("subject", ())
+    subject = ",".join(f"{key}={_escaped(value)}" for name in names for key, value in name)
+    if len(subject) > SUBJECT_CHARACTERS_MAX:  # the common name is usually at the end
+        subject = f"...{subject[-SUBJECT_CHARACTERS_MAX:]}"
+    return {"credential": "certificate", "subject": subject}
+
+
+def _escaped(value: str) -> str:
+    """Percent-encode what could forge a line, a field or a further part of the subject."""
+    return "".join(
+        each if each.isprintable() and each not in "%,='\"" else quote(each, errors="replace")
+        for each in value
+    )
 
 
 def needs(right: Right, handler: Handler) -> Handler:

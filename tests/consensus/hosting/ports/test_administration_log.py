@@ -7,7 +7,7 @@ import ssl
 import httpx
 import pytest
 
-from consensus import Replica, create_credential
+from consensus import Replica
 from consensus.launcher.ports import free_addresses
 from consensus.runtime.security.credentials import context_of_client
 from statemachines import Counter
@@ -54,13 +54,11 @@ async def test_the_log_has_the_request_the_peer_and_the_credential(kind, tmp_pat
         assert await status_of("POST", "/log", contains="private") == 200
         assert await status_of("POST", "/backup") == 200
         assert await status_of("POST", "/leader", target=7) == 400
-        if kind == "secret":
-            restricted = context_of_client(create_credential(SECRET, "calls"))
-            assert await status_of("POST", "/snapshot", restricted) == 403
     lines = [each.getMessage() for each in caplog.records if each.name.endswith("administration")]
+    subject = " subject='commonName=client'" if kind == "certificate" else ""
     assert [re.sub(r":\d+'", ":PORT'", each) for each in lines] == [
         f"administrative request request='POST {path}' peer='127.0.0.1:PORT' "
-        f"credential='{kind.split()[0]}'"
+        f"credential='{kind.split()[0]}'{subject}"
         for path in ("/log", "/backup", "/leader")
     ]
     assert not any(address in each for each in lines)
