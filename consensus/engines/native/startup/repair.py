@@ -88,8 +88,7 @@ def repair_instructions(directory: Path, *, alone: bool) -> str:
     """Return instructions for damage that a member cannot repair."""
     if alone:
         return (
-            "This is the only member, so there is no other copy: restore "
-            f"{directory} from a backup. (An empty directory starts an empty store.)"
+            f"This is the only member, so there is no other copy: restore {directory} from a backup"
         )
     return (
         f"If an intact majority runs, first remove this member from the group, delete {directory}, "
