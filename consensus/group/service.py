@@ -71,6 +71,8 @@ class AppliedState(Protocol):
 _ZLIB_MARK: Final = b"x"
 """The first byte of a zlib stream. No JSON begins with it."""
 _ZLIB_LEVEL: Final = 3
+EXPANDED_BYTES_MAX: Final = 16 << 20
+"""The most JSON that a compressed message may contain. Longer JSON is sent uncompressed."""
 
 
 class LeaderRequest(NamedTuple):
@@ -95,14 +97,18 @@ class LeaderRequest(NamedTuple):
         return json.loads(self._json(message, self._json(request)))
 
     def _compress(self, content: Any, dictionary: bytes = b"") -> bytes:
-        stream = zlib.compressobj(_ZLIB_LEVEL, zdict=dictionary)
-        data = stream.compress(json.dumps(content).encode()) + stream.flush()
+        data = json.dumps(content).encode()
+        if len(data) <= EXPANDED_BYTES_MAX:
+            stream = zlib.compressobj(_ZLIB_LEVEL, zdict=dictionary)
+            data = stream.compress(data) + stream.flush()
         return self.prefix + data + self.suffix
 
     def _json(self, message: bytes, dictionary: bytes = b"") -> bytes:
         data = message.removeprefix(self.prefix).removesuffix(self.suffix)
         if data.startswith(_ZLIB_MARK):
-            return zlib.decompressobj(zdict=dictionary).decompress(data)
+            data = zlib.decompressobj(zdict=dictionary).decompress(data, EXPANDED_BYTES_MAX + 1)
+            if len(data) > EXPANDED_BYTES_MAX:
+                raise ReadFailed(f"a compressed message has more than {EXPANDED_BYTES_MAX} bytes")
         return data
 
     async def ask(self, engine: Engine, content: Any, timeout_s: float) -> Any:

@@ -1,10 +1,13 @@
 """A new service needs only its class and a place in the list of its attachment."""
 
 import asyncio
+import tracemalloc
+import zlib
 
 import pytest
 
-from consensus.errors import Unsupported
+from consensus.errors import ReadFailed, Unsupported
+from consensus.group import service
 from consensus.group.attachment import Attachment
 from consensus.group.service import LeaderRequest, Service
 from consensus.group.snapshots import LinesSnapshot, read_lines
@@ -71,6 +74,22 @@ async def test_a_service_has_commands_problems_and_requests(start):
     assert [await Marks.request.ask(b.engine, index, 30) for index in (1, 2)] == [True, False]
     with pytest.raises(Unsupported):
         await LeaderRequest(b"unknown ").ask(b.engine, 1, 30)
+
+
+async def test_a_compressed_request_is_expanded_only_up_to_a_limit(start, monkeypatch):
+    monkeypatch.setattr(service, "EXPANDED_BYTES_MAX", 100_000)
+    _, b = await start("a", Counter()), await start("b", Counter())
+    assert await Marks.request.ask(b.engine, 1, 30) is False
+    request = b"marks " + zlib.compress(b" " * 20_000_000 + b"1")
+    tracemalloc.start()
+    try:
+        with pytest.raises(ReadFailed, match="more than 100000 bytes"):
+            await b.engine.ask_leader(request, 30)
+        assert tracemalloc.get_traced_memory()[1] < 10_000_000
+    finally:
+        tracemalloc.stop()
+    compressed = LeaderRequest(b"marks ", compressed_since="0.11")
+    assert await compressed.ask(b.engine, "long" * 100_000, 30) is False
 
 
 async def test_the_state_of_a_service_is_restored_and_discarded(start):
