@@ -98,7 +98,10 @@ class RunState:
         """Halt because a background task has raised ``error``."""
         if isinstance(error, DataDamaged):
             self.rebuild(str(error))
-        else:
-            log.error("a task of the node failed", exc_info=error)
-            reason = f"a task of the node failed: {type(error).__name__}"
-            self.halt(f"{reason}: {error}", reason)
+            return
+        log.error("a task of the node failed", exc_info=error)
+        template = "a task of the node failed: {}"
+        if isinstance(error, OSError | StorageError):
+            template += ". Check the disk of the data directory, and start the member again"
+        detail = f"{type(error).__name__}: {error}"
+        self.halt(template.format(detail), template.format(loggable_summary(error)))
