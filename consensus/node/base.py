@@ -81,6 +81,7 @@ class BaseNode(NodeLifecycle):
                 *self._layer.problems(),
                 *flow.overload.problems(),
                 *self._slowness.problems(),
+                *self.engine._problems(),
             ),
             paused_index=self._layer.failures.paused_index,
             versions=self._layer.versions(),

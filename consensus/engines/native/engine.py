@@ -216,6 +216,9 @@ class NativeEngine(Engine):
     def stats(self) -> EngineStats:
         return EngineStats() if self._member is None else self._member.stats()
 
+    def _problems(self) -> Sequence[str]:
+        return () if self._member is None else [*self._member.snapshots.problems.values()]
+
     def start_first_election(self) -> None:
         """Let the first voter of a new group campaign without waiting for an election timeout."""
         member = self._running()

@@ -120,7 +120,7 @@ class RunningMember:
         replay_cost = ReplayCost(host, config.driver.snapshot_entries)
         self.background = BackgroundTasks(driver, host, services, replay_cost)
         self._long_transfers = LongTransfers(driver, self.transport)
-        self._snapshots = SnapshotStreams(
+        self.snapshots = SnapshotStreams(
             driver.core, host, driver.incoming, driver.outgoing, self.transport, services
         )
         self.status_changes = StatusChanges(driver, self.leader_requests)
@@ -369,7 +369,7 @@ class RunningMember:
         self._policy.check_snapshot(sender)
         if self._policy.fixed_members:
             header.configuration = self._config.driver.bootstrap.encode()
-        return self._snapshots.receive(sender, term, header)
+        return self.snapshots.receive(sender, term, header)
 
     def propose(self, proposals: Sequence[Proposal]) -> None:
         """Pass on the proposals that the node has collected in one turn of the loop."""
@@ -450,7 +450,7 @@ class RunningMember:
         if not self._policy.may_send(message):
             return
         if isinstance(message, InstallSnapshot):
-            self._snapshots.send(message.receiver)
+            self.snapshots.send(message.receiver)
         elif isinstance(message, Propose) and not self.transport.connected(message.receiver):
             self.driver.pending.reject(message.request)  # not sent, so the node may repeat it
         elif not (isinstance(message, Heartbeat) and self._heartbeats.holds(message)):

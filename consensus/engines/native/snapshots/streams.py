@@ -6,12 +6,14 @@ See ``incoming`` and ``outgoing`` for how an interrupted transfer is resumed.
 from __future__ import annotations
 
 import asyncio
+import time
 from typing import Final
 
 import attrs
 
 from consensus.engine import EngineHost
 from consensus.engines.native.config import Services
+from consensus.engines.native.snapshots import failures
 from consensus.engines.native.snapshots.incoming import (
     IncomingSnapshots,
     SnapshotHeader,
@@ -25,20 +27,30 @@ from consensus.errors import (
     StateUnavailable,
     StorageError,
 )
+from consensus.problems import Problem
 from consensus.raft.configuration import Configuration, InvalidConfiguration
 from consensus.raft.core import Core
 from consensus.raft.messages import SnapshotMeta
+from consensus.raft.progress import ProgressState
 from consensus.runtime.concurrency.steps import wait_step, wait_steps
+from consensus.runtime.logerrors import loggable_summary
 from consensus.runtime.logs import get_logger
 from consensus.storage.snapshots import StoredMeta
 from consensus.transport import wire_pb2 as wire
 from consensus.transport.codec import BadFrame
+from consensus.transport.dialling import LogThrottle
 from consensus.transport.tcp import TcpTransport
 from consensus.types import NodeId
 
 log = get_logger(__name__)
 
 CONNECTION_ERRORS: Final = (OSError, BadFrame, asyncio.IncompleteReadError)
+RETRY_S: Final = 1.0
+"""The pause after a snapshot could not be made."""
+LASTING_S: Final = 5.0
+"""An error that recurs for this long is not expected to pass by itself."""
+SILENT_TIMEOUTS: Final = 5
+"""No snapshot is retried for a member that has been silent for this many election timeouts."""
 
 
 @attrs.define(eq=False)
@@ -52,6 +64,9 @@ class SnapshotStreams:
     _transport: TcpTransport
     _services: Services
     _receivers: set[NodeId] = attrs.field(factory=set, init=False)
+    _throttle: LogThrottle = attrs.field(factory=LogThrottle, init=False)
+    problems: dict[NodeId, Problem] = attrs.field(factory=dict, init=False)
+    """Why members have long been waiting for a snapshot."""
 
     def send(self, peer: NodeId) -> None:
         """Start to send a snapshot, unless this member is being sent one already."""
@@ -79,11 +94,50 @@ class SnapshotStreams:
     async def _send(self, peer: NodeId) -> None:
         index = 0
         try:
-            index = await self._transfer(peer)
+            index = await self._transfer_with_retries(peer)
         finally:
+            self.problems.pop(peer, None)
             self._receivers.discard(peer)
             self._core.report_snapshot(peer, arrived=index > 0, index=index)
             self._services.wake()
+
+    async def _transfer_with_retries(self, peer: NodeId) -> int:
+        """Like ``_transfer``, but handle the errors of making a snapshot; see ``failures``."""
+        first_failure_s = None
+        while True:
+            try:
+                return await self._transfer(peer)
+            except Exception as error:
+                first_failure_s = first_failure_s or time.monotonic()
+                if self._gives_up(peer, error, time.monotonic() > first_failure_s + LASTING_S):
+                    return 0
+            await asyncio.sleep(RETRY_S)
+            if not self._awaits_snapshot(peer):
+                return 0
+
+    def _gives_up(self, peer: NodeId, error: Exception, has_lasted: bool) -> bool:
+        """Report an error, and return whether the member gets the whole log instead."""
+        reason = str(error) if isinstance(error, ConsensusError) else loggable_summary(error)
+        is_unable = failures.cannot_make_snapshots(error, has_lasted=has_lasted)
+        if is_unable and self._core.send_log_instead(peer):
+            log.warning(
+                "no snapshot can be sent; the member applies the whole log with its own code",
+                peer=peer,
+                reason=reason,
+            )
+            return True
+        if self._throttle.is_due((peer, type(error.__cause__ or error))):
+            log.warning("no snapshot can be sent; trying again", peer=peer, reason=reason)
+        if has_lasted:
+            self.problems[peer] = failures.blocked_peer(self._core.node_id, peer, error)
+        return False
+
+    def _awaits_snapshot(self, peer: NodeId) -> bool:
+        core, progress = self._core, self._core.progress.get(peer)
+        if progress is None or progress.state is not ProgressState.SNAPSHOT:
+            return False
+        silent_ticks = core.now_ticks - (progress.active_tick or 0)
+        return silent_ticks <= SILENT_TIMEOUTS * core.config.election_timeout_ticks
 
     async def _transfer(self, peer: NodeId) -> int:
         """Send a snapshot; return the index of its last entry, or 0 if it has not arrived."""
@@ -95,9 +149,6 @@ class SnapshotStreams:
             snapshot = outgoing.open(peer)
         except (ReadFailed, StateUnavailable) as error:
             log.debug("no snapshot can be sent yet", peer=peer, reason=str(error))
-            return 0
-        except Exception as error:
-            self._snapshot_failed(peer, error)
             return 0
         meta = snapshot.meta
         log.info("sending a snapshot", peer=peer, index=meta.raft.index)
@@ -111,10 +162,9 @@ class SnapshotStreams:
         )
         report = outgoing.refused
         try:
-            await wait_steps(snapshot.freeze_steps())
-            await self._transport.send_snapshot(
-                peer, self._core.term, header, snapshot.chunks(), outgoing.is_urgent
-            )
+            await wait_steps(failures.of_machine(snapshot.freeze_steps))
+            chunks, term = failures.of_machine(snapshot.chunks), self._core.term
+            await self._transport.send_snapshot(peer, term, header, chunks, outgoing.is_urgent)
             report = outgoing.arrived
         except CONNECTION_ERRORS as error:
             report = outgoing.broke
@@ -125,23 +175,9 @@ class SnapshotStreams:
             log.warning("a snapshot was refused", peer=peer, reason=str(error))
         except ReadFailed as error:  # the next attempt takes a new snapshot
             log.warning("a saved snapshot cannot be sent", peer=peer, reason=str(error))
-        except Exception as error:
-            self._snapshot_failed(peer, error)
         finally:
             report(peer)
         return meta.raft.index if report == outgoing.arrived else 0
-
-    def _snapshot_failed(self, peer: NodeId, error: Exception) -> None:
-        """Handle a machine that cannot make a snapshot: a new member then gets the whole log."""
-        reason = str(error) if isinstance(error, ConsensusError) else type(error).__name__
-        if self._core.send_log_instead(peer):
-            log.warning(
-                "no snapshot can be sent; the member applies the whole log with its own code",
-                peer=peer,
-                reason=reason,
-            )
-        else:
-            log.warning("no snapshot can be sent", peer=peer, reason=reason)
 
 
 @attrs.frozen(eq=False)

@@ -1,0 +1,56 @@
+"""Decides what follows when the leader cannot make a snapshot for another member.
+
+A new member that replays the whole log runs old commands with its own code, and may reach another
+state than the group. So that is only for a state machine that cannot make snapshots. After any
+other error, including an unforeseen one in Raftyard, the member waits and the leader tries again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Final, TypeVar
+
+from consensus.errors import ConsensusError, SnapshotFailed, StateUnavailable, StorageError
+from consensus.problems import Code, Problem, advised
+from consensus.runtime.logerrors import RELATED_DEPTH_MAX, has_passed_program, loggable_summary
+from consensus.statemachine import snapshot_error
+from consensus.types import NodeId
+
+T = TypeVar("T")
+
+_OF_THE_HOST: Final = (OSError, MemoryError, StorageError, StateUnavailable)
+_UNSUPPORTED: Final = (TypeError, RecursionError, NotImplementedError)
+"""The state has a value that cannot be stored, or the machine has no snapshots."""
+
+
+def of_machine(items: Callable[[], Iterator[T]]) -> Iterator[T]:
+    """Yield a snapshot's steps or chunks, so that their errors are not taken for the network's."""
+    try:
+        yield from items()
+    except ConsensusError:
+        raise
+    except Exception as error:
+        raise snapshot_error("StateMachine", error) from error
+
+
+def cannot_make_snapshots(error: Exception, *, has_lasted: bool) -> bool:
+    """Return whether the machine is the cause. Other errors of its program get time to pass."""
+    causes = _causes(error)
+    if not isinstance(error, SnapshotFailed) or any(isinstance(it, _OF_THE_HOST) for it in causes):
+        return False
+    return isinstance(causes[-1], _UNSUPPORTED) or (has_lasted and has_passed_program(causes[-1]))
+
+
+def blocked_peer(leader: NodeId, peer: NodeId, error: Exception) -> Problem:
+    """Return the leader's warning about an error that lasts."""
+    reason = loggable_summary(_causes(error)[-1])
+    cause = f"{peer} cannot catch up, because {leader} cannot make a snapshot for it: {reason}"
+    remedy = f"Remove the cause on {leader}, which keeps trying, or transfer the leadership"
+    return advised(Code.TASK_FAILING, cause, [peer], remedy=remedy).as_warning()
+
+
+def _causes(error: BaseException) -> list[BaseException]:
+    causes = [error]
+    while (cause := causes[-1].__cause__) and len(causes) < RELATED_DEPTH_MAX:
+        causes.append(cause)
+    return causes
