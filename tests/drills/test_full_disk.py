@@ -28,5 +28,5 @@ def test_the_halt_names_the_error_and_a_restart_brings_the_data_back(replica_gro
         assert "No space left on device. Check the disk of the data directory, and start" in text
     link.unlink()
     group.restart()
-    assert database.query("SELECT * FROM items") == [[7]]
+    assert database.query("SELECT * FROM items") == [(7,)]
     assert not group.replicas["a"].health().problems
