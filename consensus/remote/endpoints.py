@@ -25,6 +25,7 @@ from consensus.remote.failures import CLOSED, Failure, Reason, classify, refuses
 from consensus.remote.frames import DEAD_HOST_S
 from consensus.remote.history import EndpointHistory
 from consensus.remote.http import HttpLink, new_pool
+from consensus.remote.refusals import Refusals
 from consensus.runtime.net.connections import open_socket
 from consensus.runtime.net.resolver import resolve
 
@@ -52,6 +53,7 @@ class _Current:
         self.place = 0
         self.left_overloaded_s = -math.inf
         self.histories = [EndpointHistory(endpoint) for endpoint in endpoints]
+        self.refusals = Refusals(endpoints)
 
 
 class Endpoints(Route):
@@ -64,7 +66,7 @@ class Endpoints(Route):
         self._config = config
         self._current: _Current = shared._current if shared else _Current(config.endpoints)
         self._dialers = [
-            Dialer(history, partial(self._dial, place))
+            Dialer(history, partial(self._dial, place), self._current.refusals)
             for place, history in enumerate(self._current.histories)
         ]
         self._closed = False

@@ -51,6 +51,7 @@ from consensus.transport.streams import (
     receive_snapshot,
     send_snapshot,
 )
+from consensus.transport.tls import policy_reason
 from consensus.types import NodeId
 
 log = get_logger(__name__)
@@ -125,9 +126,9 @@ class TcpTransport:
             acceptor.on_tls_failure = self._log_other_secret
         self._acceptors.append(acceptor)
 
-    def _log_other_secret(self, host: str) -> None:
+    def _log_other_secret(self, address: tuple[str, int], error: ssl.SSLError) -> None:
         reason = "it has another secret, or none. Give all members the same secret"
-        self._log_refusal(client_host(host), reason)
+        self._log_refusal(client_host(address[0]), policy_reason(error) or reason)
 
     async def stop(self) -> None:
         self._is_stopped = True

@@ -87,8 +87,8 @@ class Acceptor:
         self._tls = tls
         self.tls_failed_s = -math.inf
         """The ``time.monotonic()`` at which TLS has last refused a client."""
-        self.on_tls_failure: Callable[[str], None] = lambda host: None
-        """Receives the IP address of each such client."""
+        self.on_tls_failure: Callable[[tuple[str, int], ssl.SSLError], None] = lambda *_: None
+        """Receives the IP address and port of each such client, and the error."""
         self._handshake_timeout_s = handshake_timeout_s if tls else None
         self._is_peer = is_peer
         self._hand_off = hand_off
@@ -166,7 +166,7 @@ class Acceptor:
             if isinstance(error, ssl.SSLError):
                 self.tls_failed_s = time.monotonic()
                 if isinstance(address, tuple):
-                    self.on_tls_failure(address[0])
+                    self.on_tls_failure(address[:2], error)
             error.__traceback__ = None  # its frames form a cycle that would keep the TLS buffer
             connection.close()
         else:
