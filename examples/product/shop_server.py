@@ -142,6 +142,11 @@ async def remove(name: str) -> None:
     await replica.remove_member.aio(name)
 
 
+@admin.post("/correct-time")
+async def correct_time() -> float:
+    return await replica.correct_time.aio()
+
+
 @admin.get("/tolerated-failures")
 async def tolerated_failures() -> int:
     return (await replica.report.aio()).tolerated_failures or 0

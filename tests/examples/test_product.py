@@ -269,6 +269,7 @@ def test_the_orders_survive_each_step_of_the_guide(versions, servers, load):
     a, b, c = servers
     assert a.request("POST", "/orders/ada", "1", json=[]).status_code == 409  # a used key
     assert a.request("GET", "/admin/members", headers={"Password": "wrong"}).status_code == 403
+    assert a.request("POST", "/admin/correct-time").raise_for_status().json() == 0
     assert "raftyard_applied_index" in a.request("GET", "/metrics").text
     assert a.passes("live")
     wait_until_sync(lambda: reports_of([a]) and any(a.home.glob("backups/*.backup")), TIMEOUT_S)
