@@ -107,8 +107,8 @@ class BackupReport:
         path: the path of the newest backup. It is "" before the first backup.
         age_s: the age of the newest backup. It is None before the first backup.
         failures: the number of attempts that have failed since the member started.
-        uploaded_ms: when an upload last succeeded, in milliseconds since the epoch. It is 0 if none
-            has since the member started, and None if the member does not upload. New in 0.11.
+        uploaded_ms: when an upload last succeeded, in milliseconds since the epoch. It is 0 if the
+            member knows of none, and None if the member does not upload. New in 0.11.
     """
 
     directory: str

@@ -80,7 +80,7 @@ class Uploads:
     async def _attempt(self, path: Path) -> bool:
         """Return whether the file needs no further attempt."""
         try:
-            is_uploaded = await in_thread(self._upload, path, path == self._newest)
+            uploaded_s = await in_thread(self._upload, path, path == self._newest)
         except Exception as error:  # such as a thread that cannot start
             self.failures += 1
             unexpected = f"cannot upload {path.name}: {type(error).__name__}"
@@ -88,18 +88,15 @@ class Uploads:
             log.warning("the upload of a backup failed", reason=self._failure)
             return False
         self._failure = ""
-        if is_uploaded:
-            self.uploaded_ms = int(time.time() * 1000)
-            log.info("uploaded a backup", url=f"{self._folder}/{path.name}")
+        self.uploaded_ms = max(self.uploaded_ms, int(uploaded_s * 1000))
         if path in self._pending:
             self._pending.remove(path)
         return True
 
-    def _upload(self, path: Path, is_required: bool) -> bool:
-        """Return False for an old file that has been deleted while it waited."""
+    def _upload(self, path: Path, is_required: bool) -> float:
+        """Return the time of the upload, or 0 for an old file that was deleted while it waited."""
         with storage_errors(f"cannot upload {path}"):
             if not is_required and not path.exists():
-                return False
+                return 0
             with path.open("rb") as file:
-                self._folder.upload(file, path.name)
-        return True
+                return self._folder.upload(file, path.name)

@@ -15,8 +15,10 @@ from typing import Final
 _PREFIXES: Final = {"s3": "AWS", "gs": "GOOGLE", "az": "AZURE"}
 _ENDPOINT_VARIABLE: Final = re.compile(r"[A-Z]+_((STORAGE_)?ENDPOINT(_URL(_S3)?)?|BASE_URL)")
 
+_TRUE: Final = ("1", "true", "on", "yes", "y")
+
 _SAFE_DETAILS: Final = re.compile(
-    r"(?<=status code: )\d{3}( [A-Z][a-z]+)*|(?<=<Code>)[A-Za-z]{1,50}(?=</Code>)"
+    r"(?<=status code: )\d{3}( [A-Z][a-z]+)*|(?<=<Code>)[A-Za-z][A-Za-z0-9.]{0,49}(?=</Code>)"
     r"|Connection refused|Connection reset|Network is unreachable|No route to host|dns error"
     r"|No such file or directory|Permission denied|Too many open files"
 )
@@ -35,6 +37,16 @@ _CAUSES: Final = {
     "BadScheme": "the endpoint has no TLS. Use https://, or set {}_ALLOW_HTTP=true",
     "InvalidContentType,": "the store has no TLS. Use http://, and set {}_ALLOW_HTTP=true",
     "HTTP request .{0,12}to (an )?HTTPS": "the store requires TLS. Use https://",
+    "TunnelUnsuccessful|ProxyAuthRequired|status code: 407": (
+        "a proxy has rejected the request. Check HTTPS_PROXY, HTTP_PROXY and NO_PROXY"
+    ),
+    "MissingEtag|MissingLastModified|Invalid(List|Multipart)Response": (
+        "the response is not from a store, and may be a login page. Check the endpoint and proxy"
+    ),
+    r"performing DELETE [\s\S]*status code: 403": (
+        "a part has failed. To see why, allow the key to abort uploads (s3:AbortMultipartUpload)"
+    ),
+    "CaUsedAsEndEntity": "the store's certificate is marked as a CA. Issue one with CA:FALSE",
     "UnknownIssuer|No CA certificates": (
         "the store's certificate is not trusted. Set SSL_CERT_FILE to its CA's file"
     ),
@@ -59,6 +71,25 @@ def explain(error: BaseException, scheme: str) -> str:
     causes = [cause.format(prefix) for each, cause in _CAUSES.items() if re.search(each, text)]
     found = [*_details(error), *([*_malformed_variables(prefix)] or causes[:1])]
     return ", ".join(found) or type(error).__name__
+
+
+def doubled_bucket(scheme: str, bucket: str, key: str) -> str:
+    """Return advice if the endpoint already names the bucket, which obstore appends; otherwise "".
+
+    Uploads then succeed, but into another folder, and listings fail. Correcting the endpoint here
+    would hide the backups that are already there.
+    """
+    is_in_endpoint = os.environ.get("AWS_VIRTUAL_HOSTED_STYLE_REQUEST", "").lower() in _TRUE
+    if scheme != "s3" or is_in_endpoint:
+        return ""
+    for name in "AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT":
+        if re.fullmatch(rf"\w+://[^/]+/{re.escape(bucket)}/?", os.environ.get(name, "")):
+            url = f"s3://{bucket}/{bucket}/{key}".removesuffix("/")
+            return (
+                f"{name} ends with the bucket's name. Remove that name. Backups that were "
+                f"uploaded with it are in {url}"
+            )
+    return ""
 
 
 def is_rejection(error: Exception) -> bool:

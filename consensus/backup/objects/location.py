@@ -11,14 +11,18 @@ import math
 import os
 import posixpath
 import re
+import time
 from collections.abc import Iterator
 from datetime import timedelta
 from pathlib import Path
 from typing import Any, BinaryIO, Final, NamedTuple
 
-from consensus.backup.objects.errors import explain, is_rejection, is_unsupported
+from consensus.backup.objects.errors import doubled_bucket, explain, is_rejection, is_unsupported
 from consensus.errors import ConfigError, StorageError
 from consensus.runtime.extras import needs_extra
+from consensus.runtime.logs import get_logger
+
+log = get_logger("consensus.hosting.uploads")
 
 PART_BYTES: Final = 5 * 1024 * 1024
 """The smallest part that S3 allows. obstore's timeout of 30 s includes the request's body."""
@@ -67,8 +71,12 @@ class Location(NamedTuple):
     def __str__(self) -> str:
         return f"{self.scheme}://{self.bucket}/{self.key}".removesuffix("/")
 
-    def upload(self, file: BinaryIO, name: str) -> None:
-        """Copy a file into this folder. The object appears only when it is complete."""
+    def upload(self, file: BinaryIO, name: str) -> float:
+        """Copy a file into this folder, unless it is there. It appears only when it is complete.
+
+        Returns:
+            When the store has received the file, in seconds since the epoch.
+        """
         key, size = posixpath.join(self.key, name), os.fstat(file.fileno()).st_size
 
         def put(store: Any) -> None:
@@ -77,20 +85,32 @@ class Location(NamedTuple):
             # Concurrent parts would share a slow link, and all of them would time out.
             store.put(key, file, chunk_size=part_bytes, max_concurrency=1)
 
+        def put_with_checksum() -> None:
+            """Object Lock requires a checksum, but other stores reject it, with any status."""
+            try:
+                put(self._store(checksum_algorithm="SHA256"))
+            except Exception as error:
+                if not (is_unsupported(error) or is_rejection(error)):
+                    raise
+                try:
+                    put(store)
+                except Exception as second:  # with Object Lock, it is about the missing checksum
+                    raise second if is_unsupported(error) else error from None
+
         with self._explaining(f"cannot upload {name} to {self}"):
             store = self._store()
             # It may be there from before a restart, and replacing it can need the right to delete.
             with contextlib.suppress(Exception):  # the next request reports a real failure
-                if store.head(key)["size"] == size:
-                    return
+                if (found := store.head(key))["size"] == size:
+                    return min(float(found["last_modified"].timestamp()), time.time())
             if self.scheme == "s3":
-                try:  # Object Lock requires a checksum, but not every store supports one
-                    put(self._store(checksum_algorithm="SHA256"))
-                    return
-                except Exception as error:
-                    if not is_unsupported(error):
-                        raise
-            put(store)
+                put_with_checksum()
+            else:
+                put(store)
+        log.info("uploaded a backup", url=f"{self}/{name}")
+        if advice := doubled_bucket(*self):
+            log.warning("the backup is not in the configured folder", reason=advice)
+        return time.time()
 
     def download(self, file: BinaryIO) -> None:
         """Copy this object to a file. For a folder, the error names its newest backups.
@@ -118,6 +138,8 @@ class Location(NamedTuple):
             if size:
                 file.seek(0)
                 return
+            if advice := doubled_bucket(*self):
+                raise StorageError(f"{failed}: {advice}")
             keys = (each["path"] for page in store.list(self.key or None) for each in page)
             backups = (key for key in keys if key.endswith(".backup"))
             newest = heapq.nlargest(LISTED_MAX, backups, key=posixpath.basename)
@@ -148,7 +170,7 @@ class Location(NamedTuple):
         """Replace errors with a ``StorageError`` that is safe to show."""
         try:
             yield
-        except (KeyboardInterrupt, SystemExit):
+        except (KeyboardInterrupt, SystemExit, StorageError):
             raise
         except BaseException as error:  # a panic in obstore's Rust code is not an ``Exception``
             raise StorageError(f"{failed}: {explain(error, self.scheme)}") from None
