@@ -92,7 +92,9 @@ class ClientPort(_HttpPort):
         self._problems = runner.port_problems
         self._has_secret = has_secret
         self._expects_anonymous = expects_anonymous
+        self._audit = application.audit
         self._calls = CallServer(runner.link)
+        self._calls.on_denial = self._audit.denied_operation
         forwarder = Forwarder(runner.link)
         forwarder.wrap(self._calls, application)
         runner.answers[forwarded.PREFIX] = forwarder.served.answer
@@ -105,6 +107,14 @@ class ClientPort(_HttpPort):
                     address, self.tls, has_secret=self._has_secret, is_local=is_local
                 )
         await super().start()
+        for acceptor in self._acceptors:
+            acceptor.on_tls_failure = self._audit.failed_handshake
+
+    async def stop(self, timeout_s: float = STOP_TIMEOUT_S) -> None:
+        try:
+            await super().stop(timeout_s)
+        finally:
+            self._audit.close()
 
     async def drain(self, timeout_s: float) -> None:
         await asyncio.gather(self._calls.close(timeout_s), super().drain(timeout_s))
