@@ -52,6 +52,12 @@ def require_seaweedfs() -> str:
     return path or unavailable("SeaweedFS is not installed; `make setup` tries to install it")
 
 
+def require_minio(name: str = "minio") -> str:
+    """Return the path of MinIO's server or of its client ``mc``, or skip (in CI: fail)."""
+    path = shutil.which(name, path=SETUP_BIN / "minio/bin")  # the mc on PATH is a file manager
+    return path or unavailable("MinIO is not installed; `make setup` tries to install it")
+
+
 def require_azurite() -> str:
     """Return the path of Azurite's blob server, or skip (in CI: fail)."""
     installed = SETUP_BIN / "azurite/node_modules/.bin"

@@ -215,6 +215,10 @@ install_from_conda valkey valkey-server valkey-server=9
 
 install_from_conda seaweedfs weed seaweedfs
 
+# --- MinIO: an S3 server with Amazon's policies, for the rights that a key needs -----------------
+
+install_from_conda minio minio minio-server minio-client
+
 # --- Toxiproxy: the real proxy server that chaos's own is compared with -------------------------
 TOXIPROXY_VERSION=v2.12.0
 if ! command -v toxiproxy-server >/dev/null && [ ! -x .setup/bin/toxiproxy-server ]; then

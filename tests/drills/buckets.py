@@ -40,10 +40,11 @@ from consensus.hosting.uploads import Uploads
 from statemachines import Database, Map
 from statemachines.sqlite import import_database
 from tests.certificates import Authority
-from tests.drills.mock_store import mock_store
+from tests.drills.manual import sections
+from tests.drills.mock_store import mock_store, relay_without_parts
 from tests.drills.shop import WAIT_S
 from tests.drills.shop import drill as drill
-from tests.interop import require_azurite, require_seaweedfs
+from tests.interop import require_azurite, require_minio, require_program, require_seaweedfs
 from tests.waiting import wait_until_sync
 
 pytestmark = pytest.mark.timeout(300)
@@ -54,6 +55,7 @@ KEY, SECRET, TOKEN = "dummy-key", "dummy-secret", "dummy-token"
 FAULTY = f"http://127.0.0.1:{FAULTY_PORT}"
 ACCOUNT = {"client_email": "dummy", "private_key": SECRET, "private_key_id": KEY}
 MOCK, TLS_MOCK, EXPIRED_MOCK, AZURITE = (f"127.0.0.1:{port}" for port in range(9001, 9005))
+SELF_SIGNED_MOCK, MINIO = "127.0.0.1:9005", "127.0.0.1:9006"
 AZURE_KEY = base64.b64encode(SECRET.encode()).decode()
 RIGHTS = {
     KEY: ["Read", "Write", "List"],
@@ -164,7 +166,12 @@ def azurite(isolation, tmp_path_factory):
 def mocks(isolation, tmp_path_factory):
     """Yields the directory with "authority.pem", the CA of the mock stores that have TLS."""
     authority = Authority(tmp_path_factory.mktemp("certificates"))
+    own = authority.file.with_name("own.pem"), authority.file.with_name("own.key")
+    request = "req -x509 -newkey rsa:2048 -nodes -subj /CN=a -addext subjectAltName=IP:127.0.0.1"
+    command = [require_program("openssl"), *request.split(), "-out", own[0], "-keyout", own[1]]
+    subprocess.run(command, check=True, capture_output=True)
     with (
+        mock_store(9005, own),
         mock_store(9001),
         mock_store(9002, authority.sign("valid", hosts=("127.0.0.1",))),
         mock_store(9003, authority.sign("expired", expired=True)),
@@ -375,7 +382,15 @@ MISTAKES = [
     (S3, {"AWS_ENDPOINT": f"https://{TLS_MOCK}", **WITH_CA}, WORKS),
     (S3, {"AWS_ENDPOINT": "https://localhost:9002", **WITH_CA}, "for another host name"),
     (S3, {"AWS_ENDPOINT": f"https://{EXPIRED_MOCK}", **WITH_CA}, "has expired"),
+    (S3, {"AWS_ENDPOINT": f"https://{SELF_SIGNED_MOCK}", "SSL_CERT_FILE": "own.pem"}, "CA:FALSE"),
+    # Proxies, and other answers
+    (S3, {"AWS_ENDPOINT": f"https://{TLS_MOCK}", "HTTPS_PROXY": f"http://{MOCK}"}, "HTTPS_PROXY"),
+    ("s3://proxied", ON_MOCK, "a proxy has rejected"),
+    ("s3://login", ON_MOCK, "may be a login page"),
+    ("s3://full", ON_MOCK, "409 Conflict, XMinio.S3Quota"),
     # Checksums and slow links
+    ("s3://strict", ON_MOCK, WORKS),
+    ("s3://locked-denied", ON_MOCK, "403 Forbidden"),
     ("s3://locked", ON_MOCK, WORKS),
     ("s3://plain", ON_MOCK, WORKS),
     ("s3://slow", {**ON_MOCK, "AWS_TIMEOUT": "100ms"}, "set AWS_TIMEOUT=10m"),
@@ -434,12 +449,138 @@ def test_a_restart_uploads_the_latest_backup(seaweedfs, tmp_path):
         wait_until_sync(lambda: [*objects_in("restart")] == [file.name], WAIT_S)
 
 
+def test_a_restart_is_no_upload(seaweedfs, tmp_path, monkeypatch):
+    with member(tmp_path, "s3://bucket/once") as replica:
+        wait_until_sync(lambda: last_upload_s(replica) > 0, WAIT_S)
+        uploaded_s = last_upload_s(replica)
+    monkeypatch.setenv("AWS_ACCESS_KEY_ID", "dummy-reader")
+    with member(tmp_path, "s3://bucket/once") as replica:
+        wait_until_sync(lambda: last_upload_s(replica) > 0, WAIT_S)
+        assert uploaded_s - WAIT_S < last_upload_s(replica) <= uploaded_s
+
+
+def test_a_bucket_in_the_endpoint_is_named_with_the_real_folder(
+    seaweedfs, tmp_path, monkeypatch, caplog
+):
+    def error_of(url):
+        with pytest.raises(StorageError) as raised:
+            check_release([Map()], url)
+        return str(raised.value)
+
+    with monkeypatch.context() as patch:
+        patch.setenv("AWS_ENDPOINT", f"http://127.0.0.1:{S3_PORT}/bucket")
+        with member(tmp_path, "s3://bucket/twice"):
+            wait_until_sync(lambda: "AWS_ENDPOINT ends with the bucket" in caplog.text, WAIT_S)
+        (file,) = tmp_path.glob("saved/*")
+        assert check_release([Map()], f"s3://bucket/twice/{file.name}") == []
+        folder = re.search(r"Remove that name.* are in (\S+)", error_of("s3://bucket/twice"))[1]
+        patch.setenv("AWS_VIRTUAL_HOSTED_STYLE_REQUEST", "true")  # obstore then appends nothing
+        assert "Remove that name" not in error_of("s3://bucket/twice")
+    assert check_release([Map()], error_of(folder).splitlines()[-1]) == []
+
+
+@pytest.fixture(scope="module")
+def allow(isolation, tmp_path_factory):
+    """A server with Amazon's policies. Yields a function that sets the rights of "dummy-user"."""
+    home = tmp_path_factory.mktemp("minio")
+    variables = os.environ | {
+        "MINIO_ROOT_USER": KEY,
+        "MINIO_ROOT_PASSWORD": SECRET,
+        "MINIO_BROWSER": "off",
+        "MINIO_UPDATE": "off",
+        "MC_HOST_store": f"http://{KEY}:{SECRET}@{MINIO}",
+    }
+
+    def mc(line, check=True):
+        command = [require_minio("mc"), f"--config-dir={home}/mc", *line.split()]
+        options = {"cwd": home, "env": variables, "timeout": WAIT_S, "capture_output": True}
+        return subprocess.run(command, check=check, **options).returncode == 0
+
+    def set_rights(rights):
+        statements = [
+            {"Effect": "Allow", "Action": [right], "Resource": [f"arn:aws:s3:::{bucket}{folder}"]}
+            for right in rights
+            for bucket in ("bucket", "locked")
+            for folder in ["" if right == "s3:ListBucket" else "/shop/*"]
+        ]
+        (home / "policy").write_text(json.dumps({"Version": "2012-10-17", "Statement": statements}))
+        mc("admin policy create store policy policy")
+
+    command = [require_minio(), "server", "--quiet", f"--address={MINIO}", home / "data"]
+    with subprocess.Popen(command, cwd=home, env=variables) as server:
+        try:
+            wait_until_sync(lambda: mc("mb store/bucket", check=False), 2 * WAIT_S)
+            mc("mb --with-lock store/locked")
+            mc("retention set --default compliance 1d store/locked")
+            set_rights(["s3:ListBucket"])
+            mc(f"admin user add store dummy-user {SECRET}")
+            mc("admin policy attach store policy --user dummy-user")
+            yield set_rights
+        finally:
+            server.kill()
+
+
+def test_the_rights_in_the_manual_are_sufficient_and_necessary(allow, tmp_path, monkeypatch):
+    page = sections()["BACKUP.md#backups-in-object-storage"]
+    writing, reading = (
+        set(re.findall(r"s3:[A-Z]\w+", re.search(rf"(?m)^\| {purpose} .*", page)[0]))
+        for purpose in ("upload", "restore")
+    )
+    monkeypatch.setenv("AWS_ENDPOINT", f"http://{MINIO}")
+    monkeypatch.setenv("AWS_ACCESS_KEY_ID", "dummy-user")
+    content = secrets.token_bytes(PART_BYTES + 1)
+    (tmp_path / "large").write_bytes(content)
+
+    def upload(name, folder="s3://bucket/shop"):
+        with (tmp_path / "large").open("rb") as file:
+            return Location.parse(folder).upload(file, name)
+
+    def download(url):
+        with (tmp_path / "copy").open("w+b") as file:
+            Location.parse(url).download(file)
+            return file.read()
+
+    def error_of(function, *arguments):
+        with pytest.raises(StorageError) as raised:
+            function(*arguments)
+        return str(raised.value)
+
+    def error_of_failed_part():
+        with monkeypatch.context() as patch, relay_without_parts(9007, MINIO):
+            patch.setattr("consensus.backup.objects.location._RETRIES", {"max_retries": 0})
+            patch.setenv("AWS_ENDPOINT", "http://127.0.0.1:9007")
+            return error_of(upload, "failed.backup")
+
+    allow(writing)
+    uploaded_s = upload("a.backup")
+    assert upload("a.backup") <= uploaded_s, "the second call finds the object"
+    upload("a.backup", "s3://locked/shop")
+    assert "AccessDenied" in error_of(upload, "a.backup", "s3://bucket/other")
+    assert "503 Service Unavailable" in error_of_failed_part()
+    assert len(writing) == 3
+    allow(writing - {"s3:PutObject"})
+    assert "AccessDenied" in error_of(upload, "b.backup")
+    allow(writing - {"s3:GetObject"})
+    assert upload("a.backup") > uploaded_s, "each restart would send the file again"
+    allow(writing - {"s3:AbortMultipartUpload"})
+    assert "allow the key to abort uploads" in error_of_failed_part()
+
+    allow(reading)
+    assert download(error_of(download, "s3://bucket/shop").splitlines()[-1]) == content
+    assert len(reading) == 2
+    allow(reading - {"s3:ListBucket"})
+    assert "AccessDenied" in error_of(download, "s3://bucket/shop")
+    allow(reading - {"s3:GetObject"})
+    assert "may not read" in error_of(download, "s3://bucket/shop/a.backup")
+
+
 @pytest.mark.parametrize("url", [S3, AZ])
 def test_a_large_file_is_copied_in_parts_and_only_once(
     url, seaweedfs, request, tmp_path, monkeypatch
 ):
     monkeypatch.setattr("consensus.backup.objects.location.PARTS_MAX", 2)
-    monkeypatch.setattr("consensus.backup.objects.location.is_unsupported", lambda _: False)
+    for name in "is_unsupported", "is_rejection":
+        monkeypatch.setattr(f"consensus.backup.objects.location.{name}", lambda _: False)
     if url == AZ:
         set_variables(monkeypatch, request.getfixturevalue("azurite"))
     content = secrets.token_bytes(2 * PART_BYTES + 1)

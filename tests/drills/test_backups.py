@@ -16,7 +16,7 @@ from consensus.backup.series import BackupSeries
 from consensus.launcher.ports import free_addresses
 from tests.drills.shop import ON_DISK, WAIT_S, adding
 from tests.drills.shop import drill as drill
-from tests.interop import require_seaweedfs, unavailable
+from tests.interop import require_minio, require_seaweedfs, unavailable
 from tests.waiting import wait_until_sync
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
@@ -59,6 +59,7 @@ def test_the_directory_of_the_backups_is_a_url(drill, tmp_path, monkeypatch):
 def test_backups_in_object_storage(tmp_path):
     """Run the tests of ``buckets.py`` in a network namespace that has only the loopback device."""
     require_seaweedfs()
+    require_minio()
     if reason := unavailable_reason():
         unavailable(reason)
     isolated = "unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh"
