@@ -63,7 +63,9 @@ def test_both_members_name_the_policy_of_one(restricted, tmp_path):
             ]
             log = running.enter_context((tmp_path / name).open("w"))
             environment = {**variables, "RAFTYARD_SECRET": SECRET}
-            process = subprocess.Popen(command, cwd=tmp_path, env=environment, stdout=log, stderr=log)
+            process = subprocess.Popen(
+                command, cwd=tmp_path, env=environment, stdout=log, stderr=log
+            )
             running.enter_context(process)
             running.callback(process.kill)
 
