@@ -16,7 +16,7 @@ from collections.abc import Awaitable, Callable
 from time import monotonic, thread_time
 from typing import Final, NamedTuple, TypeVar
 
-from consensus.engines.replay_cost import WRITE_CPU_S_PER_BYTE, is_replay_long
+from consensus.engines.replay_cost import is_replay_long
 from consensus.runtime.concurrency.cpu_times import CpuTimes
 from consensus.statemachine import StateSnapshot
 
@@ -72,14 +72,25 @@ class CheckpointRule:
 
     async def serialize(self, snapshot: StateSnapshot) -> list[bytes]:
         """Return the chunks of that checkpoint. Other work between them does not count."""
-        chunks, cpu_s, began_cpu_s = [], self._next.cost.cpu_s, thread_time()
+        chunks, cpu_s, began_cpu_s = [], 0.0, thread_time()
         for chunk in snapshot.chunks():
             cpu_s += thread_time() - began_cpu_s
             chunks.append(await asyncio.sleep(0, chunk))
             began_cpu_s = thread_time()
-        size = sum(map(len, chunks))
-        self._next = self._next._replace(cost=Work(size, cpu_s + size * WRITE_CPU_S_PER_BYTE))
+        self._add_cost(sum(map(len, chunks)), cpu_s)
         return chunks
+
+    def write(self, write: Callable[[], None]) -> None:
+        """Call the function that writes that checkpoint. This runs in the thread for files."""
+        began_cpu_s = thread_time()
+        write()
+        self._add_cost(0, thread_time() - began_cpu_s)
+
+    def _add_cost(self, size_bytes: int, cpu_s: float) -> None:
+        cost = self._next.cost
+        self._next = self._next._replace(
+            cost=Work(cost.size_bytes + size_bytes, cost.cpu_s + cpu_s)
+        )
 
     def note_written(self) -> None:
         """Count from that checkpoint on. A checkpoint that has failed leaves the next one due."""
