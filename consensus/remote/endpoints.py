@@ -21,7 +21,15 @@ from consensus.errors import (
 )
 from consensus.remote.connection import ClientConnection
 from consensus.remote.dialer import CONNECT_TIMEOUT_S, Dial, Dialer, RemoteLink
-from consensus.remote.failures import CLOSED, Failure, Reason, classify, refuses_requests
+from consensus.remote.failures import (
+    CLOSED,
+    TIMEOUT,
+    Failure,
+    Reason,
+    classify,
+    explain,
+    refuses_requests,
+)
 from consensus.remote.frames import DEAD_HOST_S
 from consensus.remote.history import EndpointHistory
 from consensus.remote.http import HttpLink, new_pool
@@ -93,7 +101,10 @@ class Endpoints(Route):
             self._leave(place)
             # The last attempt may have met a member that is down, which says least about the cause.
             others = [each.obstacle() for each in self._dialers if each is not dialer]
-            raise NotLeader(None, "; ".join([str(error), *filter(None, others)])) from None
+            endpoint = self._config.endpoints[place]
+            own = dialer.obstacle() and str(error)  # otherwise its first dial is still running
+            own = own or f"{endpoint} {explain(TIMEOUT, endpoint).text}"
+            raise NotLeader(None, "; ".join([own, *filter(None, others)])) from None
 
     def failed(self, link: Link) -> None:
         if isinstance(link, ClientConnection) and not link.retire():
@@ -112,7 +123,7 @@ class Endpoints(Route):
 
     async def diagnose(self, endpoint: str, error: Exception, began_s: float) -> Failure:
         """Classify the error of a request, and find out if a closed connection is a refusal."""
-        if (failure := classify(error)) is not CLOSED:
+        if (failure := explain(classify(error), endpoint)) is not CLOSED:
             return failure
         history = self._current.histories[self._config.endpoints.index(endpoint)]
         if (now_s := time.monotonic()) > history.examined_s + EXAMINE_S:

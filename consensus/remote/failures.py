@@ -17,10 +17,12 @@ from urllib.parse import urlsplit
 
 from consensus.runtime.net.connections import open_socket
 from consensus.runtime.net.failures import Cause, failure_cause
-from consensus.runtime.net.resolver import resolve
+from consensus.runtime.net.resolver import is_unresolved, resolve
 
 SILENCE_S_MIN: Final = 0.25
 STEP_TIMEOUT_S: Final = 5.0
+LARGE_REQUEST_BYTES: Final = 64 << 10
+"""A larger request needs more than half a second at 1 Mbit/s."""
 
 _HELLO_FRAGMENTS: Final = bytes.fromhex("16 0301 0001 01  16 0301 0001 00")
 """Two records with one byte each of a ClientHello. A server of TLS waits for the rest (RFC 8446,
@@ -54,6 +56,25 @@ class Failure(NamedTuple):
 
 CLOSED: Final = Failure(Reason.CLOSED, "closed the connection without an answer")
 TIMEOUT: Final = Failure(Reason.TIMEOUT, "did not answer in time")
+UNRESOLVED: Final = Failure(
+    Reason.TIMEOUT,
+    "cannot be reached: its host name was not resolved in time. Check the name server, or raise "
+    "the timeout (timeout_s, operation_timeout_s or --timeout)",
+)
+
+
+def explain(failure: Failure, endpoint: str) -> Failure:
+    """Blame a timeout on the lookup if the endpoint has no address, and so was never contacted."""
+    if failure is TIMEOUT and is_unresolved(urlsplit(endpoint).hostname or ""):
+        return UNRESOLVED
+    return failure
+
+
+def upload_advice(request_bytes: int, setting: str) -> str:
+    """Return the end of the message about a timeout, if the client cannot see its upload's end."""
+    if request_bytes <= LARGE_REQUEST_BYTES:
+        return ""
+    return f" (the request has {request_bytes} bytes; on a slow link, raise {setting})"
 
 
 def classify(error: BaseException | None) -> Failure:
@@ -73,7 +94,10 @@ def classify(error: BaseException | None) -> Failure:
         case Cause.TLS:
             is_plain = getattr(error, "reason", "") == "WRONG_VERSION_NUMBER"
             return Failure(Reason.REFUSED, f"cannot be reached: {_NO_TLS if is_plain else error}")
-        case Cause.UNKNOWN_HOST | Cause.NETWORK:
+        case Cause.UNKNOWN_HOST:
+            text = f"its host name was not resolved ({error}). Check the name and the name server"
+            return Failure(Reason.UNREACHABLE, f"cannot be reached: {text}")
+        case Cause.NETWORK:
             return Failure(Reason.UNREACHABLE, f"cannot be reached: {error}")
     return classify(error.__cause__ or error.__context__)
 

@@ -23,6 +23,10 @@ With ``answers_alone``, a member that reports no leader still finishes serializa
 Since 0.7, ``true`` may follow ``group_timeout_s``. The member then sends the text of an
 ``EncodedResult`` as the bytes of the response, because escaping it for JSON takes a quarter of the
 time of a page. Earlier members ignore that field, too.
+
+Since 0.12, a member sends a *receipt* at intervals while a request is still arriving. That is an
+empty response with the ID ``RECEIPT_NUMBER``. No request has that ID, so earlier clients take it
+only as a sign that the member runs.
 """
 
 from __future__ import annotations
@@ -43,6 +47,7 @@ UPGRADE_RESPONSE: Final = b"HTTP/1.1 101 Switching Protocols\r\n" + _UPGRADE + b
 
 DEAD_HOST_S: Final = 60.0
 """Seconds after which a connection to a host that has disappeared is closed."""
+RECEIPT_NUMBER: Final = -1
 
 _LENGTHS: Final = struct.Struct("<II")
 _dumps: Final = json.JSONEncoder(separators=(",", ":")).encode

@@ -4,6 +4,9 @@ httpx takes the first address that accepts a connection, which the host of a fro
 does. A GET changes nothing, so this transport repeats it at further addresses until one answers.
 Other requests are sent once, to the address that has answered last. An operation therefore reaches
 the member whose health it has checked.
+
+httpx gets only IP addresses. Given a name, it would look it up again, and fail while the name
+server is slow or down.
 """
 
 from __future__ import annotations
@@ -52,11 +55,15 @@ class _EndpointPool:
             if self._answering and request.headers.get("Connection") == "close":
                 self._order.avoid(self._answering)  # the caller asks for another member
             return await self._first_response(request, self._order.sort(addresses))
-        if self._answering and self._answering in addresses:
-            with contextlib.suppress(httpx.ConnectError, httpx.ConnectTimeout):  # nothing was sent
-                return await self._send_to(self._answering, request)
-            self._answering = None
-        return await self._send_once(request)
+        errors: list[BaseException] = []
+        for address in sorted(self._order.sort(addresses), key=lambda it: it != self._answering):
+            try:
+                return await self._send_to(address, request)
+            except (httpx.ConnectError, httpx.ConnectTimeout) as error:  # nothing was sent
+                self._answering = None
+                self._order.avoid(address)
+                errors.append(error)
+        raise _most_telling(errors)
 
     async def _first_response(self, request: httpx.Request, addresses: list[str]) -> httpx.Response:
         attempts: dict[asyncio.Task[httpx.Response], str] = {}
@@ -84,8 +91,7 @@ class _EndpointPool:
                 self._order.avoid(address)
                 attempt.cancel()
             await asyncio.gather(*attempts, return_exceptions=True)
-        # A refused certificate explains more than an address at which nothing listens.
-        raise min(errors, key=lambda error: classify(error).reason is Reason.UNREACHABLE)
+        raise _most_telling(errors)
 
     async def _read(self, address: str, request: httpx.Request) -> httpx.Response:
         """Read a whole response, so that a superfluous one holds no connection."""
@@ -118,6 +124,11 @@ class _EndpointPool:
             for stream in streams:
                 await stream.aclose()
             raise
+
+
+def _most_telling(errors: list[BaseException]) -> BaseException:
+    """A refused certificate explains more than an address at which nothing listens."""
+    return min(errors, key=lambda error: classify(error).reason is Reason.UNREACHABLE)
 
 
 async def _addresses_of(request: httpx.Request) -> list[str]:

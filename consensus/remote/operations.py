@@ -18,7 +18,7 @@ from consensus import backup, errors
 from consensus.calls.retries import Retry
 from consensus.operations import Health, Operations, check_page
 from consensus.problems import COMMANDS_WAIT_CODES, Code, Problem, Severity, problems_in
-from consensus.remote.failures import Failure, Reason, classify
+from consensus.remote.failures import TIMEOUT, Failure, Reason, classify, explain, upload_advice
 from consensus.remote.groups import with_different_groups
 from consensus.remote.surveys import PATIENCE_S, Answer, survey
 from consensus.remote.wire import (
@@ -408,7 +408,12 @@ def _unreachable(
     except (httpx.HTTPError, ssl.SSLError) as error:
         is_unsent = isinstance(error, httpx.ConnectError | httpx.ConnectTimeout)
         kind = errors.ReadFailed if is_unsent else lost
-        raise kind(f"{endpoint} {classify(error).text}") from None
+        failure = explain(classify(error), endpoint)
+        text = f"{endpoint} {failure.text}"
+        if failure is TIMEOUT and isinstance(error, httpx.ReadTimeout | httpx.WriteTimeout):
+            size = int(error.request.headers.get("Content-Length", 0))
+            text += upload_advice(size, "the timeout (--timeout)")
+        raise kind(text) from None
 
 
 def _json_of(response: httpx.Response) -> dict[str, Any]:

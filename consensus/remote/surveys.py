@@ -12,7 +12,7 @@ import time
 from collections.abc import Callable, Coroutine, Sequence
 from typing import Any, Final
 
-from consensus.remote.failures import TIMEOUT
+from consensus.remote.failures import TIMEOUT, explain
 
 Answer = dict[str, Any]
 """A response as JSON, or ``{"error": text, "reason": ...}``; see ``Failure``."""
@@ -49,6 +49,6 @@ async def survey(
             task.cancel()
         await asyncio.gather(*tasks.values(), return_exceptions=True)
     return {
-        endpoint: TIMEOUT.answer(endpoint) if task in pending else task.result()
+        endpoint: explain(TIMEOUT, endpoint).answer(endpoint) if task in pending else task.result()
         for endpoint, task in tasks.items()
     }

@@ -19,8 +19,8 @@ class AsyncClient(RecipeCalls, MaintenanceCalls, AuthCalls):
         endpoints: the members' addresses, as ``host:port`` or ``http(s)://host:port``. The client
             uses the first member that responds, until that member fails.
         timeout_s: the default timeout for a call, including any failover.
-        dial_timeout_s: the timeout for establishing a connection. Each attempt may take up to a
-            quarter of it.
+        dial_timeout_s: the timeout for establishing a connection. A call tries the next
+            endpoint after a quarter of it.
         tls: the TLS options. If you pass them, addresses without a scheme use TLS too.
         user, password: the credentials. They are ignored if the cluster has authentication
             disabled.

@@ -13,6 +13,9 @@ connected, then silence, repeatable            try the next endpoint, too; use t
 connected, then no clear answer to a write     ``OutcomeUnknown``: never sent again
 the server answered with another status        ``EtcdError``: nothing was applied
 =============================================  ==============================================
+
+A call waits only briefly for a new connection before it tries the next endpoint, but the dial
+continues. If no endpoint has connected by then, the call waits for the first of those dials.
 """
 
 from __future__ import annotations
@@ -27,6 +30,7 @@ from typing import Any, Final
 
 import grpc
 
+from consensus.remote.failures import LARGE_REQUEST_BYTES, upload_advice
 from consensus.runtime.concurrency.pickling import cannot_pickle
 from consensus.runtime.system.forksafety import notice_fork
 from kvstore.client.endpoints import (
@@ -97,8 +101,8 @@ class Connection:
     Args:
         endpoints: one or more addresses (see ``Endpoint.parse``); a comma-separated ``str`` works.
         timeout_s: the default timeout for a call, including any failover.
-        dial_timeout_s: the timeout for establishing a connection. Each attempt may take up to a
-            quarter of it.
+        dial_timeout_s: the timeout for establishing a connection. A call tries the next
+            endpoint after a quarter of it.
         tls: the TLS options. If you pass them, addresses without a scheme use TLS too.
         user, password: for a cluster with authentication.
 
@@ -208,12 +212,15 @@ class Connection:
                 deadline=deadline,
                 limit_s=limit_s,
                 may_become_current=endpoint is None,
+                patient=len(candidates) == 1,
                 conditions=REQUIRE_LEADER if needs_leader else (),
             )
-            ask = self._call_repeatable if again else self._call_at_most_once
+            ask = partial(self._call_repeatable, request) if again else self._call_at_most_once
             answer = await ask(make, candidates, deadline, failures)
             if answer is not None:
                 return answer
+            if failures.only_unreachable and await self._finish_dials(failures, deadline):
+                continue
             if failures.only_unreachable or _now() + backoff_s > deadline:
                 break
             if failures.only_learners and (endpoint or round_number >= LEARNER_ROUNDS):
@@ -222,8 +229,15 @@ class Connection:
             backoff_s = min(2 * backoff_s, BACKOFF_MAX_S)
         raise failures.error()
 
+    async def _finish_dials(self, failures: Failures, deadline: float) -> bool:
+        """Return whether a slow dial has succeeded in time. Its endpoint becomes current."""
+        if connected := await self._dialer.finish(failures, deadline - _now()):
+            self._set_current(connected)
+        return connected is not None
+
     async def _call_repeatable(
         self,
+        request: Request,
         make: Callable[..., Coroutine[Any, Any, Response]],
         candidates: Sequence[Endpoint],
         deadline: float,
@@ -248,13 +262,28 @@ class Connection:
             if link is None or link is not used.get(candidate, link):
                 return False
             token = (("token", self._token),) if self._token else ()
-            if await link.serves(delay_s, token):
+            if request.ByteSize() > LARGE_REQUEST_BYTES:  # a question would wait behind the upload
+                if await self._serves_new_connection(candidate, delay_s, token):
+                    return True
+            elif await link.serves(delay_s, token):
                 return True
             link.is_retired = True
             link.start_check()
             return False
 
         return await HedgedCall(ask, is_serving, delay_s).first_answer(candidates, failures)
+
+    async def _serves_new_connection(
+        self, endpoint: Endpoint, timeout_s: float, metadata: Metadata
+    ) -> bool:
+        dialer = Dialer(self._tls, self.dial_timeout_s, self._limits)
+        try:
+            link = await dialer.connect(endpoint, max(timeout_s, self.dial_timeout_s / 2))
+            return await link.answers_read(timeout_s, metadata)
+        except Unreachable:
+            return False
+        finally:
+            await dialer.close()
 
     async def _call_at_most_once(
         self,
@@ -286,6 +315,7 @@ class Connection:
         deadline: float,
         limit_s: float,
         may_become_current: bool,
+        patient: bool,
         conditions: Metadata,
         repeatable: bool,
         checked: bool,
@@ -296,13 +326,14 @@ class Connection:
         Args:
             connect_s: limit until the call is sent.
             may_become_current: whether the endpoint may become the current one.
+            patient: see ``Dialer.connect``.
             conditions: further metadata.
             checked: whether to check first that the member answers.
             used: receives the connection on which the call is sent.
         """
         sent_by = _now() + connect_s
         for last in (False, True):
-            link = await self._connect(endpoint, sent_by, checked=checked)
+            link = await self._connect(endpoint, sent_by, checked=checked, patient=patient)
             if used is not None:
                 used[endpoint] = link
             metadata = (*await self._metadata(link, sent_by), *conditions)
@@ -320,7 +351,7 @@ class Connection:
                 return answer
             if cannot_serve(status):
                 self._fail_over(link)
-            raise call_error(status, endpoint, repeatable, limit_s)
+            raise call_error(status, endpoint, repeatable, limit_s, request.ByteSize())
         raise AssertionError("unreachable")
 
     @asynccontextmanager
@@ -412,27 +443,34 @@ class Connection:
 
     async def _first_reachable(self, endpoint: str | None, deadline: float) -> Link:
         self._current_dialer()
-        failures = Failures()
-        candidates = self._candidates(endpoint)
-        for index, candidate in enumerate(candidates):
-            connect_s = self._connect_s(deadline, len(candidates) - index)
-            try:
-                link = await self._connect(candidate, _now() + connect_s, checked=True)
-            except Unreachable as error:
-                failures.note(candidate, error)
-            else:
-                if endpoint is None:
-                    self._set_current(candidate)
-                return link
-        raise failures.error()
+        while True:
+            failures = Failures()
+            candidates = self._candidates(endpoint)
+            patient = len(candidates) == 1
+            for index, candidate in enumerate(candidates):
+                ends_s = _now() + self._connect_s(deadline, len(candidates) - index)
+                try:
+                    link = await self._connect(candidate, ends_s, checked=True, patient=patient)
+                except Unreachable as error:
+                    failures.note(candidate, error)
+                else:
+                    if endpoint is None:
+                        self._set_current(candidate)
+                    return link
+            if not await self._finish_dials(failures, deadline):
+                raise failures.error()
 
-    async def _connect(self, endpoint: Endpoint, deadline: float, *, checked: bool) -> Link:
+    async def _connect(
+        self, endpoint: Endpoint, deadline: float, *, checked: bool, patient: bool
+    ) -> Link:
         """Return a connection, or raise ``Unreachable``. See ``BALANCER_S``."""
         is_only = len(self.endpoints) == 1 and endpoint in self.endpoints
         last_dial = min(_now() + BALANCER_S, deadline - self.dial_timeout_s / ATTEMPTS)
         while True:
             try:
-                return await self._dialer.connect(endpoint, deadline - _now(), checked=checked)
+                return await self._dialer.connect(
+                    endpoint, deadline - _now(), checked=checked, patient=patient
+                )
             except Unreachable as error:
                 if not (is_only and error.is_silent) or error.tls_problem or _now() > last_dial:
                     raise
@@ -504,11 +542,14 @@ def status_of(error: grpc.aio.AioRpcError) -> Status:
     return Status(Code(error.code().value[0]), error.details() or error.code().name)
 
 
-def call_error(status: Status, endpoint: Endpoint, repeatable: bool, limit_s: float) -> EtcdError:
+def call_error(
+    status: Status, endpoint: Endpoint, repeatable: bool, limit_s: float, request_bytes: int = 0
+) -> EtcdError:
     """Return the exception for a call that ended with ``status``."""
     if not is_etcd_message(status.message):
         if status.code is Code.DEADLINE_EXCEEDED:
             message = f"no answer from {endpoint.text} within {limit_s:.3g} s"
+            message += upload_advice(request_bytes, "timeout_s or --command-timeout")
         elif status.code is Code.UNIMPLEMENTED:
             message = f"{endpoint.text} does not offer this call: {status.message}"
         else:

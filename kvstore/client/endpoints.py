@@ -11,9 +11,12 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import re
+import socket
 import ssl
 import time
 from collections import defaultdict
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from typing import Final
 
 import attrs
@@ -21,11 +24,12 @@ import grpc
 
 from consensus.remote.failures import CLOSED, TIMEOUT, Failure, Reason, classify
 from consensus.runtime.net.addresses import split_address
-from consensus.runtime.net.resolver import AddressOrder, resolve
+from consensus.runtime.net.connections import first_success
+from consensus.runtime.net.resolver import AddressOrder, is_unresolved, resolve
 from kvstore.client.addresses import DEFAULT_ENDPOINT, Endpoint, OptionalTls, Tls
 from kvstore.client.credentials import RenewedCredentials
 from kvstore.client.errors import TlsProblem
-from kvstore.client.failover import Unreachable
+from kvstore.client.failover import Failures, Unreachable
 from kvstore.client.link import Link
 from kvstore.client.rpcs import HEALTH
 from kvstore.client.threaded import keep_in_children, open_channel
@@ -35,7 +39,7 @@ __all__ = ["DEFAULT_ENDPOINT", "Dialer", "Endpoint", "Tls", "Unreachable"]
 
 PROBE_TIMEOUT_S: Final = 0.5
 ATTEMPTS: Final = 4
-"""One attempt may use the dial timeout divided by this number."""
+"""The attempts of one dial, which begin at equal intervals within the dial timeout."""
 KEEPALIVE_TIME_S: Final = 6.0
 """An idle connection is checked this often; etcd refuses clients that ping more than every 5 s."""
 KEEPALIVE_TIMEOUT_S: Final = 4.0
@@ -48,11 +52,15 @@ REDIAL_S: Final = 0.5
 DRAIN_CHECK_S: Final = 1.0
 _INT_MAX: Final = 2**31 - 1
 
+_DISTANT: Final = "If it is far away, raise dial_timeout_s (--dial-timeout)"
+_UNRESOLVED: Final = (
+    "its host name was not resolved in time. Check the name server, or raise timeout_s "
+    "(--command-timeout)"
+)
 _UNREACHABLE: Final = (
     "Connection refused|No route to host|Network is unreachable|No such file or directory"
 )
 _FAILURES: Final = {
-    "DNS resolution failed|Domain name not found": Failure(Reason.UNREACHABLE, "no such host"),
     "http1.x server": Failure(
         Reason.REFUSED, "it does not accept HTTP/2 without TLS (use https://)"
     ),
@@ -97,12 +105,16 @@ class ChannelLimits:
         return [(name, int(min(value, _INT_MAX))) for name, value in options.items()]
 
 
-async def _trust_server(endpoint: Endpoint, tls: Tls) -> Tls | None:
+def _host_of(endpoint: Endpoint) -> str:
+    """Return the host name or IP address; "" for a Unix socket."""
+    return "" if endpoint.target.startswith("unix:") else split_address(endpoint.target)[0]
+
+
+async def _trust_server(endpoint: Endpoint, addresses: Sequence[str], tls: Tls) -> Tls | None:
     """Return options that trust the endpoint's current certificate, or None to use no TLS."""
+    host, port = split_address(endpoint.target)
     try:
-        pem, name = await fetch_certificate(
-            *split_address(endpoint.target), tls.cert_file, tls.key_file
-        )
+        pem, name = await fetch_certificate(host, addresses, port, tls.cert_file, tls.key_file)
     except ssl.SSLCertVerificationError as error:
         reason = f"its certificate cannot be used even unverified: {error.verify_message}"
         raise Unreachable(reason, TlsProblem.CERTIFICATE) from None
@@ -128,10 +140,14 @@ class Dialer:
         self._limits = limits or ChannelLimits()
         self._credentials = RenewedCredentials()
         self._dial_timeout_s = dial_timeout_s
-        self._channels: dict[Endpoint, grpc.aio.Channel] = {}
+        self.patience_s = dial_timeout_s / ATTEMPTS
+        """How long an attempt to connect may be silent before another one begins."""
+        self._channels: set[grpc.aio.Channel] = set()
         """The channels that are not connected yet."""
         self._orders: dict[Endpoint, AddressOrder] = defaultdict(AddressOrder)
         self._dialed_s: dict[Endpoint, float] = {}
+        self._silences: dict[Endpoint, str] = {}
+        """The reason of each endpoint's last dial, if that dial got no answer."""
         self._links: dict[Endpoint, Link] = {}
         self._dials: dict[Endpoint, asyncio.Task[Link]] = {}
         self._retired: dict[asyncio.Task[None], grpc.aio.Channel] = {}
@@ -143,11 +159,14 @@ class Dialer:
             return None
         return link
 
-    async def connect(self, endpoint: Endpoint, timeout_s: float, *, checked: bool = False) -> Link:
+    async def connect(
+        self, endpoint: Endpoint, timeout_s: float, *, checked: bool = False, patient: bool = True
+    ) -> Link:
         """Return an open connection to ``endpoint``. Concurrent callers share one attempt.
 
         Args:
             checked: check first that the member still answers, if it has been silent.
+            patient: if false, wait only ``patience_s`` for a dial. It continues; see ``finish``.
 
         Raises ``Unreachable`` if there is none within the dial timeout or ``timeout_s``.
         """
@@ -169,7 +188,30 @@ class Dialer:
             timeout_s = max(end - time.monotonic(), 0.0)
             if (successor := self.current(endpoint)) is not None:
                 return successor
-        return await self._new_link(endpoint, timeout_s)
+        wait_s = timeout_s if patient else min(timeout_s, self.patience_s)
+        return await self._new_link(endpoint, wait_s)
+
+    async def finish(self, failures: Failures, timeout_s: float) -> Endpoint | None:
+        """Wait for the dials that a call has left behind; return the first endpoint that connects.
+
+        Without one, ``failures`` gets the final reasons.
+        """
+        dials, ends_s = failures.dials, time.monotonic() + timeout_s
+        while dials and (left_s := ends_s - time.monotonic()) > 0:
+            done, _ = await asyncio.wait(dials, timeout=left_s, return_when=asyncio.FIRST_COMPLETED)
+            for dial in done:
+                endpoint = dials.pop(dial)
+                if dial.cancelled():  # the client was closed
+                    continue
+                try:
+                    dial.result()
+                except Unreachable as error:
+                    failures.note(endpoint, error)
+                else:
+                    return endpoint
+        for endpoint in dials.values():
+            failures.note(endpoint, self._not_connected(endpoint))
+        return None
 
     async def _new_link(self, endpoint: Endpoint, timeout_s: float) -> Link:
         dial = self._dials.get(endpoint)
@@ -184,13 +226,24 @@ class Dialer:
             async with asyncio.timeout(timeout_s):
                 return await asyncio.shield(dial)
         except TimeoutError:
-            raise Unreachable(f"no connection within {timeout_s:.3g} s") from None
+            error = self._not_connected(endpoint)
+            error.dial = dial
+            raise error from None
+
+    def _not_connected(self, endpoint: Endpoint) -> Unreachable:
+        """Return the error of a call whose time has run out during a dial."""
+        if is_unresolved(_host_of(endpoint)):
+            return Unreachable(_UNRESOLVED)
+        reason = "no connection within the call's timeout (timeout_s, --command-timeout)"
+        return Unreachable(self._silences.get(endpoint) or reason)
 
     def _dialed(self, endpoint: Endpoint, dial: asyncio.Task[Link]) -> None:
         if self._dials.get(endpoint) is dial:
             del self._dials[endpoint]
         if not dial.cancelled():
-            dial.exception()  # retrieved, so that asyncio does not log it
+            error = dial.exception()  # retrieved, so that asyncio does not log it
+            is_silent = isinstance(error, Unreachable) and error.is_silent
+            self._silences[endpoint] = str(error) if is_silent else ""
 
     def _drain(self, link: Link) -> None:
         """Stop using a connection. Calls in progress may still be answered."""
@@ -198,40 +251,83 @@ class Dialer:
         if self._links.get(endpoint) is not link:
             return
         del self._links[endpoint]
-        closing = asyncio.create_task(_close_when_unused(link))
-        self._retired[closing] = link.channel
+        self._close_later(link.channel, partial(_close_when_unused, link))
+
+    def _close_later(self, channel: grpc.aio.Channel, close: Callable[[], Awaitable[None]]) -> None:
+        closing = asyncio.ensure_future(close())
+        self._retired[closing] = channel
         closing.add_done_callback(self._retired.pop)
 
     async def _dial(self, endpoint: Endpoint) -> Link:
-        channel = self._channels.get(endpoint)
-        if channel is not None and channel.get_state() in (
-            grpc.ChannelConnectivity.TRANSIENT_FAILURE,
-            grpc.ChannelConnectivity.SHUTDOWN,
-        ):
-            # A new channel connects at once, without the old one's back-off.
-            del self._channels[endpoint]
-            await channel.close()
-            channel = None
+        addresses = await self._look_up(endpoint)  # a slow name server is not a slow member
+        tls = (self._tls or Tls()) if endpoint.secure else None
         try:
+            if tls and tls.skip_verify:
+                async with asyncio.timeout(self._dial_timeout_s):
+                    tls = await _trust_server(endpoint, self._orders[endpoint].sort(addresses), tls)
             async with asyncio.timeout(self._dial_timeout_s):
-                if channel is None:
-                    channel = self._channels[endpoint] = await self._open(endpoint)
-                await self._until_ready(endpoint, channel)
-        except Unreachable as error:
-            error.is_silent = self._is_slow(endpoint)
-            raise
+                channel = await self._first_ready(endpoint, addresses, tls)
         except TimeoutError:
-            raise Unreachable(f"no connection within {self._dial_timeout_s:.3g} s") from None
+            reason = f"no connection within {self._dial_timeout_s:.3g} s. {_DISTANT}"
+            raise Unreachable(reason) from None
         if endpoint in self._links:
             self._drain(self._links[endpoint])
-        link = self._links[endpoint] = Link(endpoint, self._channels.pop(endpoint), self._drain)
+        link = self._links[endpoint] = Link(endpoint, channel, self._drain)
         return link
 
-    def _is_slow(self, endpoint: Endpoint) -> bool:
-        """Whether the current dial has taken more than half the time limit of one attempt."""
-        return time.monotonic() - self._dialed_s[endpoint] > self._dial_timeout_s / ATTEMPTS / 2
+    async def _look_up(self, endpoint: Endpoint) -> list[str]:
+        """Return the IP addresses. gRPC's own lookup would fail while the name server is down."""
+        if not (host := _host_of(endpoint)):
+            return []
+        try:
+            return await resolve(host)
+        except (OSError, UnicodeError) as error:
+            if host.endswith(".localhost"):  # gRPC knows these names even if the system does not
+                return await resolve("localhost")
+            if isinstance(error, TimeoutError):
+                raise Unreachable(_UNRESOLVED) from None
+            if getattr(error, "errno", None) == socket.EAI_AGAIN:
+                reason = "its host name was not resolved, because the name server failed"
+                raise Unreachable(reason) from None
+            raise Unreachable("no such host") from None
 
-    async def _until_ready(self, endpoint: Endpoint, channel: grpc.aio.Channel) -> None:
+    async def _first_ready(
+        self, endpoint: Endpoint, addresses: list[str], tls: Tls | None
+    ) -> grpc.aio.Channel:
+        """Return a connected channel. While no attempt has an answer, further ones begin.
+
+        A lost member behind a load balancer needs a new attempt, and a distant member needs the
+        first one to continue. Both are silent at first, so the attempts run side by side.
+        """
+        began_s, opened = time.monotonic(), []
+        # The rest of the dial timeout is for getting the reason of a failure from gRPC.
+        ends_s = began_s + 0.9 * self._dial_timeout_s
+
+        def is_slow() -> bool:
+            return time.monotonic() - began_s > self.patience_s / 2
+
+        async def attempt() -> grpc.aio.Channel:
+            channel = self._open(endpoint, addresses, tls, max(ends_s - time.monotonic(), 0.1))
+            opened.append(channel)
+            self._channels.add(channel)
+            await self._until_ready(endpoint, channel, is_slow)
+            return channel
+
+        try:
+            ready = await first_success([attempt] * ATTEMPTS, self.patience_s, lambda _: None)
+            self._channels.discard(ready)
+        except Unreachable as error:
+            error.is_silent = is_slow()
+            raise
+        finally:
+            for unused in self._channels.intersection(opened):  # ``close`` may have taken them
+                self._channels.remove(unused)
+                self._close_later(unused, unused.close)
+        return ready
+
+    async def _until_ready(
+        self, endpoint: Endpoint, channel: grpc.aio.Channel, is_slow: Callable[[], bool]
+    ) -> None:
         while (state := channel.get_state(try_to_connect=True)) is not (
             grpc.ChannelConnectivity.READY
         ):
@@ -240,9 +336,11 @@ class Dialer:
                 if details is not None:
                     # gRPC's "poll" strategy reports a timeout if the connection is refused before
                     # gRPC has begun to wait for it. Only the elapsed time tells the two apart.
-                    if "Timeout occurred" in details and not self._is_slow(endpoint):
+                    if "Timeout occurred" in details and not is_slow():
                         details = "Connection refused"
                     failure = failure_of(details)
+                    if failure.reason is Reason.TIMEOUT:
+                        failure = failure._replace(text=f"{failure.text}. {_DISTANT}")
                     if endpoint.secure:
                         from kvstore.client.tlserrors import tls_error
 
@@ -251,7 +349,9 @@ class Dialer:
             else:
                 await channel.wait_for_state_change(state)
 
-    async def _open(self, endpoint: Endpoint) -> grpc.aio.Channel:
+    def _open(
+        self, endpoint: Endpoint, addresses: list[str], tls: Tls | None, timeout_s: float
+    ) -> grpc.aio.Channel:
         options: list[tuple[str, int | str]] = [
             *self._limits.options(),
             ("grpc.enable_retries", 0),
@@ -260,15 +360,12 @@ class Dialer:
             ("grpc.use_local_subchannel_pool", 1),
             ("grpc.initial_reconnect_backoff_ms", 100),
             # Despite its name, the limit of one attempt, including its handshakes.
-            ("grpc.min_reconnect_backoff_ms", int(self._dial_timeout_s * 1000 / ATTEMPTS)),
+            ("grpc.min_reconnect_backoff_ms", int(min(timeout_s * 1000, _INT_MAX))),
             ("grpc.max_reconnect_backoff_ms", 1000),
             # An idle watch sends only pings.
             ("grpc.http2.max_pings_without_data", 0),
         ]
-        target = await self._next_target(endpoint)
-        tls = (self._tls or Tls()) if endpoint.secure else None
-        if tls and tls.skip_verify:
-            tls = await _trust_server(endpoint, tls)
+        target = self._next_target(endpoint, addresses)
         if tls is None:
             if target != endpoint.target:
                 options.append(("grpc.default_authority", endpoint.target))
@@ -279,18 +376,12 @@ class Dialer:
             options.append(("grpc.default_authority", endpoint.target))
         return open_channel(target, options, self._credentials.load(tls))
 
-    async def _next_target(self, endpoint: Endpoint) -> str:
+    def _next_target(self, endpoint: Endpoint, addresses: list[str]) -> str:
         """Return gRPC's target. Each channel to a name begins with another of its addresses."""
-        if endpoint.target.startswith("unix:"):
+        if addresses in ([], [_host_of(endpoint)]):
             return endpoint.target
-        host, port = split_address(endpoint.target)
-        order = self._orders[endpoint]
-        try:
-            addresses = order.sort(await resolve(host))
-        except (OSError, UnicodeError):
-            return endpoint.target  # gRPC reports the reason
-        if len(addresses) == 1:
-            return endpoint.target
+        order, port = self._orders[endpoint], split_address(endpoint.target)[1]
+        addresses = order.sort(addresses)
         order.avoid(addresses[0])
         # One list has one family. gRPC connects to IPv4-mapped addresses also without IPv6.
         mapped = [address if ":" in address else f"::ffff:{address}" for address in addresses]
@@ -300,11 +391,11 @@ class Dialer:
         """Close all channels and cancel calls in progress."""
         for dial in list(self._dials.values()):
             dial.cancel()
-        channels = [*self._channels.values(), *self._retired.values()]
+        channels = [*self._channels, *self._retired.values()]
         channels += [link.channel for link in self._links.values()]
         for closing in list(self._retired):
             closing.cancel()
-        self._channels = {}
+        self._channels = set()
         self._links = {}
         for channel in channels:
             await channel.close()

@@ -34,6 +34,8 @@ class Unreachable(Exception):
         self.tls_problem = tls_problem
         self.is_silent = False
         """Whether the dial has failed only after a wait, unlike one that was refused."""
+        self.dial: asyncio.Task[Any] | None = None
+        """The dial, if the caller has only stopped waiting for it."""
 
 
 class Failures:
@@ -43,6 +45,8 @@ class Failures:
         self._reasons: dict[str, str] = {}
         self._errors: list[EtcdError] = []
         self._tls_problems: set[TlsProblem] = set()
+        self.dials: dict[asyncio.Task[Any], Endpoint] = {}
+        """The dials that were still running when the call moved on."""
 
     @property
     def only_unreachable(self) -> bool:
@@ -58,6 +62,8 @@ class Failures:
         """Record the failure of an endpoint."""
         if isinstance(error, Unreachable):
             self._reasons[endpoint.text] = str(error)
+            if error.dial is not None:
+                self.dials[error.dial] = endpoint
             if error.tls_problem is not None:
                 self._tls_problems.add(error.tls_problem)
         else:

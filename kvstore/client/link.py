@@ -126,11 +126,14 @@ class Link:
         if time.monotonic() - self._served_at < timeout_s:
             return True
         if self._service is None:
-            request = pb.RangeRequest(key=b"health", keys_only=True)
-            answered = self._is_answered(RANGE, request, timeout_s, metadata)
-            self._service = asyncio.create_task(answered)
+            self._service = asyncio.create_task(self.answers_read(timeout_s, metadata))
             self._service.add_done_callback(self._served)
         return await asyncio.shield(self._service)
+
+    async def answers_read(self, timeout_s: float, metadata: Metadata) -> bool:
+        """Return whether the member answers a linearizable read now."""
+        request = pb.RangeRequest(key=b"health", keys_only=True)
+        return await self._is_answered(RANGE, request, timeout_s, metadata)
 
     def mark_silent(self) -> None:
         """Mark the member as lost and end its streams."""

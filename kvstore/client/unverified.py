@@ -8,17 +8,21 @@ from __future__ import annotations
 
 import asyncio
 import ssl
+from collections.abc import Sequence
 from typing import Any
 
+from consensus.remote.frames import DEAD_HOST_S
+from consensus.runtime.net.connections import open_socket
 from consensus.runtime.security.trust import StandardContext
 
 
 async def fetch_certificate(
-    host: str, port: int, cert_file: str | None, key_file: str | None
+    host: str, addresses: Sequence[str], port: int, cert_file: str | None, key_file: str | None
 ) -> tuple[bytes, str]:
     """Return a server's certificate (PEM) and a name from it.
 
     Args:
+        addresses: the IP addresses of ``host``.
         cert_file, key_file: the client's certificate, if the server requires one.
 
     Raises:
@@ -29,17 +33,20 @@ async def fetch_certificate(
     context.verify_mode = ssl.CERT_NONE
     if cert_file is not None:
         context.load_cert_chain(cert_file, key_file)
-    der = await _certificate(host, port, context, binary=True)
+    der = await _certificate(host, addresses, port, context, binary=True)
     pem = ssl.DER_cert_to_PEM_cert(der)
     # Python decodes only verified certificates.
     context.verify_mode = ssl.CERT_REQUIRED
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     context.load_verify_locations(cadata=pem)
-    return pem.encode(), _name_in(await _certificate(host, port, context, binary=False))
+    return pem.encode(), _name_in(await _certificate(host, addresses, port, context, binary=False))
 
 
-async def _certificate(host: str, port: int, context: ssl.SSLContext, *, binary: bool) -> Any:
-    _, writer = await asyncio.open_connection(host, port, ssl=context)
+async def _certificate(
+    host: str, addresses: Sequence[str], port: int, context: ssl.SSLContext, *, binary: bool
+) -> Any:
+    connected = await open_socket(addresses, port, DEAD_HOST_S)
+    _, writer = await asyncio.open_connection(sock=connected, ssl=context, server_hostname=host)
     try:
         return writer.get_extra_info("ssl_object").getpeercert(binary)
     finally:

@@ -160,6 +160,12 @@ def known_addresses(host: str) -> list[str]:
     return name.addresses
 
 
+def is_unresolved(host: str) -> bool:
+    """Return whether a name was looked up, and no address is known for it."""
+    name = _names.get((host, look_up))
+    return name is not None and not name.addresses
+
+
 def is_ip_address(host: str) -> bool:
     try:
         ipaddress.ip_address(host)

@@ -10,6 +10,8 @@ from contextlib import closing, suppress
 from itertools import islice
 from typing import Final
 
+from consensus.runtime.net.resolver import is_unresolved
+
 TIMEOUT_S: Final = 1.0
 ENDPOINTS_MAX: Final = 2
 ANSWER_BYTES_MAX: Final = 2**16
@@ -28,6 +30,8 @@ def library_advice(endpoints: Iterable[str]) -> str:
 
 
 def _is_library(address: str) -> bool:
+    if is_unresolved(address.rpartition(":")[0]):  # the lookup would delay the error again
+        return False
     with (
         suppress(OSError, ValueError, http.client.HTTPException),
         closing(http.client.HTTPConnection(address, timeout=TIMEOUT_S)) as connection,

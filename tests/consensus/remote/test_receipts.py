@@ -1,0 +1,86 @@
+"""A member shows that it runs while a request arrives, and only then."""
+
+import asyncio
+import contextlib
+
+import pytest
+
+from consensus import Client, proxy
+from consensus.remote import connection, server
+from consensus.remote.frames import RECEIPT_NUMBER, UPGRADE_REQUEST, encode_frame
+from consensus.runtime.net.addresses import split_address
+from tests.consensus.hosting.hosts import Hosts, addresses
+from tests.consensus.served import Notes
+from tests.networks.links import SlowLink
+from tests.waiting import wait_until
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+def endpoint(tmp_path):
+    hosts, clients = Hosts(tmp_path), addresses("a")
+    hosts.start_all(addresses("a"), clients)
+    yield clients["a"]
+    hosts.stop()
+
+
+@pytest.fixture
+def receipts(monkeypatch):
+    """The receipts that the member has sent."""
+    sent = []
+
+    def encode(fields, *data):
+        if fields[0] == RECEIPT_NUMBER:
+            sent.append(fields)
+        return encode_frame(fields, *data)
+
+    monkeypatch.setattr(server, "encode_frame", encode)
+    return sent
+
+
+async def test_calls_on_a_fast_link_get_no_receipt(endpoint, receipts, monkeypatch):
+    monkeypatch.setattr(server, "RECEIPT_S", 2)  # longer than a busy host pauses
+    async with Client([endpoint]) as client:
+        notes = proxy(client, Notes, timeout_s=60)
+        await asyncio.gather(*(notes.add.aio("x" * 300_000) for _ in range(10)))
+        await asyncio.sleep(server.RECEIPT_S)  # the idle time is no part of the next upload
+        await notes.add.aio("x" * 1_000_000)
+    assert receipts == []
+
+
+async def test_a_stalled_upload_gets_no_receipt(endpoint, receipts, monkeypatch):
+    monkeypatch.setattr(server, "RECEIPT_S", 0.01)
+    reader, writer = await asyncio.open_connection(*split_address(endpoint))
+    with contextlib.closing(writer):
+        writer.write(UPGRADE_REQUEST + b"\r\n" + encode_frame([1, "query", 1], bytes(1000))[:500])
+        await reader.readuntil(b"\r\n\r\n")
+        await asyncio.sleep(20 * server.RECEIPT_S)
+        assert receipts == []
+        writer.write(b"\0")
+        await wait_until(lambda: len(receipts) == 1)
+
+
+async def test_uploads_do_not_delay_leaving_a_member_that_freezes_in_the_next(
+    endpoint, monkeypatch
+):
+    """The checks of the client wait behind each upload, which must not count as a round trip."""
+    limits = []
+    fail = connection.ClientConnection._fail
+
+    def note_limit(link, pending, reason):
+        limits.append((reason, link._silent_checks))
+        fail(link, pending, reason)
+
+    monkeypatch.setattr(connection.ClientConnection, "_fail", note_limit)
+    with contextlib.closing(SlowLink(uplink_bytes_per_s=125_000)) as link:
+        ports = link.add(endpoint), link.add(endpoint)
+        async with Client([f"127.0.0.1:{port}" for port in ports]) as client:
+            notes = proxy(client, Notes, timeout_s=60)
+            for _ in range(2):
+                await notes.add.aio("x" * 280_000)
+            third = asyncio.ensure_future(notes.add.aio("x" * 200_000))
+            await wait_until(lambda: link.uploaded_bytes > 660_000, 60)
+            link.frozen.add(ports[0])
+            assert await third == 3
+    assert limits[0] == ("does not answer", connection.FAILOVER_CHECKS)
