@@ -16,7 +16,10 @@ x-member: &member
       - CMD
       - python
       - -c
-      - import urllib.request; urllib.request.urlopen("http://127.0.0.1:2381/readyz")
+      # The empty ProxyHandler ignores http_proxy, which Docker may set in every container.
+      - >-
+        from urllib.request import ProxyHandler, build_opener;
+        build_opener(ProxyHandler({})).open("http://127.0.0.1:2381/readyz")
     interval: 10s
     timeout: 5s
     start_period: 60s

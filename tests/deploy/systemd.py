@@ -29,7 +29,7 @@ SCRIPTS = {
     "ssh": """#!/bin/sh
         if [ "$1" = -o ]; then shift 2; fi
         cd "$HOSTS/$1" && test ! -e down || exit 255
-        line=$(echo "$2" | sed "s|/opt/raftyard/shop/||; s|localhost:9001|$(cat probes)|")
+        line=$(echo "$2" | sed "s|/opt/raftyard/shop/||; s|:9001|:$(cut -d: -f2 probes)|")
         HOST=$1 exec timeout 300 sh -c "$line"
     """,
     "journalctl": "#!/bin/sh",
@@ -120,7 +120,9 @@ class Units(Hosts):
             "HOSTS": str(self.directory),
             "RAFTYARD_ENDPOINTS": ",".join(self.endpoints),
             "RAFTYARD_SECRET": SECRET,
-            "no_proxy": "*",
+            "http_proxy": f"http://{self.address('proxy', 3128)}",  # nothing listens there
+            "no_proxy": "",
+            "NO_PROXY": "",
         }
 
     def _run(self, release, *command):

@@ -77,8 +77,9 @@ def test_compose_members_pass_their_health_check(tmp_path):
     hosts = {name: IMAGE | service["environment"] for name, service in services.items()}
     with running(hosts, tmp_path) as localize:
         check = [sys.executable, "-c", localize("kv1", services["kv1"]["healthcheck"]["test"][-1])]
-        wait_until_sync(lambda: subprocess.call(check) == 0, TIMEOUT_S)
-    assert subprocess.call(check) == 1
+        proxied = {"http_proxy": f"http://127.0.0.1:{free_ports(1)[0]}"}  # nothing listens there
+        wait_until_sync(lambda: subprocess.call(check, env=proxied) == 0, TIMEOUT_S)
+    assert subprocess.call(check, env=proxied) == 1
 
 
 def test_pods_pass_their_probes(tmp_path):

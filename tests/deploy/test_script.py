@@ -46,6 +46,21 @@ def test_a_rejected_release_restarts_no_member(units, release):
     assert {units.release_of(host) for host in units.names} == {first}
 
 
+def test_a_failed_probe_restarts_no_member(units, release, tmp_path):
+    deploy(units, first := release(1))
+    second = release(2)
+    probes = {host: (tmp_path / host / "probes").read_text() for host in units.names}
+    for host in units.names:  # on one host, on two, and on all
+        (tmp_path / host / "probes").write_text(units.address(host, 9002))
+        assert "did not answer curl on port 9001" in failure(units, second)
+    for host, address in probes.items():
+        (tmp_path / host / "probes").write_text(address)
+    ssh = tmp_path / "ssh"
+    ssh.write_text(ssh.read_text().replace("s|/opt", "s|curl|absent|; s|/opt"))
+    assert "host-a does not have curl" in failure(units, second)
+    assert {units.release_of(host) for host in units.names} == {first}
+
+
 @pytest.mark.drill("PRODUCTION.md#when-a-release-fails", "PRODUCTION.md#roll-back")
 def test_a_rollback_after_an_interruption_and_a_correction_after_a_failure(units, release):
     deploy(units, first := release(1))
