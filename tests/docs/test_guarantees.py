@@ -65,6 +65,8 @@ GUARANTEES = {
         ],
         "within its retention limits": [
             "consensus/group/calls/test_records no_call_applies_twice_while_records_are_evicted",
+            "consensus/group/calls/test_idle_callers "
+            "no_delayed_or_repeated_attempt_is_applied_twice",
             "consensus/group/calls/test_records "
             "a_dropped_result_is_unknown_and_the_call_is_not_applied_again",
         ],
