@@ -282,6 +282,8 @@ class MemberView:
             reason; otherwise "".
         problem: why a running member is behind or unreachable, if the member does not report the
             cause itself; otherwise None. New in 0.10.
+        halt_notice: why the member has halted, in fixed words, if it could still tell its peers and
+            has not connected since; otherwise "". New in 0.12.
     """
 
     name: str
@@ -295,6 +297,7 @@ class MemberView:
     details: MemberDetails | None = None
     refusal: str = ""
     problem: Problem | None = None
+    halt_notice: str = ""
 
 
 @attrs.frozen
@@ -419,6 +422,10 @@ class GroupReport:
             if member.refusal:
                 text = f"connections with {member.name} are refused: {member.refusal}"
                 yield Problem(Code.MEMBER_REFUSED, text, [member.name])
+            elif member.halt_notice and not member.reachable:
+                text = f"the member {member.name} has halted: {member.halt_notice}"
+                remedy = "Keep all data directories, and follow the advice in that member's log"
+                yield advised(Code.MEMBER_UNREACHABLE, text, [member.name], remedy=remedy)
             elif member.problem:
                 yield member.problem
             elif member.reachable is False:

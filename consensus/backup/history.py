@@ -20,6 +20,7 @@ import attrs
 
 from consensus.backup.file import storage_errors
 from consensus.engines.native.proposals.batches import decode_batch, entry_command_count
+from consensus.engines.native.startup.bootstrap import LOG_FILES
 from consensus.engines.native.startup.repair import newest_configuration
 from consensus.errors import InvalidCommand, ReadFailed, StorageError, Unsupported
 from consensus.group.calls import headers
@@ -178,6 +179,8 @@ def read_history(directory: Path | str, commit_index: int = 0) -> StoredHistory:
 
 def engine_of(directory: Path) -> str:
     """Return the name of a data directory's engine, or raise ``StorageError``."""
+    if not (directory / IDENTITY).exists() and any(directory.glob(LOG_FILES)):
+        return "native"  # a clean-up job has deleted the file, and the data may be the only copy
     try:
         engine: str = json.loads((directory / IDENTITY).read_bytes())["engine"]
     except (FileNotFoundError, NotADirectoryError, ValueError, KeyError, TypeError):

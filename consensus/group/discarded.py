@@ -11,16 +11,13 @@ import shutil
 from pathlib import Path
 from typing import Final
 
-from consensus.errors import DataDamaged, StorageError
+from consensus.errors import DataDamaged
 from consensus.machines.adapter import Adapter
-from consensus.runtime.logs import get_logger
 from consensus.runtime.system.files import replace_file, sync_path
-from consensus.storage.durable import make_directory, sync_directory
-
-log = get_logger(__name__)
+from consensus.storage.durable import sync_directory
+from consensus.storage.kept_copies import SUFFIX, copies, next_copy
 
 MACHINES_DIRECTORY: Final = "machines"
-SUFFIX: Final = ".discarded"
 
 
 def machine_directory(directory: Path, name: str) -> Path:
@@ -51,25 +48,12 @@ def set_aside(adapter: Adapter, directory: Path, *, is_open: bool = True) -> Non
             return
     if adapter.own.close:
         adapter.own.close()
-    parent = directory.with_name(directory.name + SUFFIX)
-    kept = parent / str(max((int(each.name) for each in _copies(parent)), default=0) + 1)
-    try:
-        make_directory(parent)
-        if directory.is_symlink() or os.path.ismount(
-            directory
-        ):  # the machine must stay on that disk
+    with next_copy(directory) as kept:
+        if directory.is_symlink() or os.path.ismount(directory):  # it must stay on that disk
             _copy(directory, kept)
         else:
             replace_file(directory, kept)
             directory.mkdir(0o700)
-        sync_directory(parent)
-        sync_directory(directory.parent)
-    except OSError as error:
-        raise StorageError(
-            f"the files in {directory} cannot be kept in {kept}: {error}. Make room, or move them "
-            "away, and start the member again"
-        ) from error
-    log.warning("the files of a discarded state are kept", directory=str(kept))
     with contextlib.suppress(DataDamaged):  # files that were copied are still there
         adapter.open_storage(directory)
 
@@ -77,24 +61,9 @@ def set_aside(adapter: Adapter, directory: Path, *, is_open: bool = True) -> Non
 def kept_directories(machines: Path) -> list[Path]:
     """Return the kept states in the directory of all machines, as far as it can be listed."""
     try:
-        return [each for parent in sorted(machines.glob(f"*{SUFFIX}")) for each in _copies(parent)]
+        return [each for parent in sorted(machines.glob(f"*{SUFFIX}")) for each in copies(parent)]
     except OSError:  # a status must not fail
         return []
-
-
-def prune(machines: Path) -> None:
-    """Delete all kept states but the first and the last of each machine. It blocks.
-
-    Call it only when the member has the current state of its group.
-    """
-    for parent in machines.glob(f"*{SUFFIX}"):
-        for each in _copies(parent)[1:-1]:
-            shutil.rmtree(each, ignore_errors=True)
-
-
-def _copies(parent: Path) -> list[Path]:
-    numbered = (each for each in parent.glob("*") if each.name.isdecimal())
-    return sorted(numbered, key=lambda each: int(each.name))
 
 
 def _copy(source: Path, target: Path) -> None:

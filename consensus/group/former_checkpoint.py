@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from consensus.group.durable import CHECKPOINT_FILE, Checkpoint, read_checkpoint
+from consensus.group.durable import CHECKPOINT_FILE, Checkpoint, read_checkpoint, remove_checkpoint
 from consensus.group.machine import GroupMachine
 from consensus.group.program.switch.entries import peek_section
 from consensus.statemachine import run_steps
-from consensus.storage.durable import sync_directory
 from consensus.storage.files import RealFileSystem
+from consensus.storage.kept_copies import set_file_aside
 from consensus.storage.snapshots import SnapshotStore
 from consensus.types import Position
 
@@ -52,14 +52,11 @@ class FormerCheckpointMachine(GroupMachine):
         if self._position.index:
             snapshots = SnapshotStore(RealFileSystem(self._directory / "snap")).readable()
             if any(meta.command_index >= self._position.index for meta in snapshots):
-                self._remove()
+                remove_checkpoint(self._directory / CHECKPOINT_FILE)
+                self._position = Position()
 
     def discard(self) -> None:
         if self._position.index:
-            self._remove()
+            set_file_aside(self._directory / CHECKPOINT_FILE)
+            self._position = Position()
         super().discard()
-
-    def _remove(self) -> None:
-        (self._directory / CHECKPOINT_FILE).unlink(missing_ok=True)
-        sync_directory(self._directory)
-        self._position = Position()

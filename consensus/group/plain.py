@@ -14,7 +14,6 @@ from pathlib import Path
 from typing import Any
 
 from consensus.engine import Engine
-from consensus.errors import StorageError
 from consensus.group.discarded import MACHINES_DIRECTORY, machine_directory, set_aside
 from consensus.group.failures.resolver import Resolver
 from consensus.group.failures.service import FailureService
@@ -25,6 +24,7 @@ from consensus.machines.outcomes.errors import UncertainFailure
 from consensus.machines.state.machine_record import MachineRecord
 from consensus.node.layer import CommandKinds, Layer
 from consensus.node.parts import NodeParts
+from consensus.runtime.system.file_errors import directory_errors
 from consensus.statemachine import StateMachine, Step, Steps, failed_entry
 from consensus.types import Entry, Position
 
@@ -91,10 +91,8 @@ def storage_directory(engine: Engine, resources: contextlib.ExitStack) -> Iterat
     directory = engine.data_directory or Path(
         resources.enter_context(tempfile.TemporaryDirectory(prefix="raftyard-"))
     )
-    try:
+    with directory_errors(directory):
         yield directory
-    except OSError as error:
-        raise StorageError(f"{directory} cannot be used: {error}") from error
 
 
 class PlainFiles:

@@ -11,7 +11,6 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from consensus.backup.file import storage_errors
 from consensus.backup.restore import restore_once
 from consensus.engine import Engine
 from consensus.engines.native import NativeEngine
@@ -34,6 +33,7 @@ from consensus.problems import Code, Problem, advised
 from consensus.quorum import is_quorum
 from consensus.runtime.concurrency.supervisor import TaskSupervisor
 from consensus.runtime.logs import get_logger
+from consensus.runtime.system.file_errors import directory_errors
 from consensus.settings import MemberSettings
 from consensus.storage.creation_record import CreationRecord, complete_creation
 from consensus.storage.directory import (
@@ -320,7 +320,7 @@ def _refuse_founding(settings: MemberSettings) -> None:
     """Refuse a new directory before it gets the member's name, so another name can use it."""
     if settings.join or settings.options.get("bootstrap", True):
         return
-    with storage_errors(f"data directory {settings.directory} cannot be used"):
+    with directory_errors(settings.directory):
         is_new = not (settings.directory / IDENTITY).exists()
     if is_new:
         raise StorageError(may_not_found_reason(settings.directory))
@@ -364,7 +364,7 @@ async def _check_first_start(settings: MemberSettings, cluster: str) -> str:
 def _record_first_start(directory: Path) -> None:
     """Record the argument in a new directory, so that it does not act if this start fails."""
     if not (directory / IDENTITY).exists():
-        with storage_errors(f"data directory {directory} cannot be used"):
+        with directory_errors(directory):
             make_directory(directory)
         HostRecord(forced=True).write(directory)
 

@@ -48,6 +48,7 @@ from consensus.runtime.space import SpaceMonitor
 from consensus.runtime.timeouts import TRIAL_TIMEOUT_S
 from consensus.statemachine import StateMachine
 from consensus.storage.directory import stored_identity
+from consensus.storage.kept_copies import prune
 from consensus.types import NodeStatus, Role
 
 log = get_logger(__name__)
@@ -452,9 +453,8 @@ class Runner:
                 except ReadFailed:
                     await asyncio.sleep(POLL_S)
             if (directory := self.node.engine.data_directory) is not None:
-                await wait_step(
-                    self.node.group.files.submit(discarded.prune, directory / MACHINES_DIRECTORY)
-                )
+                machines = directory / MACHINES_DIRECTORY
+                await wait_step(self.node.group.files.submit(prune, directory, machines))
 
     async def _stop_node(self) -> None:
         if self._last_status is None:

@@ -17,6 +17,7 @@ from typing import Any, Final, NamedTuple
 
 from consensus.errors import StorageError
 from consensus.runtime.system import forksafety
+from consensus.runtime.system.file_errors import directory_errors, read_file
 from consensus.storage.durable import (
     lock_file,
     make_directory,
@@ -53,11 +54,11 @@ class StoredGroup(NamedTuple):
 
 
 def stored_group(path: Path) -> StoredGroup | None:
-    """Read a directory's group without its lock; None if it has none that can be read."""
+    """Read a directory's group without its lock; None if its identity is missing or damaged."""
     try:
-        found = json.loads((path / IDENTITY).read_text())
+        found = json.loads(read_file(path / IDENTITY) or b"")
         return StoredGroup(str(found["cluster"]), str(found.get(_ORIGIN, "")))
-    except (OSError, ValueError, KeyError, TypeError):
+    except (ValueError, KeyError, TypeError):
         return None  # DataDirectory reports the reason
 
 
@@ -72,9 +73,9 @@ class StoredIdentity(NamedTuple):
 
 
 def stored_identity(path: Path) -> StoredIdentity | None:
-    """Read a directory's member without its lock; None if it has none that can be read."""
+    """Read a directory's member without its lock; None if its identity is missing or damaged."""
     try:
-        found = json.loads((path / IDENTITY).read_text())
+        found = json.loads(read_file(path / IDENTITY) or b"")
         member, ids = str(found["member"]), dict(found.get(_DIRECTORY_IDS, {}))
         return StoredIdentity(
             member,
@@ -83,7 +84,7 @@ def stored_identity(path: Path) -> StoredIdentity | None:
             engine=str(found.get("engine", "")),
             has_met_peer=bool(ids.keys() - {member}),
         )
-    except (OSError, ValueError, KeyError, TypeError):
+    except (ValueError, KeyError, TypeError):
         return None  # DataDirectory reports the reason
 
 
@@ -107,16 +108,14 @@ class DataDirectory:
         self._lock = -1
         self._writing = threading.RLock()
         try:
-            make_directory(path)
-            self._lock = lock_file(
-                path / "lock",
-                subject=f"data directory {path}",
-                advice="stop it, or give this member a directory of its own",
-            )
-            self._identity = self._load_identity(dict(identity), data)
-        except OSError as error:
-            self.close()
-            raise StorageError(f"data directory {path} cannot be used: {error}") from None
+            with directory_errors(path):
+                make_directory(path)
+                self._lock = lock_file(
+                    path / "lock",
+                    subject=f"data directory {path}",
+                    advice="stop it, or give this member a directory of its own",
+                )
+                self._identity = self._load_identity(dict(identity), data)
         except BaseException:
             self.close()
             raise
@@ -215,6 +214,11 @@ class DataDirectory:
     def set_releases(self, releases: Mapping[str, str]) -> None:
         self._set(_RELEASES, dict(releases))
 
+    def rewrite_identity(self) -> None:
+        """Write ``identity.json`` again, after another program has deleted it."""
+        with self._writing:
+            self._write(self._identity)
+
     def close(self) -> None:
         if self._lock >= 0:
             unlock_file(self._lock)
@@ -224,7 +228,7 @@ class DataDirectory:
 
     def _load_identity(self, expected: dict[str, Any], data: str) -> dict[str, Any]:
         path = self.path / IDENTITY
-        if not path.exists():
+        if (content := read_file(path)) is None:
             if (self.path / RESTORING).exists():
                 raise StorageError(f"a restore into {self.path} was interrupted: repeat it")
             if any(self.path.glob(data)):
@@ -232,7 +236,7 @@ class DataDirectory:
             sync_parent(self.path)  # the program may have created the directory itself
             return self._write({**expected, _HAS_LOG: False})
         try:
-            found: Any = json.loads(path.read_text())
+            found: Any = json.loads(content)
             if not isinstance(found, dict) or not isinstance(found.get(_INCARNATION, 0), int):
                 raise ValueError("it has no identity")
         except ValueError as error:
@@ -245,8 +249,8 @@ class DataDirectory:
     def _remedy(self) -> str:
         return (
             "If the other members run, restore it from a copy, or move the whole data directory "
-            "away, remove this member from the group and add it again under a new name; a member "
-            "that is alone must restore it from a copy"
+            "away, remove this member from the group and add it again under a new name. Otherwise "
+            "restore a backup, such as one that `raftyard backup extract` makes of this directory"
         )
 
     def _mismatch(self, name: str, found: object, expected: object) -> str:
@@ -271,11 +275,9 @@ class DataDirectory:
             self._identity = self._write({**self._identity, name: value})
 
     def _write(self, identity: dict[str, Any]) -> dict[str, Any]:
-        try:
+        with directory_errors(self.path):
             forksafety.check_process(self._process)
             replace_text(self.path / IDENTITY, json.dumps(identity, indent=1))
-        except OSError as error:
-            raise StorageError(f"data directory {self.path} cannot be used: {error}") from None
         return identity
 
 

@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 
 from consensus.errors import StorageError
 from consensus.runtime.system import forksafety
+from consensus.runtime.system.file_errors import add_path
 from consensus.runtime.system.files import create_private as create_private
 from consensus.runtime.system.files import (
     lock_directory,
@@ -106,6 +107,9 @@ def lock_file(path: Path, *, subject: str, advice: str) -> int:
                 "call stop() on that member, restart the process, or use another directory"
             ) from None
         raise StorageError(f"{subject} is in use by {_owner_of(path)}; {advice}") from None
+    except OSError as error:
+        add_path(error, path)
+        raise
     _locks[descriptor] = _Lock(os.getpid(), path.parent.absolute(), directory, directory_descriptor)
     begin_waiting(path.parent)
     return descriptor

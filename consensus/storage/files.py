@@ -19,6 +19,7 @@ from typing import Final
 from consensus.runtime.concurrency.threads import start_thread
 from consensus.runtime.stats import Durations
 from consensus.runtime.system import forksafety
+from consensus.runtime.system.file_errors import add_path
 from consensus.runtime.system.files import (
     drop_cache,
     file_names,
@@ -135,12 +136,16 @@ class RealFile(File):
     def __init__(self, path: Path, syncs: Durations | None = None) -> None:
         descriptor = open_descriptor(path, os.O_RDWR | os.O_CREAT)
         self._fd = forksafety.close_in_children(descriptor)
-        self._syncs = syncs
+        self._path, self._syncs = path, syncs
         self._reserved_from = self.size()
         """From this offset on the file has zeros, and blocks that may only be reserved."""
 
     def read(self, offset: int, size: int) -> bytes:
-        return pread(self._fd, size, offset)
+        try:
+            return pread(self._fd, size, offset)
+        except OSError as error:
+            add_path(error, self._path)
+            raise
 
     def write(self, offset: int, data: bytes) -> None:
         self._write_all(offset, data)
@@ -153,13 +158,21 @@ class RealFile(File):
                 drop_cache(self._fd, offset)
 
     def _write_all(self, offset: int, data: bytes) -> None:
-        written = pwrite(self._fd, data, offset)
-        while written < len(data):
-            written += pwrite(self._fd, memoryview(data)[written:], offset + written)
+        try:
+            written = pwrite(self._fd, data, offset)
+            while written < len(data):
+                written += pwrite(self._fd, memoryview(data)[written:], offset + written)
+        except OSError as error:
+            add_path(error, self._path)
+            raise
 
     def sync(self) -> None:
         began = time.perf_counter()
-        sync_data(self._fd)
+        try:
+            sync_data(self._fd)
+        except OSError as error:
+            add_path(error, self._path)
+            raise
         if self._syncs is not None:
             self._syncs.observe(time.perf_counter() - began)
 

@@ -13,6 +13,7 @@ import attrs
 from attrs.validators import instance_of
 
 from consensus.errors import StorageError
+from consensus.runtime.system.file_errors import directory_errors, read_file
 from consensus.storage.durable import replace_text
 
 FILE_NAME: Final = "host.json"
@@ -44,12 +45,12 @@ class HostRecord:
     def read(cls, directory: Path) -> HostRecord:
         """Return the record of a directory. Fields of later releases are ignored."""
         path = directory / FILE_NAME
-        try:
-            found = dict(json.loads(path.read_text()))
-            return cls(**{name: found[name] for name in attrs.fields_dict(cls) if name in found})
-        except (FileNotFoundError, NotADirectoryError):
+        if (data := read_file(path)) is None:
             return cls()
-        except (OSError, ValueError, TypeError) as error:
+        try:
+            found = dict(json.loads(data))
+            return cls(**{name: found[name] for name in attrs.fields_dict(cls) if name in found})
+        except (ValueError, TypeError) as error:
             raise StorageError(
                 f"{path} cannot be read: {error}. It only records the arguments of the last "
                 "start: remove it, and start the member without force_new_cluster"
@@ -57,8 +58,6 @@ class HostRecord:
 
     def write(self, directory: Path) -> None:
         """Store the record durably. The member's engine must hold the directory's lock."""
-        try:
+        with directory_errors(directory):
             if self != self.read(directory):
                 replace_text(directory / FILE_NAME, json.dumps(attrs.asdict(self), indent=1))
-        except OSError as error:
-            raise StorageError(f"data directory {directory} cannot be used: {error}") from None

@@ -9,15 +9,15 @@ from typing import Any, Final, NamedTuple, TypeVar
 
 from consensus.errors import StorageError
 from consensus.runtime.logs import get_logger
+from consensus.runtime.system.file_errors import read_file
 from consensus.runtime.system.files import replace_file
-from consensus.runtime.system.shortage import is_shortage, when_available
 from consensus.storage.durable import replace_text, write_private
 
 log = get_logger(__name__)
 
 T = TypeVar("T")
 
-_DAMAGE: Final = (OSError, ValueError, LookupError, TypeError, AttributeError, OverflowError)
+_DAMAGE: Final = (ValueError, LookupError, TypeError, AttributeError, OverflowError)
 
 
 class JsonFile(NamedTuple):
@@ -41,18 +41,13 @@ class JsonFile(NamedTuple):
         The file counts as damaged if ``parse`` raises an error of a lookup, type or value.
 
         Raises:
-            StorageError: the file is damaged, and has a ``remedy``; or no descriptor is free.
+            StorageError: the file cannot be read; or it is damaged, and has a ``remedy``.
         """
-        if directory is None:
+        if directory is None or (data := read_file(path := directory / self.name)) is None:
             return None
-        path = directory / self.name
         try:
-            return parse(json.loads(when_available(path, path.read_bytes)))
-        except (FileNotFoundError, NotADirectoryError):
-            return None
+            return parse(json.loads(data))
         except _DAMAGE as error:
-            if is_shortage(error):
-                raise StorageError(f"{path} cannot be read: {error}") from error
             if self.remedy:
                 raise StorageError(f"{path} cannot be read: {error}. {self.remedy}") from None
             log.warning(f"ignored {self.name}, which cannot be read", error=repr(error))

@@ -7,13 +7,13 @@ damage if
 
 * a record is bad and a later sync marker covers it;
 * a segment does not end where the header of the next one says;
-* a file is shorter than it was made, or the segment after the last one is missing;
-* the disk reports a read error.
+* a file is shorter than it was made, or the segment after the last one is missing.
+
+An error of the system is not damage, even a read error; see ``runtime.system.file_errors``.
 """
 
 from __future__ import annotations
 
-import errno
 from itertools import zip_longest
 
 import attrs
@@ -191,15 +191,12 @@ def _find_segments(
         number = numbers.pop()
         file = files.open(segment_name(number))
         opened.append(file)
-        try:
-            previous_end, problem = read_header(file, number, group_id)
-            may_be_unfinished = not found and (bool(numbers) or number == 1)
-            if may_be_unfinished and is_unused(file, number):
-                file.close()
-                unfinished.append(number)
-                continue
-        except OSError as error:
-            previous_end, problem = 0, _read_problem(error)
+        previous_end, problem = read_header(file, number, group_id)
+        may_be_unfinished = not found and (bool(numbers) or number == 1)
+        if may_be_unfinished and is_unused(file, number):
+            file.close()
+            unfinished.append(number)
+            continue
         found.insert(0, _SegmentFile(number, file, previous_end, problem))
         if previous_end == 0 and not problem:
             break
@@ -219,26 +216,23 @@ def _read_segment(
     reader = RecordReader(file, number, expected_end)
     offset = end = reader.offset
     try:
-        try:
-            while (record := reader.next()) is not None:
-                recovered.add(record)
-                offset = end = reader.offset
-            offset, problem = reader.offset, reader.problem
-        except ValueError as error:
-            problem = str(error)
-        if following is None:
-            recovered.torn_bytes = count_torn_bytes(file, offset)
-            damaged = offset < (read_field(file, INITIAL_END_OFFSET, number) or 0) or (
-                recovered.torn_bytes > 0 and is_synced_beyond(file, number, offset)
-            )
-            if is_truncated(file, number):
-                problem, damaged = f"the file ends at {file.size()}, before its end", True
-            elif has_next(file, number):
-                problem, damaged = "the next segment is missing", True
-        else:
-            damaged = bool(problem) or (expected_end is not None and offset < expected_end)
-    except OSError as error:
-        raise LogDamaged(name, offset, _read_problem(error), recovered) from error
+        while (record := reader.next()) is not None:
+            recovered.add(record)
+            offset = end = reader.offset
+        offset, problem = reader.offset, reader.problem
+    except ValueError as error:
+        problem = str(error)
+    if following is None:
+        recovered.torn_bytes = count_torn_bytes(file, offset)
+        damaged = offset < (read_field(file, INITIAL_END_OFFSET, number) or 0) or (
+            recovered.torn_bytes > 0 and is_synced_beyond(file, number, offset)
+        )
+        if is_truncated(file, number):
+            problem, damaged = f"the file ends at {file.size()}, before its end", True
+        elif has_next(file, number):
+            problem, damaged = "the next segment is missing", True
+    else:
+        damaged = bool(problem) or (expected_end is not None and offset < expected_end)
     if damaged:
         raise LogDamaged(name, offset, problem or "the record is missing", recovered)
     if following is None:
@@ -246,10 +240,3 @@ def _read_segment(
             zero_tail(file, offset, recovered.torn_bytes)
         file.assume_zeros_from(offset)
     return Segment(number, file, end, recovered.last_index)
-
-
-def _read_problem(error: OSError) -> str:
-    """Return the text for a read error, which counts as damage; raise any other error again."""
-    if error.errno != errno.EIO:
-        raise error
-    return "it cannot be read (input/output error)"

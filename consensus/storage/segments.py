@@ -20,7 +20,6 @@ replaced.
 
 from __future__ import annotations
 
-import errno
 import re
 import struct
 from typing import Final
@@ -180,10 +179,6 @@ def read_term(files: FileSystem) -> int | None:
             ):
                 return None
             # A crash interrupted the creation of this segment: look at the previous one.
-        except OSError as error:
-            if error.errno != errno.EIO:
-                raise
-            return None
         finally:
             file.close()
     return None

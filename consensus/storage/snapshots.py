@@ -27,8 +27,9 @@ from consensus.raft.configuration import Configuration
 from consensus.raft.messages import SnapshotMeta
 from consensus.runtime import failpoints
 from consensus.runtime.checksums import extend_crc32c
+from consensus.runtime.system.file_errors import file_error
 from consensus.runtime.system.shortage import is_shortage
-from consensus.storage.files import File, FileSystem
+from consensus.storage.files import File, FileSystem, rename_damaged
 from consensus.storage.records import crc32c
 
 MAGIC: Final = b"RAFTYARD-SNAP\n\0\0"
@@ -112,7 +113,8 @@ class SnapshotWriter:
 class SnapshotStore:
     """The snapshots of one member.
 
-    Methods that read raise ``DataDamaged`` if a snapshot is missing or damaged.
+    Methods that read raise ``DataDamaged`` if a snapshot is missing or damaged, and another
+    ``StorageError`` after an error of the system.
     """
 
     def __init__(self, files: FileSystem, *, group_id: int = 0) -> None:
@@ -184,9 +186,20 @@ class SnapshotStore:
             if (match := _NAME.match(name)) and int(match[1]) < index and int(match[1]) not in kept
         )
 
-    def clear(self) -> None:
-        """Remove all snapshots."""
-        self._remove(self._files.names())
+    def set_aside(self) -> None:
+        """Rename all snapshots. They are kept, because the other members may have lost theirs."""
+        for name in filter(_NAME.match, self._files.names()):
+            rename_damaged(self._files, name)
+        self._files.sync_names()
+
+    def set_aside_damaged(self) -> None:
+        """Rename snapshots until the newest is intact, so that none hides one that arrives."""
+        for name in reversed([*filter(_NAME.match, self._files.names())]):
+            with suppress(DataDamaged):
+                self.verify(self._meta(name).raft)
+                break
+            rename_damaged(self._files, name)
+        self._files.sync_names()
 
     def _remove(self, names: Iterable[str]) -> None:
         removed = False
@@ -229,9 +242,11 @@ class SnapshotStore:
                 yield file
             finally:
                 file.close()
-        except (OSError, ValueError) as error:
+        except OSError as error:
             if is_shortage(error):
                 raise
+            raise file_error("a snapshot cannot be read", error) from error
+        except ValueError as error:
             raise DataDamaged(f"snapshot {name} cannot be used: {error}") from error
 
 

@@ -23,6 +23,7 @@ from consensus.errors import StorageError
 from consensus.raft.messages import LogEntry
 from consensus.raft.ready import HardState
 from consensus.runtime import failpoints
+from consensus.runtime.system.file_errors import with_remedy
 from consensus.storage.files import FileSystem, rename_damaged
 from consensus.storage.records import Record, SnapshotRecord, encode, encode_sync_marker
 from consensus.storage.recovery import LogDamaged, RecoveredLog, read_log
@@ -272,5 +273,6 @@ class WriteAheadLog:
             raise self._failed(action, error) from error
 
     def _failed(self, action: str, error: OSError) -> StorageError:
-        self._failure = f"{action} the log failed: {error}; the node must stop"
+        failure = f"{action} the log failed: {error}; the node must stop"
+        self._failure = with_remedy(failure, error.errno)
         return StorageError(self._failure)

@@ -19,7 +19,7 @@ import time
 from collections import defaultdict
 from collections.abc import Callable, Iterator
 from functools import partial
-from typing import Protocol
+from typing import Final, Protocol
 
 from consensus.runtime.logs import get_logger
 from consensus.runtime.net.connections import set_tcp_timeout
@@ -56,6 +56,8 @@ from consensus.types import NodeId
 
 log = get_logger(__name__)
 
+NOTICE_CHARACTERS_MAX: Final = 200
+
 
 class Receiver(Protocol):
     """The member that a transport belongs to. It is used from ``TcpTransport.start`` on."""
@@ -87,13 +89,14 @@ class TcpTransport:
         self._incoming: set[asyncio.Task[None]] = set()
         self._senders: dict[asyncio.Task[None], NodeId] = {}
         self.releases: dict[NodeId, str] = {}  # of members that have connected
+        self.halts: dict[NodeId, str] = {}  # the notices of peers, until they connect again
         self.oldest_release = OLDEST_RELEASE  # of members that may connect
         self._readers: dict[NodeId, list[FrameReader]] = {}
         self._hangs = defaultdict[NodeId, Hangs](
             partial(Hangs, silence_s(config.election_timeout_s))
         )
         self._ending: set[asyncio.Task[None]] = set()
-        self._is_stopped = False
+        self._is_stopped = self._has_halted = False
         self._refusals = LogThrottle()
         self.refused_peers = RefusedPeers(config.scaled_timeout_s(VALID_S))
         self.traffic: dict[NodeId, PeerTraffic] = {}
@@ -144,7 +147,7 @@ class TcpTransport:
 
     def add_peer(self, peer: NodeId, address: str) -> None:
         """Connect to a member, or use its new address for the next connection."""
-        if peer == self._config.node_id:
+        if peer == self._config.node_id or self._has_halted:
             return
         known = self._peers.get(peer)
         if known is not None:
@@ -181,6 +184,16 @@ class TcpTransport:
         for peer in self._peers.values():
             if peer.queue:
                 peer.flush()
+
+    def announce_halt(self, notice: str) -> None:
+        """Tell the connected peers why this member halts. The notice must not have user data.
+
+        The member dials no peer afterwards, because a new connection would cancel the notice.
+        """
+        self._has_halted = True
+        for peer in self._peers.values():
+            peer.send(wire.Envelope(halted=notice))
+        self.flush()
 
     def knows(self, peer: NodeId) -> bool:
         """Whether ``add_peer`` was called for this member."""
@@ -332,6 +345,9 @@ class TcpTransport:
         if envelope.ping:
             self.send(sender, wire.Envelope(pong=envelope.ping))
             self.flush()
+        elif envelope.halted:
+            self.halts[sender] = notice = envelope.halted[:NOTICE_CHARACTERS_MAX]
+            log.warning("a peer has halted", peer=sender, reason=notice)
         elif not envelope.pong:
             self._receiver.received(sender, envelope)
         elif sender in self.traffic:
@@ -344,6 +360,7 @@ class TcpTransport:
         readers = self._readers.setdefault(hello.sender, [])
         readers.append(messages)
         self.releases[hello.sender] = hello.release
+        self.halts.pop(hello.sender, None)
         try:
             self._receiver.peers.peer_introduced(hello.sender, hello.address, hello.feature_level)
             messages.traffic = self.traffic.get(hello.sender, messages.traffic)

@@ -139,7 +139,7 @@ class SnapshotEnd(_message.Message):
     def __init__(self, size: _Optional[int] = ..., checksum: _Optional[int] = ...) -> None: ...
 
 class Envelope(_message.Message):
-    __slots__ = ("term", "pre_vote", "pre_vote_response", "request_vote", "request_vote_response", "append_entries", "append_entries_response", "heartbeat", "heartbeat_response", "timeout_now", "propose", "propose_rejected", "read_index", "read_index_response", "ask", "answer", "hello", "welcome", "snapshot", "snapshot_chunk", "snapshot_end", "change_members", "change_members_response", "snapshot_offset", "ping", "pong", "frame_end", "request_state")
+    __slots__ = ("term", "pre_vote", "pre_vote_response", "request_vote", "request_vote_response", "append_entries", "append_entries_response", "heartbeat", "heartbeat_response", "timeout_now", "propose", "propose_rejected", "read_index", "read_index_response", "ask", "answer", "hello", "welcome", "snapshot", "snapshot_chunk", "snapshot_end", "change_members", "change_members_response", "snapshot_offset", "ping", "pong", "frame_end", "request_state", "halted")
     TERM_FIELD_NUMBER: _ClassVar[int]
     PRE_VOTE_FIELD_NUMBER: _ClassVar[int]
     PRE_VOTE_RESPONSE_FIELD_NUMBER: _ClassVar[int]
@@ -168,6 +168,7 @@ class Envelope(_message.Message):
     PONG_FIELD_NUMBER: _ClassVar[int]
     FRAME_END_FIELD_NUMBER: _ClassVar[int]
     REQUEST_STATE_FIELD_NUMBER: _ClassVar[int]
+    HALTED_FIELD_NUMBER: _ClassVar[int]
     term: int
     pre_vote: PreVote
     pre_vote_response: Vote
@@ -196,7 +197,8 @@ class Envelope(_message.Message):
     pong: float
     frame_end: int
     request_state: RequestState
-    def __init__(self, term: _Optional[int] = ..., pre_vote: _Optional[_Union[PreVote, _Mapping]] = ..., pre_vote_response: _Optional[_Union[Vote, _Mapping]] = ..., request_vote: _Optional[_Union[RequestVote, _Mapping]] = ..., request_vote_response: _Optional[_Union[Vote, _Mapping]] = ..., append_entries: _Optional[_Union[AppendEntries, _Mapping]] = ..., append_entries_response: _Optional[_Union[AppendEntriesResponse, _Mapping]] = ..., heartbeat: _Optional[_Union[Heartbeat, _Mapping]] = ..., heartbeat_response: _Optional[_Union[HeartbeatResponse, _Mapping]] = ..., timeout_now: _Optional[_Union[TimeoutNow, _Mapping]] = ..., propose: _Optional[_Union[Propose, _Mapping]] = ..., propose_rejected: _Optional[_Union[ProposeRejected, _Mapping]] = ..., read_index: _Optional[_Union[ReadIndex, _Mapping]] = ..., read_index_response: _Optional[_Union[ReadIndexResponse, _Mapping]] = ..., ask: _Optional[_Union[Ask, _Mapping]] = ..., answer: _Optional[_Union[Answer, _Mapping]] = ..., hello: _Optional[_Union[Hello, _Mapping]] = ..., welcome: _Optional[_Union[Welcome, _Mapping]] = ..., snapshot: _Optional[_Union[Snapshot, _Mapping]] = ..., snapshot_chunk: _Optional[bytes] = ..., snapshot_end: _Optional[_Union[SnapshotEnd, _Mapping]] = ..., change_members: _Optional[_Union[ChangeMembers, _Mapping]] = ..., change_members_response: _Optional[_Union[ChangeMembersResponse, _Mapping]] = ..., snapshot_offset: _Optional[int] = ..., ping: _Optional[float] = ..., pong: _Optional[float] = ..., frame_end: _Optional[int] = ..., request_state: _Optional[_Union[RequestState, _Mapping]] = ...) -> None: ...
+    halted: str
+    def __init__(self, term: _Optional[int] = ..., pre_vote: _Optional[_Union[PreVote, _Mapping]] = ..., pre_vote_response: _Optional[_Union[Vote, _Mapping]] = ..., request_vote: _Optional[_Union[RequestVote, _Mapping]] = ..., request_vote_response: _Optional[_Union[Vote, _Mapping]] = ..., append_entries: _Optional[_Union[AppendEntries, _Mapping]] = ..., append_entries_response: _Optional[_Union[AppendEntriesResponse, _Mapping]] = ..., heartbeat: _Optional[_Union[Heartbeat, _Mapping]] = ..., heartbeat_response: _Optional[_Union[HeartbeatResponse, _Mapping]] = ..., timeout_now: _Optional[_Union[TimeoutNow, _Mapping]] = ..., propose: _Optional[_Union[Propose, _Mapping]] = ..., propose_rejected: _Optional[_Union[ProposeRejected, _Mapping]] = ..., read_index: _Optional[_Union[ReadIndex, _Mapping]] = ..., read_index_response: _Optional[_Union[ReadIndexResponse, _Mapping]] = ..., ask: _Optional[_Union[Ask, _Mapping]] = ..., answer: _Optional[_Union[Answer, _Mapping]] = ..., hello: _Optional[_Union[Hello, _Mapping]] = ..., welcome: _Optional[_Union[Welcome, _Mapping]] = ..., snapshot: _Optional[_Union[Snapshot, _Mapping]] = ..., snapshot_chunk: _Optional[bytes] = ..., snapshot_end: _Optional[_Union[SnapshotEnd, _Mapping]] = ..., change_members: _Optional[_Union[ChangeMembers, _Mapping]] = ..., change_members_response: _Optional[_Union[ChangeMembersResponse, _Mapping]] = ..., snapshot_offset: _Optional[int] = ..., ping: _Optional[float] = ..., pong: _Optional[float] = ..., frame_end: _Optional[int] = ..., request_state: _Optional[_Union[RequestState, _Mapping]] = ..., halted: _Optional[str] = ...) -> None: ...
 
 class PreVote(_message.Message):
     __slots__ = ("last_log_index", "last_log_term")

@@ -12,6 +12,7 @@ reserved, and the file grows as pages are written. A commit syncs data pages but
 
 from __future__ import annotations
 
+import errno
 import os
 import weakref
 from collections import defaultdict
@@ -24,6 +25,7 @@ from typing import Final
 import lmdb
 
 from consensus.errors import DataDamaged, StorageError
+from consensus.runtime.system.file_errors import with_remedy
 from consensus.runtime.system.host import address_space_limit
 from consensus.runtime.system.shortage import when_available
 from consensus.storage.durable import sync_directory
@@ -331,13 +333,12 @@ def _explain_open(path: Path, error: BaseException) -> str:
         )
     if isinstance(error, (lmdb.MemoryError, MemoryError)):
         return (
-            f"{path} needs {map_size_bytes() >> 20} MiB of address space (not of memory), or its "
-            "own size if that is larger: raise `ulimit -v` or systemd's LimitAS"
+            f"{path} cannot be opened: {os.strerror(errno.ENOMEM)}. It needs "
+            f"{map_size_bytes() >> 20} MiB of address space (not of memory), or its own size if "
+            "that is larger. Free memory, or raise `ulimit -v` or systemd's LimitAS"
         )
-    return (
-        f"{path} cannot be opened: {error}. Check that it and {path}-lock are files of this user, "
-        "and check the disk"
-    )
+    number = getattr(error, "code", None) or getattr(error, "errno", None)
+    return with_remedy(f"{path} or its lock file cannot be opened: {error}", number)
 
 
 def _wrong_format(path: Path, found: bytes | None) -> StorageError:

@@ -11,7 +11,6 @@ cannot read is reported as such.
 
 from __future__ import annotations
 
-import errno
 import struct
 from collections.abc import Mapping
 from pathlib import Path
@@ -20,6 +19,7 @@ from typing import Any, Final, NamedTuple
 import lmdb
 
 from consensus.errors import DataDamaged, StorageError
+from consensus.runtime.system.file_errors import with_remedy
 from consensus.runtime.system.shortage import when_available
 
 LMDB_MAGIC: Final = 0xBEEFC0DE
@@ -56,7 +56,7 @@ def read_header(path: Path, map_bytes_max: int) -> FileHeader | None:
 
     Raises:
         DataDamaged: the file is no LMDB file, or its meta pages are damaged.
-        StorageError: the file is intact, but cannot be read on this machine.
+        StorageError: the file may be intact, but cannot be read on this machine.
     """
     try:
         with when_available(path, lambda: path.open("rb")) as file:
@@ -69,8 +69,8 @@ def read_header(path: Path, map_bytes_max: int) -> FileHeader | None:
     except FileNotFoundError:
         return None
     except OSError as error:
-        kind = DataDamaged if error.errno == errno.EIO else StorageError
-        raise kind(f"{path} cannot be read: {error.strerror}") from error
+        message = f"{path} cannot be read: {error.strerror}"
+        raise StorageError(with_remedy(message, error.errno)) from error
     if first != second:
         raise _damaged(path)
     if first.data_format not in readable_formats():

@@ -174,7 +174,7 @@ def replace_database(path: Path, replacement: Path | None) -> Backend:
     """
     try:
         if replacement is None:
-            path.unlink()
+            path.unlink(missing_ok=True)
         else:
             replacement.replace(path)
             remove_database(replacement)

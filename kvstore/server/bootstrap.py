@@ -18,6 +18,8 @@ import attrs
 
 from consensus.runtime.logs import get_logger
 from consensus.runtime.net.connections import ATTEMPT_DELAY_S, first_success
+from consensus.runtime.system.file_errors import directory_errors, read_file
+from consensus.runtime.system.files import matching_files
 from consensus.transport.handshake import OtherCluster, ask_members
 from consensus.types import Member
 from kvstore.cluster.identity import member_id
@@ -65,13 +67,15 @@ async def complete_config(
 
 def stored_token(data_dir: Path) -> str | None:
     """Return the cluster token of a log that has the members; None before it is created."""
+    engine = data_dir / "member" / "engine"
     try:
-        found = json.loads((data_dir / "member" / "engine" / "identity.json").read_text())
+        found = json.loads(read_file(engine / "identity.json") or b"")
         if ":" in found["engine"]:  # See ``record_plugin_log``.
             return str(found["cluster"])
-        has_log = any((data_dir / "member" / "engine" / "wal").iterdir())
+        with directory_errors(data_dir):
+            has_log = bool(matching_files(engine / "wal", "*"))
         return str(found["cluster"]) if has_log and found["engine"] == "native" else None
-    except (OSError, ValueError, KeyError, TypeError):
+    except (ValueError, KeyError, TypeError):
         return None
 
 

@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Final
 
 from consensus.errors import StorageError
+from consensus.runtime.system.file_errors import directory_errors, read_file, with_remedy
 from consensus.storage.durable import (
     lock_file,
     make_directory,
@@ -34,7 +35,7 @@ RESTORE_PART: Final = "restore.part"
 def read_identity(path: Path) -> Identity | None:
     """Return the member to which a data directory belongs, or None if that is unknown."""
     try:
-        found = json.loads((path / "member" / "identity.json").read_text())
+        found = json.loads(read_file(path / "member" / "identity.json") or b"")
         return Identity(
             int(found["cluster_id"], 16),
             int(found["member_id"], 16),
@@ -42,13 +43,14 @@ def read_identity(path: Path) -> Identity | None:
             {},
             bool(found.get("joined", False)),
         )
-    except (OSError, ValueError, KeyError, TypeError):
+    except (ValueError, KeyError, TypeError):
         return None
 
 
 def refuse_etcd_directory(path: Path, name: str) -> None:
     """Raise ``StorageError`` with the migration command if etcd wrote the data directory."""
-    found = {each.name for each in path.glob("member/*")}
+    with directory_errors(path):
+        found = {each.name for each in path.glob("member/*")}
     if "identity.json" in found or not found & {"wal", "snap"}:
         return
     target = f"{path.absolute()}.kvstore"
@@ -107,9 +109,8 @@ class DataDirectory:
                 raise
         except OSError as error:
             where = error.filename or self._member
-            raise StorageError(
-                f"cannot use data directory {path}: {error.strerror} ({where})"
-            ) from None
+            message = f"cannot use data directory {path}: {error.strerror} ({where})"
+            raise StorageError(with_remedy(message, error.errno)) from None
 
     @property
     def db(self) -> Path:
@@ -161,11 +162,11 @@ class DataDirectory:
             "name": identity.name,
             "joined": identity.joined,
         }
-        if not path.exists():
+        if (content := read_file(path)) is None:
             replace_text(path, json.dumps(ours, indent=1) + "\n")
             return
         try:
-            found = json.loads(path.read_text())
+            found = json.loads(content)
             if not isinstance(found, dict):
                 raise ValueError
         except ValueError:
@@ -215,11 +216,11 @@ class DataDirectory:
 def read_engine(directory: Path, configured: str | None = None) -> str:
     """Return the engine that wrote the log in an engine's directory, or "" if there is none."""
     path = directory / "identity.json"
-    try:
-        return str(json.loads(path.read_text())["engine"])
-    except FileNotFoundError:
+    if (content := read_file(path)) is None:
         return ""
-    except (ValueError, KeyError, TypeError, OSError) as error:
+    try:
+        return str(json.loads(content)["engine"])
+    except (ValueError, KeyError, TypeError) as error:
         advice = _identity_advice(directory.parents[1], configured)
         raise StorageError(f"{path} cannot be read: {error}. {advice}") from None
 
@@ -240,14 +241,14 @@ def _identity_advice(data_dir: Path, engine: str | None) -> str:
 def has_met_peers(directory: Path) -> bool:
     """Return whether the engine in a directory has been connected to another member."""
     try:
-        return bool(json.loads((directory / "identity.json").read_text()).get("releases"))
-    except (OSError, ValueError, AttributeError):
+        return bool(json.loads(read_file(directory / "identity.json") or b"").get("releases"))
+    except (ValueError, AttributeError):
         return False
 
 
 def read_distrust(directory: Path) -> str:
     """Return the reason for which an engine will rebuild the store at its next start, or ""."""
     try:
-        return str(json.loads((directory / "identity.json").read_text()).get("distrust", ""))
-    except (OSError, ValueError, AttributeError):
+        return str(json.loads(read_file(directory / "identity.json") or b"").get("distrust", ""))
+    except (ValueError, AttributeError):
         return ""

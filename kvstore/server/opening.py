@@ -2,7 +2,7 @@
 
 A damaged store is renamed, never overwritten or removed, and the engine rebuilds an empty one from
 the other members. If a fatal error ended the previous process (``kvstore.server.previous_run``),
-the whole store is checked first.
+the whole store is checked first. A store that the system cannot read stays in place.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from typing import Final
 from consensus.engine import Fault
 from consensus.errors import DataDamaged, StorageError
 from consensus.runtime.logs import get_logger
+from consensus.runtime.system.file_errors import check_readable, directory_errors
 from consensus.storage.files import RealFileSystem, rename_damaged
 from kvstore.apply.machine import DATABASE_NAME, KVStateMachine
 from kvstore.mvcc.backend import map_size_bytes
@@ -54,6 +55,7 @@ async def open_machine(
         cause=previous.fatal_error,
         while_checking=previous.was_checking,
     )
+    check_readable(directory / DATABASE_NAME)  # a read error also ends the process with SIGBUS
     previous.record(CHECKING)
     if previous.was_checking:
         machine = _replace(
@@ -85,11 +87,12 @@ def _open_or_replace(config: ServerConfig, directory: Path) -> KVStateMachine:
 
 
 def _open(config: ServerConfig, directory: Path) -> KVStateMachine:
-    return KVStateMachine(
-        directory,
-        quota_bytes=_possible_quota(config.quota_bytes),
-        min_lease_ttl_s=math.ceil(1.5 * config.election_timeout_ms / 1000),
-    )
+    with directory_errors(config.data_dir):
+        return KVStateMachine(
+            directory,
+            quota_bytes=_possible_quota(config.quota_bytes),
+            min_lease_ttl_s=math.ceil(1.5 * config.election_timeout_ms / 1000),
+        )
 
 
 def _possible_quota(quota_bytes: int) -> int:

@@ -3,7 +3,7 @@
 The store is mapped into memory. If the disk cannot read a page, or damage leads beyond the end of
 the file, the process ends with SIGBUS or SIGSEGV. ``faulthandler`` then writes the error into a
 file of the data directory. At the next start the whole store is checked before it serves. If the
-process ends in the same way during that check, the store is unreadable.
+process ends in the same way during that check, although the file can be read, the store is damaged.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ import os
 from pathlib import Path
 from typing import Final
 
-from consensus.errors import StorageError
+from consensus.runtime.system.file_errors import file_error, read_file
 
 CHECKING: Final = b"checking the store\n"
 SERVING: Final = b"serving\n"
@@ -32,10 +32,7 @@ class PreviousRun:
     def __init__(self, path: Path) -> None:
         self._path = path
         self._fd = -1
-        try:
-            text = path.read_bytes()[:_FILE_BYTES_MAX] if path.exists() else b""
-        except OSError as error:
-            raise StorageError(f"{path} cannot be read: {error.strerror}") from None
+        text = (read_file(path) or b"")[:_FILE_BYTES_MAX]
         lines = text.decode(errors="replace").splitlines()
         fatal = [line for line in lines if line.startswith(_FATAL)]
         self.fatal_error = fatal[0].removeprefix(_FATAL).strip() if fatal else ""
@@ -58,5 +55,5 @@ class PreviousRun:
             os.ftruncate(self._fd, 0)
             os.write(self._fd, stage)
         except OSError as error:
-            raise StorageError(f"{self._path} cannot be written: {error.strerror}") from None
+            raise file_error(f"{self._path} cannot be written", error) from None
         faulthandler.enable(self._fd, all_threads=False)

@@ -168,7 +168,8 @@ def test_a_majority_returns_to_older_copies(group, origin, kept):
         group["a"].transfer_leadership()
     group.notes["a"].add("after the return")
     group.run("c")
-    assert "Either stop c, start the others, and replace c; or stop" in group.halt_reason("c")
+    advice = "or start it with force_new_cluster (--force-new-cluster). Otherwise replace c"
+    assert advice in group.halt_reason("c")
     if kept == "ab":
         group.acknowledged = [*copied, "after the return"]
         group.stop("c")

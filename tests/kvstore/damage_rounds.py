@@ -5,8 +5,9 @@
 Each cell of the table (see ``tests/kvstore/damage/cells.py``) runs under load. The victim
 must say that it is damaged; whatever it answers meanwhile must be right; it must come back by
 itself, repaired from the others: healthy, with everything acknowledged, and with the HashKV of all.
-A member that ends is started again, as a service manager does. The exit status is 1 where any of
-that fails.
+A member that ends is started again, as a service manager does. An unreadable block is not repaired:
+it becomes readable again once the victim has stopped because of it. The exit status is 1 where any
+of that fails.
 """
 
 from __future__ import annotations

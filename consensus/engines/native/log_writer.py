@@ -13,10 +13,10 @@ from typing import Final
 
 import attrs
 
-from consensus.errors import StorageError
 from consensus.raft.core import Core
 from consensus.raft.messages import AnyMessage, AppendEntriesResponse
 from consensus.raft.ready import HardState, Ready
+from consensus.runtime.system.file_errors import file_error
 from consensus.storage.jobs import Job, RunJob
 from consensus.storage.records import Record, SnapshotRecord
 from consensus.storage.wal import WriteAheadLog
@@ -166,7 +166,7 @@ class LogWriter:
                 else:
                     operation()
         except OSError as error:
-            raise StorageError(f"writing to the data directory failed: {error}") from error
+            raise file_error("writing to the data directory failed", error) from error
 
     def _close(self, last: Future[None] | None, operations: Sequence[list[Record] | Job]) -> None:
         try:

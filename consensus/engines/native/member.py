@@ -21,6 +21,7 @@ from consensus.engine import EngineHost
 from consensus.engines.native.background import BackgroundTasks
 from consensus.engines.native.capabilities import STATE_REQUEST_RELEASE
 from consensus.engines.native.config import EngineConfig, Services, Storage
+from consensus.engines.native.deleted_files import DeletedFiles
 from consensus.engines.native.driver import Driver
 from consensus.engines.native.heartbeats import HeartbeatFilter
 from consensus.engines.native.long_transfers import LongTransfers
@@ -53,6 +54,7 @@ from consensus.runtime.logs import get_logger
 from consensus.runtime.releases import is_at_least
 from consensus.runtime.stats import Durations, EngineStats
 from consensus.runtime.system import forksafety
+from consensus.runtime.system.file_errors import file_error
 from consensus.storage.directory import DataDirectory
 from consensus.storage.files import RealFileSystem
 from consensus.storage.jobs import DiskThread, Job
@@ -74,6 +76,8 @@ LATE_TICKS_MAX: Final = 3
 
 CAMPAIGN_DELAY_S: Final = 0.05
 """Longest random delay of an election after the connection to the leader was lost."""
+
+_MACHINE_FAILED: Final = "its state machine cannot continue"
 
 
 class RunningMember:
@@ -107,6 +111,7 @@ class RunningMember:
         directory_ids = self._open_directory_ids(data)
         self._rebuild_reason = data.rebuild_reason
         self.driver = driver = self._open_driver(data)
+        self.deleted_files = DeletedFiles(data, config.directory)
         self._heartbeats = HeartbeatFilter(driver, self.transport)
         self._log_thread = DiskThread("raftyard-log")
         self._snapshot_thread = DiskThread("raftyard-snapshots")
@@ -196,7 +201,7 @@ class RunningMember:
             remedy = repair_instructions(config.member_directory, alone=alone)
             raise DataDamaged(f"{error}. {remedy}") from error
         except OSError as error:
-            raise StorageError(f"data directory {directory} cannot be used: {error}") from error
+            raise file_error(f"data directory {directory} cannot be used", error) from error
         return driver
 
     def _run_log_job(self, job: Job) -> Future[None]:
@@ -228,6 +233,7 @@ class RunningMember:
                 f"this member's disk is damaged: the other members repair it{vote}",
                 damage=driver.damage,
             )
+        self._spawn(self.deleted_files.run(self._snapshot_thread))
         self._tick_due = self._loop.time() + self._config.tick_s
         self._tick_handle = self._loop.call_at(self._tick_due, self._tick)
         if driver.core.configuration.voters == (self._config.node_id,):
@@ -242,6 +248,9 @@ class RunningMember:
         if not self.driver.closed:
             self.driver.flush_commit_updates()
             self.driver.log_writer.store_commit_index()
+            if self._host.is_halted():
+                self.transport.announce_halt(_MACHINE_FAILED)
+        self._snapshot_thread.submit(self.deleted_files.check)
         self._close(Stopped("the engine was stopped"))
         for task in self._tasks:
             task.cancel()
@@ -315,7 +324,7 @@ class RunningMember:
                 self._rolled_back(error)
                 return
             except CommittedEntriesDiffer as error:
-                self._halt(reverted_reason(error))
+                self._halt(reverted_reason(error), f"{error}, as after a revert of other hosts")
                 return
             except (InvariantViolated, InvalidConfiguration) as error:
                 self._halt(f"invalid message from {sender}: {error}")
@@ -399,6 +408,7 @@ class RunningMember:
             self.changes.resolve_waiting()
             if self._host.is_halted():
                 driver.log_writer.store_commit_index()  # for a start with ``pause_at``
+                self.transport.announce_halt(_MACHINE_FAILED)
                 self.leave()
                 return
             self.background.start_due()
@@ -411,7 +421,9 @@ class RunningMember:
                 self._release_handle.cancel()
                 self._release_handle = None
             self.status_changes.publish()
-        except (StorageError, InvariantViolated) as error:
+        except StorageError as error:
+            self._halt(str(error), "its disk is full, fails or is damaged")
+        except InvariantViolated as error:
             self._halt(str(error))
         except Exception as error:
             self._halt_unexpected(error)
@@ -466,8 +478,10 @@ class RunningMember:
         if not task.cancelled() and (error := task.exception()) is not None:
             log.error("a task of the engine failed", exc_info=error)
 
-    def _halt(self, reason: str) -> None:
+    def _halt(self, reason: str, notice: str = "it cannot continue to replicate") -> None:
+        """Halt. The peers get only the ``notice``, because ``reason`` may quote user data."""
         if not self.driver.closed:
+            self.transport.announce_halt(notice)
             self._host.halt(reason)
             self.leave()
 
@@ -481,7 +495,8 @@ class RunningMember:
         self._halt(
             f"{error}: {self._config.directory} was replaced by an older copy, or the disk does "
             "not keep synced data. Start the member again: a majority of the others then repairs "
-            "it, and it does not vote until then"
+            "it, and it does not vote until then",
+            "its log has lost entries that it had acknowledged",
         )
 
     def _removed(self, reported_by: NodeId) -> None:

@@ -16,9 +16,11 @@ from consensus.types import EngineStatus, NodeId, NodeStatus
 
 
 def problems(engine: Engine) -> Iterator[Problem]:
-    """Yield the problems about other groups and about replaced members."""
+    """Yield the problems about other groups, replaced members and deleted files."""
     if (running := running_member(engine)) is None:
         return
+    if running.deleted_files.problem is not None:
+        yield running.deleted_files.problem
     members = running.peers.members
     refusals = running.transport.refusals()
     foreign = {name for name, refusal in refusals.items() if refusal.is_other_group}
@@ -52,6 +54,12 @@ def refusal_of(engine: Engine, peer: NodeId) -> str:
     transport = running.transport
     refusal = transport.refused_peers.recent().get(peer) or transport.refusals().get(peer)
     return refusal.reason if refusal else ""
+
+
+def halt_notice_of(engine: Engine, peer: NodeId) -> str:
+    """Return why a peer has said that it halts; "" if it has not, or has connected since."""
+    running = running_member(engine)
+    return running.transport.halts.get(peer, "") if running else ""
 
 
 def awaits_first_connection(engine: Engine, peer: NodeId) -> bool:

@@ -26,6 +26,7 @@ from consensus.hosting.reports.failing_timers import failing_timers
 from consensus.hosting.reports.lagging import LaggingMembers
 from consensus.hosting.reports.membership import (
     awaits_first_connection,
+    halt_notice_of,
     lasting_failure,
     refusal_of,
     removal,
@@ -240,7 +241,8 @@ class Reporter:
         because the leader may be about to report that the voter is down.
         """
         engine = self._runner.node.engine
-        member = attrs.evolve(member, details=self._details_of(member.name))
+        notice = member.halt_notice or halt_notice_of(engine, member.name)
+        member = attrs.evolve(member, details=self._details_of(member.name), halt_notice=notice)
         failure = lasting_failure(engine, member.name, engine.scaled_timeout_s(SILENCE_S))
         if not (member.reachable and (failure or awaits_first_connection(engine, member.name))):
             return member
@@ -347,6 +349,7 @@ class Reporter:
             details,
             refusal,
             problem,
+            halt_notice_of(engine, name),
         )
 
     def _contact(

@@ -31,6 +31,7 @@ from consensus.backup.restore import clear_directory, restore_backup
 from consensus.engines.native.startup.bootstrap import stored_configuration
 from consensus.errors import StorageError
 from consensus.runtime.logs import get_logger
+from consensus.runtime.system.file_errors import directory_errors
 from consensus.storage.creation_record import CreationRecord
 from consensus.storage.directory import (
     IDENTITY,
@@ -145,7 +146,7 @@ def store_restored(
 
 def read_member(directory: Path) -> StoredMember:
     """Return the member of a directory; raise ``StorageError`` if it has none."""
-    with storage_errors(f"data directory {directory} cannot be used"):
+    with directory_errors(directory):
         has_identity = (directory / IDENTITY).exists()
         is_restoring = (directory / RESTORING).exists()
     record, creation = HostRecord.read(directory), CreationRecord.read(directory)
@@ -159,8 +160,9 @@ def read_member(directory: Path) -> StoredMember:
     if identity is None:
         if has_identity or ((directory / "wal").exists() and not is_restoring):
             raise StorageError(
-                f"{directory / IDENTITY} is missing or cannot be read. Check its permissions. If "
-                "it is damaged, move the directory away, and join the group again or restore it"
+                f"{directory / IDENTITY} is missing or damaged. Move the directory away, and join "
+                "the group again. Without healthy members, restore a backup, or one that `raftyard "
+                "backup extract` makes from this directory"
             )
         if is_restoring:
             raise StorageError(f"a restore into {directory} was interrupted: repeat it")
@@ -224,7 +226,7 @@ def _joining_member(directory: Path, join: str) -> str:
 @contextlib.contextmanager
 def _locked(directory: Path) -> Iterator[None]:
     subject = f"data directory {directory}"
-    with storage_errors(f"{subject} cannot be used"):
+    with directory_errors(directory):
         lock = lock_file(directory / "lock", subject=subject, advice="stop it first")
     try:
         yield

@@ -16,6 +16,7 @@ from typing import Any, Final
 from consensus.errors import StorageError
 from consensus.machines.state.frames import FORMAT
 from consensus.runtime.logs import get_logger
+from consensus.runtime.system.file_errors import read_file
 from consensus.statemachine import MachineIdentity
 from consensus.storage.durable import replace_text
 
@@ -82,13 +83,13 @@ class MachineRecord:
 
 
 def _read(path: Path) -> dict[str, Any]:
+    if (data := read_file(path)) is None:
+        return {}
     try:
-        found = json.loads(path.read_text())
+        found = json.loads(data)
         if not isinstance(found["machine"], str) or not isinstance(found["commands"], dict):
             raise ValueError("it does not name a machine and its commands")
-    except FileNotFoundError:
-        return {}
-    except (OSError, ValueError, KeyError, TypeError) as error:
+    except (ValueError, KeyError, TypeError) as error:
         raise StorageError(
             f"{path} cannot be read: {error}. It only records to which machine the data belong: if "
             "you are certain that it is this one, remove the file"

@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import BinaryIO, Final, NamedTuple
 
 from consensus.runtime.system import IS_LINUX, IS_WINDOWS
+from consensus.runtime.system.file_errors import add_path
 from consensus.runtime.system.shortage import is_shortage as is_shortage
 from consensus.runtime.system.shortage import when_available as when_available
 
@@ -110,6 +111,7 @@ def sync_directory(path: Path) -> None:
         sync_file(descriptor)
     except OSError as error:
         if error.errno not in UNSUPPORTED:  # SMB cannot sync a directory
+            add_path(error, path)
             raise
     finally:
         os.close(descriptor)

@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any, BinaryIO, Final
 
 from consensus import Position
+from consensus.errors import DataDamaged, StorageError
 from consensus.plugins import Step, Steps, sync_data, sync_directory
 from consensus.runtime.system.files import (
     create_private,
@@ -26,7 +27,7 @@ from consensus.runtime.system.files import (
     replace_file,
 )
 from statemachines.sqlite.store import tables
-from statemachines.sqlite.store.errors import storage_errors
+from statemachines.sqlite.store.errors import check_files, storage_errors
 from statemachines.sqlite.store.session import SessionSettings, connect
 from statemachines.sqlite.store.store import Store, in_thread
 from statemachines.sqlite.store.temporary import provide_temporary_directory
@@ -60,7 +61,12 @@ class Directory:
         self._remove_leftovers()
         with storage_errors(self._path):
             provide_temporary_directory(self._path)
-        self.store = self._open(self._current)
+        try:
+            self.store = self._open(self._current)
+        except StorageError as error:
+            if not isinstance(error, DataDamaged):
+                check_files(self._current)
+            raise
 
     def close(self) -> None:
         if self.store is not None:
@@ -110,8 +116,9 @@ class Directory:
             self._remove("state-*.sqlite*")
 
     def _remove(self, pattern: str) -> None:
-        for file in matching_files(self._path, pattern):
-            if not (file.name.startswith(self._current.name) and self._current.exists()):
+        files = matching_files(self._path, pattern)
+        for file in files:
+            if not (file.name.startswith(self._current.name) and self._current in files):
                 remove_leftover(file)
 
 

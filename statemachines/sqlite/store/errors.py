@@ -3,10 +3,13 @@
 The result code alone does not separate them. SQLite reports ``SQLITE_CORRUPT`` for an intact file
 whose index does not match its table, and ``SQLITE_FULL`` for a table that has no rowid left. Both
 codes therefore count as a fault of this member only after a check has confirmed the fault.
+
+SQLite also reports a read error (EIO) as ``SQLITE_CORRUPT``, which must not begin a repair.
 """
 
 from __future__ import annotations
 
+import errno
 import os
 import sqlite3
 import tempfile
@@ -16,6 +19,7 @@ from pathlib import Path
 from typing import Final
 
 from consensus.errors import DataDamaged, StorageError
+from consensus.runtime.system.file_errors import check_readable, with_remedy
 from consensus.runtime.system.files import is_shortage
 
 _OF_THE_STATEMENT: Final = (
@@ -36,6 +40,10 @@ _BROKEN_PAGES: Final = "*** in database main ***"
 _PROBE_BYTES: Final = 1024 * 1024
 
 Connect = Callable[[Path], sqlite3.Connection]
+
+
+class Unreadable(StorageError):
+    """The system cannot read a database that may be intact. The member stops, even in a query."""
 
 
 def code_of(error: BaseException) -> int:
@@ -67,8 +75,7 @@ def confirmed_fault(
     if isinstance(error, MemoryError):
         return None
     if suggests_damage(error):
-        is_damaged = _has_broken_pages(path, connect)
-        return DataDamaged(f"{path} is damaged: {error}") if is_damaged else None
+        return _page_fault(error, path, connect)
     if code_of(error) & 0xFF == sqlite3.SQLITE_FULL and _has_space(path.parent):
         return None
     return _unusable(error, path)
@@ -99,6 +106,28 @@ class storage_errors:
             raise storage_error(error, self._path, self._connect) from error
 
 
+def check_files(path: Path) -> None:
+    """Raise ``Unreadable`` with the system's error, which SQLite hides; see ``check_readable``."""
+    try:
+        for suffix in "", "-wal", "-shm":
+            check_readable(Path(f"{path}{suffix}"))
+    except StorageError as error:
+        raise Unreadable(*error.args) from error
+
+
+def _page_fault(error: BaseException, path: Path, connect: Connect) -> StorageError | None:
+    """Pages are damaged only if they are wrong before and after the system has read all of them."""
+    if not _has_broken_pages(path, connect):
+        return None
+    try:
+        check_files(path)
+    except Unreadable as unreadable:
+        return unreadable
+    if _has_broken_pages(path, connect):
+        return DataDamaged(f"{path} is damaged: {error}")
+    return Unreadable(*_unusable(error, path).args)
+
+
 def _unusable(error: BaseException, path: Path) -> StorageError:
     if code_of(error) & 0xFF == sqlite3.SQLITE_FULL:
         return StorageError(
@@ -107,7 +136,12 @@ def _unusable(error: BaseException, path: Path) -> StorageError:
         )
     if is_shortage(error):
         return StorageError(f"cannot use {path}: this process has no free file descriptors")
-    return StorageError(f"cannot use {path}: {str(error) or type(error).__name__}")
+    cause, number = str(error) or type(error).__name__, getattr(error, "errno", None)
+    if suggests_damage(error):  # but a check has found none
+        cause, number = "a read has failed", errno.EIO
+    elif code_of(error) & 0xFF == sqlite3.SQLITE_IOERR:
+        number = errno.EIO
+    return StorageError(with_remedy(f"cannot use {path}: {cause}", number))
 
 
 def _has_broken_pages(path: Path, connect: Connect) -> bool:

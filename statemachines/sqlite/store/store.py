@@ -24,7 +24,7 @@ from consensus.runtime.system.files import is_shortage, when_available
 from statemachines.sqlite.definitions import defined_names
 from statemachines.sqlite.store import tables
 from statemachines.sqlite.store.batches import Batches
-from statemachines.sqlite.store.errors import storage_errors
+from statemachines.sqlite.store.errors import Unreadable, storage_errors
 from statemachines.sqlite.store.hashing import hash_tables
 from statemachines.sqlite.store.pages import Files, PageSnapshot
 from statemachines.sqlite.store.quick import QuickReads
@@ -227,8 +227,8 @@ class Store:
             self.end_read(read.reader)
 
     def note_failure(self, error: Exception | None) -> None:
-        """Let the next batch raise the error of a query if the file is damaged."""
-        if isinstance(error, DataDamaged):
+        """Let the next batch raise the error of a query if the file is damaged or unreadable."""
+        if isinstance(error, DataDamaged | Unreadable):
             self.failure = error
 
     @contextlib.contextmanager
@@ -278,7 +278,7 @@ class Store:
             try:
                 with self.writer.storage_errors():
                     return hash_tables(connection)
-            except DataDamaged as error:
+            except (DataDamaged, Unreadable) as error:
                 self.failure = error
                 raise
             finally:

@@ -322,31 +322,18 @@ class BadBlock(RealFileSystem):
         return file
 
 
-@pytest.mark.parametrize("block", [1, 2, 15], ids=["opening", "records", "tail"])
+@pytest.mark.parametrize("block", [0, 1, 2, 15], ids=["header", "opening", "records", "tail"])
 @pytest.mark.parametrize("segment", [0, -1])
-def test_a_read_error_is_damage(tmp_path: Path, segment: int, block: int) -> None:
-    """The member can then be repaired, as after other damage."""
+def test_a_read_error_is_no_damage(tmp_path: Path, segment: int, block: int) -> None:
+    """The error may pass, and all members may have it at once."""
     filled(tmp_path, 30).close()
     name = segments(tmp_path)[segment]
     log = WriteAheadLog(BadBlock(tmp_path, name, block), segment_bytes=SEGMENT_BYTES)
-    with pytest.raises(LogDamaged, match="it cannot be read") as damaged:
+    with pytest.raises(StorageError, match="opening the log failed"):
         log.open()
-    assert damaged.value.segment == name
-    log.salvage(damaged.value)
-    log.close()
     log, recovered = open_log(tmp_path)
-    assert recovered.hard_state.term > 0, "it returned in a term in which it may have voted"
+    assert recovered.last_index == 30
     log.close()
-
-
-def test_the_term_is_unknown_if_the_first_block_cannot_be_read(tmp_path: Path) -> None:
-    filled(tmp_path).close()
-    name = segments(tmp_path)[-1]
-    log = WriteAheadLog(BadBlock(tmp_path, name, 0), segment_bytes=SEGMENT_BYTES)
-    with pytest.raises(LogDamaged, match="it cannot be read") as damaged:
-        log.open()
-    with pytest.raises(LogDamaged):
-        log.salvage(damaged.value)
 
 
 @pytest.mark.parametrize("which", [0, 1])

@@ -121,7 +121,7 @@ def _synced_place(world: World) -> tuple[Path, int]:
 async def _fail_log(world: World, when: str) -> str:
     if when == "while down":
         world.kill()
-        return _spoil(world, *await asyncio.to_thread(_synced_place, world))
+        return await _spoil(world, *await asyncio.to_thread(_synced_place, world))
     world.mark()
     world.disk.command(errors_in=".wal", sync_errors=1)
     return "a sync of the log fails"
@@ -155,7 +155,7 @@ async def _fail_snapshot(world: World, when: str) -> str:
         world.launch()
         return "a sync of a snapshot that is being received fails"
     file = await _received(world)
-    return _spoil(world, file, world.rng.randrange(file.stat().st_size))
+    return await _spoil(world, file, world.rng.randrange(file.stat().st_size))
 
 
 async def _received(world: World) -> Path:
@@ -216,7 +216,7 @@ async def _fail_database(world: World, when: str) -> str:
         world.ledger.go.clear()
         world.kill()
         place = _draw(world, ("value",))
-        return _spoil(world, database, place.offset)
+        return await _spoil(world, database, place.offset)
     world.mark()
     world.disk.command(errors_in=DATABASE_NAME, sync_errors=1)
     return "a sync of the database fails"
@@ -324,12 +324,14 @@ def flip_bit(world: World, file: Path, offset: int, bit: int | None = None) -> s
     return f"bit {bit} at {offset} of {file.name}"
 
 
-def _spoil(world: World, file: Path, offset: int) -> str:
-    """Make a block of a file of the stopped victim unreadable, and start the victim."""
+async def _spoil(world: World, file: Path, offset: int) -> str:
+    """Start the stopped victim with an unreadable block, until it has stopped with its advice."""
     path = "/" + str(file.relative_to(world.victim.data))
     world.mark()
     world.disk.command(unreadable=[[path, offset]])
     world.launch()
+    await wait_until(lambda: "If the error recurs" in world.logged(), PATIENCE_S, "it has stopped")
+    world.disk.heal()
     return f"the block at {offset // 4096 * 4096} of {file.name} cannot be read"
 
 

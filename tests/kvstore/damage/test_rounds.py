@@ -14,7 +14,7 @@ from tests.kvstore.damage_rounds import markdown_of, rounds_of_damage, table_of
 
 pytestmark = pytest.mark.xdist_group("durability")
 
-SAMPLE = (Cell("log", "bit flip", "while down"),)
+SAMPLE = (Cell("log", "bit flip", "while down"), Cell("database", "EIO", "while down"))
 
 
 @pytest.mark.slow
@@ -23,7 +23,7 @@ async def test_a_sample_of_damage_under_load(tmp_path: Path) -> None:
         unavailable(unavailable_reason())
     assert set(SAMPLE) <= set(CELLS)
     outcomes = await rounds_of_damage(tmp_path, 1, seed=7, cells=SAMPLE, still_puts=SNAPSHOT_COUNT)
-    assert [each.problems for each in outcomes] == [[]], outcomes
+    assert [each.problems for each in outcomes] == [[], []], outcomes
     assert [each.cell for each in outcomes] == [str(cell) for cell in SAMPLE]
     assert all(each.word and each.answers for each in outcomes), outcomes
     assert len(table_of(outcomes).rows) == len(SAMPLE)

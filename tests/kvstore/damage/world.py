@@ -84,11 +84,15 @@ class World:
         self.marked_at = time.monotonic()
         self._said = self.victim.log.stat().st_size
 
-    def word(self) -> str:
-        """Return the victim's first report of damage since the last mark, or ""."""
+    def logged(self) -> str:
+        """Return the victim's log since the last mark."""
         with self.victim.log.open("rb") as log:
             log.seek(self._said)
-            lines = log.read().decode(errors="replace").splitlines()
+            return log.read().decode(errors="replace")
+
+    def word(self) -> str:
+        """Return the victim's first report of damage since the last mark, or ""."""
+        lines = self.logged().splitlines()
         return next((text for line in lines if (text := problem_in(line))), "")
 
     def kill(self) -> None:

@@ -13,6 +13,7 @@ import attrs
 from consensus.errors import ReadFailed, StorageError
 from consensus.raft.messages import SnapshotMeta
 from consensus.runtime.checksums import extend_crc32c
+from consensus.runtime.system.file_errors import file_error
 from consensus.statemachine import StateSnapshot
 from consensus.storage.jobs import Job, RunJob
 from consensus.storage.snapshots import SnapshotStore, SnapshotWriter, StoredMeta, file_name
@@ -70,7 +71,7 @@ class SnapshotFile:
             job()
         except OSError as error:
             self._remove()
-            raise StorageError(f"writing a snapshot failed: {error}") from error
+            raise file_error("writing a snapshot failed", error) from error
 
     def _open(self, store: SnapshotStore, meta: StoredMeta) -> None:
         self._writer = store.writer(meta)

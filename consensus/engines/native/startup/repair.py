@@ -101,8 +101,8 @@ def reverted_reason(error: CommittedEntriesDiffer) -> str:
     """Return why a member halts whose group has two histories. Only an operator can choose one."""
     follower = error.follower
     return (
-        f"{error}: other directories were probably replaced by older copies. Either stop "
-        f"{follower}, start the others, and replace {follower}; or stop the others, and restart "
-        f"{follower} with force_new_cluster (--force-new-cluster). Writes that only the stopped "
-        "members have are lost"
+        f"{error}: other directories were probably replaced by older copies. To keep {follower}'s "
+        f"data, stop the others. Then start {follower} and restore its serializable backup, or "
+        f"start it with force_new_cluster (--force-new-cluster). Otherwise replace {follower}. "
+        "Writes that only the abandoned members have are lost"
     )

@@ -245,7 +245,7 @@ def test_log_without_its_snapshot_is_repaired() -> None:
     assert f"snapshot {name}" in again.driver.damage
     assert core.repairing and core.term == TERM + 1
     assert core.log.last_index == core.applied_index == 0
-    assert again.snapshot_files.names() == []
+    assert again.snapshot_files.names() == [f"{name}.damaged"]
 
 
 def test_distrusted_machine_is_rebuilt() -> None:

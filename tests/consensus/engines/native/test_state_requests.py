@@ -196,3 +196,21 @@ async def test_a_learner_of_a_single_voter_is_rebuilt(tmp_path: Path) -> None:
         async with learner() as node:
             await wait_until(lambda: node.status().applied_index > 0, PATIENCE_S)
             assert await node.query(Counter.encode("read"), timeout_s=PATIENCE_S) == 5
+
+
+async def test_a_damaged_snapshot_does_not_hide_the_one_that_arrives(tmp_path: Path) -> None:
+    async with group(tmp_path, machine=lambda name: Faulty()) as running:
+        await running.propose(3)
+        name = await running.follower()
+        engine = running.engine(name)
+        await wait_until(lambda: len(engine.member.releases) == 2, PATIENCE_S, "both are known")
+        await running.stop(name)
+        damaged = engine.data_directory / "snap" / f"{1000:020}-{1:020}.snap"
+        damaged.write_bytes(bytes(100))
+        await running.start(name)
+        await wait_until(lambda: running.engine(name).has_state, PATIENCE_S, "it has a state")
+        await running.caught_up()
+        await running.stop(name)
+        await running.start(name)
+        assert not running.engine(name).member.driver.damage
+        assert damaged.with_suffix(".snap.damaged").read_bytes() == bytes(100)

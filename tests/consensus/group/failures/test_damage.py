@@ -11,6 +11,7 @@ from consensus.errors import DataDamaged
 from consensus.group import discarded
 from consensus.machines.adapter import adapter_of
 from consensus.statemachine import BytesSnapshot
+from consensus.storage.kept_copies import prune
 from tests.consensus.group.failures.machines import Shelf, Table
 from tests.waiting import wait_until_sync
 
@@ -73,7 +74,7 @@ def test_no_discard_overwrites_a_kept_state(tmp_path, is_link):
 
     assert texts() == ["damaged", "[5, 1]", "[6, 1]"]
     assert directory.is_symlink() == is_link
-    discarded.prune(tmp_path)
+    prune(tmp_path)
     assert texts() == ["damaged", "[6, 1]"]
 
 

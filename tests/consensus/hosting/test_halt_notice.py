@@ -1,0 +1,108 @@
+"""A member that halts tells its peers why, in words that contain no data."""
+
+import contextlib
+import resource
+import subprocess
+import sys
+
+import pytest
+
+from consensus import Replica, SyncClient, proxy
+from consensus.launcher.ports import free_addresses
+from consensus.problems import Code
+from statemachines import Counter
+from tests.consensus.hosting.reports.waiting import wait_for
+from tests.drills.members import group  # noqa: F401
+from tests.upgrade.releases import previous_release
+
+# ruff: noqa: F811
+
+pytestmark = pytest.mark.slow
+
+OLD_MEMBER = """
+import sys
+from consensus import Replica
+from statemachines import Counter
+
+name, directory, client_address, *addresses = sys.argv[1:]
+replica = Replica(name, dict(zip("abc", addresses)), directory, client_address=client_address)
+replica.replicate(Counter())
+with replica:
+    sys.stdin.read()
+"""
+
+
+def unreachable(report):
+    return [problem for problem in report.problems if problem.code is Code.MEMBER_UNREACHABLE]
+
+
+def halt(replica):
+    async def halt_node(node):
+        node.halt("the customer's name")
+
+    replica._run(halt_node)
+
+
+@pytest.mark.parametrize("leader", "ac")
+def test_the_peers_quote_the_notice_until_the_member_returns(group, leader):
+    group.create("founded")
+    if group["a"].report().leader != leader:
+        group["a"].transfer_leadership(leader)
+    group.assert_whole("abc")
+    halt(group["c"])
+    for name in "ab":
+        problem = group.problem(name, "member-unreachable", "has halted")
+        assert problem.cause == "the member c has halted: its state machine cannot continue"
+        assert "follow the advice in that member's log" in problem.remedy
+        assert "customer" not in str(group[name].report().to_json())
+    group.run("c")
+    group.assert_whole("abc")
+    group.stop("c")
+    problem = group.problem("a", "member-unreachable")
+    assert "halted" not in problem.cause
+    assert problem.remedy.startswith("First read that member's log")
+
+
+def test_a_halted_member_does_not_cancel_its_notice(group):
+    """Until it is stopped, its peers can connect to it again."""
+    group.create("founded")
+
+    async def halt_and_meet_a(node):
+        member = node.engine.member
+        member._halt("a test")
+        member.peers.peer_introduced("a", group.at["a"], 0)
+        return member.transport.knows("a")
+
+    assert not group["c"]._run(halt_and_meet_a)
+
+
+@pytest.mark.parametrize(("leader", "victim"), ["ab", "ac", "cb", "ca"])
+def test_old_and_new_members_survive_each_others_halt(tmp_path, leader, victim):
+    """``a`` runs the previous release. In "cb" and "ab", it also gets the leader's report."""
+    *addresses, old_client = free_addresses(4)
+    command = [sys.executable, "-c", OLD_MEMBER, "a", tmp_path / "a", old_client, *addresses]
+    with contextlib.ExitStack() as running:
+        old = subprocess.Popen(command, cwd=previous_release().tree, stdin=subprocess.PIPE)
+        running.enter_context(old)
+        running.callback(old.kill)
+        members = dict(zip("abc", addresses, strict=True))
+        new = {name: Replica(name, members, tmp_path / name) for name in "bc"}
+        counters = {name: replica.replicate(Counter()) for name, replica in new.items()}
+        for replica in new.values():
+            running.enter_context(replica)
+        survivor = "b" if victim == "c" else "c"
+        report = wait_for(new[survivor].report, lambda it: it.tolerated_failures == 1)
+        if report.leader != leader:
+            new[survivor].transfer_leadership(leader)
+        if victim == "a":
+            resource.prlimit(old.pid, resource.RLIMIT_FSIZE, (1, 1))
+        else:
+            halt(new[victim])
+        counters[survivor].add(1)
+        (problem,) = unreachable(wait_for(new[survivor].report, unreachable))
+        assert ("has halted" in problem.cause) == (victim != "a")
+        if victim != "a":
+            client = running.enter_context(SyncClient([old_client]))
+            wait_for(client.report, unreachable)
+            proxy(client, Counter).add(1)
+        assert counters[survivor].read() == 1 + (victim != "a")
