@@ -32,7 +32,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.job }} tolerates fewer failures than it should"
-          description: "`raftyard status` names the missing voters. Repair or replace them."
+          description: "`raftyard status` names the missing voters. Read their logs before you replace any."
 
       - alert: RaftyardProblem
         expr: |

@@ -276,14 +276,20 @@ GUARANTEES = {
             "consensus/group/failures/test_damage "
             "a_member_that_has_lost_a_state_does_not_replay_its_log",
         ],
+        "deletes none before its replacement has arrived": [
+            "file_faults/test_file_faults no_intact_file_is_deleted_and_changed_bytes_are_repaired",
+        ],
+        "The member stops without discarding anything": [
+            "file_faults/test_file_faults a_sample_of_all_files_and_faults",
+            "drills/test_members_files no_member_may_open_its_snapshots",
+            "drills/test_members_files a_block_of_one_disk_stays_unreadable",
+        ],
         "keeps its log and its vote": [
             "consensus/engines/native/test_state_requests "
             "a_rebuilt_member_keeps_its_vote_and_replays_nothing",
         ],
-        "may delete its snapshots": [
+        "may rename intact files": [
             "consensus/engines/native/test_repair log_without_its_snapshot_is_repaired",
-        ],
-        "moves the damaged files aside": [
             "consensus/storage/test_wal salvage_keeps_the_damaged_segments",
         ],
         "does not vote until it has caught up": [

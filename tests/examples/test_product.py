@@ -10,6 +10,7 @@ import shutil
 import signal
 import subprocess
 import sys
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import httpx
@@ -535,3 +536,63 @@ def test_a_server_exits_when_its_member_halts(versions, servers, load):
     server.start(versions.first)
     server.wait_for("serving")
     load.verify(server)
+
+
+@pytest.mark.slow
+@pytest.mark.drill("PRODUCT.md#after-a-revert-of-hosts")
+@pytest.mark.parametrize("snapshot_entries", [10_000])  # a snapshot would hide the revert
+def test_the_only_host_that_was_not_reverted_keeps_the_orders(versions, servers, load):
+    a, b, c = servers
+    for server in b, c:
+        install(server, JOIN, versions.first, a)
+    for server in a, b:
+        server.stop()
+        shutil.copytree(server.home / "data", server.home / "last night")
+        server.start(versions.first)
+        server.wait_for("ready")
+    load.wait_for_orders(20)
+    load.stop()
+    load.verify(c)
+    for server in c, a, b:
+        server.stop()
+    for server in a, b:
+        shutil.rmtree(server.home / "data")
+        (server.home / "last night").rename(server.home / "data")
+        server.start(versions.first)
+    a.wait_for("ready")
+    assert len(a.orders()) < load.acknowledged
+    a.wait_for("ready", "member-unreachable")
+    assert "First read that member's log" in a.request("GET", "/health/ready").text
+
+    def has_told_the_others():
+        """Act as systemd. If the leader is the one that halts, it exits with the same advice."""
+        for server in servers:
+            if server.process.poll() is not None:
+                server.start(versions.first)
+        time.sleep(1)
+        with contextlib.suppress(httpx.TransportError):
+            told.extend(each.request("GET", "/health/ready").text for each in (a, b))
+        return any("has halted" in each for each in told)
+
+    told = []
+    wait_until_sync(has_told_the_others, TIMEOUT_S)
+    name = json.loads((c.home / "data/identity.json").read_text())["member"]
+    notice = next(each for each in told if "has halted" in each)
+    assert f"{name} has committed entries that the leader lacks, as after a revert" in notice
+    assert "Keep all data directories, and follow the advice in that member's log" in notice
+    advice = f"stop the others. Then start {name} and restore its serializable backup"
+    assert advice in "".join(server.log.read_text() for server in servers)
+
+    for server in servers:
+        server.kill()
+    c.start(versions.first)
+    c.wait_for("live")
+    c.request("POST", "/admin/backup?consistency=serializable").raise_for_status()
+    c.stop()
+    for server in servers:
+        (server.home / "data").rename(server.home / "former")
+    install(c, "--restore", versions.first)
+    for server in a, b:
+        install(server, JOIN, versions.first, c)
+    load.verify(*servers)
+    wait_until_sync(lambda: all(tolerated_failures(each) == 1 for each in servers), TIMEOUT_S)
