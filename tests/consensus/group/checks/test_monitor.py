@@ -68,7 +68,7 @@ async def test_the_member_machine_and_attribute_are_named_until_the_member_is_re
     assert (
         "shop.orders" in str(logs) and "secret" not in str(logs) and "shop.count" not in str(logs)
     )
-    assert has_problem("Back up every member", a)() and has_problem("not always right", a)()
+    assert has_problem("Back up every member", a)() and has_problem("may be wrong", a)()
     await c.stop()
     c = await start("c", MachineSet(shop=Orders()))
     await wait_until(lambda: c.group.monitor.differences.compared_index == 1)
