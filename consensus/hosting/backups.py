@@ -24,6 +24,7 @@ from consensus.report import BackupReport
 from consensus.runtime.clock import Clock, SystemClock
 from consensus.runtime.concurrency.tasks import cancel_and_wait
 from consensus.runtime.concurrency.threads import in_thread
+from consensus.runtime.logerrors import loggable_summary
 from consensus.runtime.logs import get_logger
 from consensus.runtime.timeouts import READ_TIMEOUT_S
 from consensus.statemachine import releasing
@@ -39,6 +40,8 @@ POLL_S: Final = 0.1
 RETRY_S: Final = 1.0
 RETRY_S_MAX: Final = 300.0
 """The pause after a failure, which doubles with each further one. It is at most the interval."""
+
+_IN_ROLLOUT: Final = "this member is in a rollout, and its other problems say what it waits for"
 
 _NOT_A_PATH: Final = re.compile(r"[^/]+:[/~]|[^/]+@[^/]+:|[~$]")
 """The beginning of a URL, of a target of scp, or of a word that a shell has not expanded."""
@@ -68,6 +71,16 @@ async def encode_blocks(source: BackupSource) -> AsyncGenerator[bytes, None]:
             block.clear()
         await asyncio.sleep(0)
     yield bytes(block)
+
+
+async def _scheduled_blocks(node: Node) -> AsyncGenerator[bytes, None]:
+    """Like ``backup_blocks``, but the message of a storage error has nothing of the program."""
+    try:
+        async with contextlib.aclosing(backup_blocks(node)) as blocks:
+            async for block in blocks:
+                yield block
+    except (OSError, StorageError) as error:
+        raise StorageError(f"cannot read the state: {loggable_summary(error)}") from None
 
 
 class _Saved(NamedTuple):
@@ -165,7 +178,9 @@ class BackupSchedule:
                 await wait_ready(node.engine.scaled_timeout_s(READ_TIMEOUT_S))
                 await self._save(node, series)
             except Exception as error:  # a ``StorageError`` of a task would halt the member
-                self._record_failure(error)
+                # The problem of a rollout can quote a migration's error, and a read repeats it.
+                is_in_rollout = isinstance(error, ReadFailed) and node.group.rollout.preparation
+                self._record_failure(ReadFailed(_IN_ROLLOUT) if is_in_rollout else error)
                 retry_s = time.monotonic() + min(pause_s, self._interval_s)
                 pause_s = min(2 * pause_s, RETRY_S_MAX)
             else:
@@ -191,7 +206,7 @@ class BackupSchedule:
     async def _save(self, node: Node, series: BackupSeries) -> None:
         async def blocks() -> AsyncGenerator[bytes, None]:
             size = 0
-            async with contextlib.aclosing(backup_blocks(node)) as produced:
+            async with contextlib.aclosing(_scheduled_blocks(node)) as produced:
                 async for block in produced:
                     size += len(block)
                     await unless_stalled(in_thread(series.check_space, size), self._directory)

@@ -24,6 +24,7 @@ from shop_admin import setting
 
 import consensus
 from consensus import ChangeRefused, ConsensusError, Consistency, Refused, Replica, with_options
+from consensus.problems import Code
 from statemachines import Lease, Locks, singleton
 
 
@@ -178,13 +179,13 @@ async def lock_upgrade() -> bool:
     return bool(lock["held"])
 
 
-NETWORK_PROBLEMS = {"no-leader", "not-joined", "member-unreachable", "member-refused"}
+DATA_FREE_CODES = {code.value for code in Code if code.is_data_free}
 
 
 def without_data(fields: dict[str, Any]) -> dict[str, Any]:
     """Omit the keys and arguments of timers, and the messages that can quote stored data."""
     private = {"key", "arguments", "halted", "trial_omission"}
-    if fields.get("code") not in NETWORK_PROBLEMS:
+    if fields.get("code") not in DATA_FREE_CODES:
         private |= {"text", "cause"}
     return {name: value for name, value in fields.items() if name not in private}
 
