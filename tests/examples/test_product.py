@@ -58,6 +58,13 @@ def test_systemd_accepts_the_unit(tmp_path):
     assert unit.name not in subprocess.check_output(command, stderr=subprocess.STDOUT, text=True)
 
 
+@pytest.mark.slow
+def test_the_unit_has_an_exposure_of_at_most_4():
+    command = [require_program("systemd-analyze"), "security", "--offline=true", "--threshold=40"]
+    done = subprocess.run([*command, EXAMPLE / "shop.service"], capture_output=True, text=True)
+    assert done.returncode == 0 and "exposure level" in done.stdout, done
+
+
 def run_from_checkout(home, program, **settings):
     variables = {
         "SHOP_HOME": str(home),
