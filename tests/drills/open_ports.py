@@ -9,6 +9,7 @@ import contextlib
 import itertools
 import json
 import re
+import socket
 import ssl
 import subprocess
 import sys
@@ -19,6 +20,7 @@ import pytest
 
 from consensus import Replica, SyncClient, proxy
 from consensus.launcher.ports import free_ports
+from consensus.runtime.security.credentials import context_of_client
 from consensus.transport.handshake import describe_group
 from statemachines import Counter
 from tests.certificates import Authority
@@ -211,6 +213,24 @@ def test_a_declaration_silences_the_warning_and_opens_nothing(host, settings, me
         assert downloads_backup(member.client) == TABLE[settings][0]
         assert member.passes("health/strict")
         assert not any("client port" in each for each in member.warnings())
+
+
+@pytest.mark.filterwarnings("ignore:ssl.TLSVersion.TLSv1_1")
+@pytest.mark.parametrize("has_certificate", [False, True])
+def test_the_versions_of_tls_are_those_in_the_security_page(has_certificate, member):
+    def accepts(version):
+        tls = trusting_context() if has_certificate else context_of_client(SECRET)
+        tls.set_ciphers("ALL:@SECLEVEL=0")
+        tls.minimum_version = tls.maximum_version = ssl.TLSVersion[f"TLSv{version}"]
+        name = getattr(tls, "server_name", None)
+        with contextlib.suppress(OSError), socket.create_connection(address, WAIT_S) as connection:
+            tls.wrap_socket(connection, server_hostname=name).close()
+            return True
+
+    address = "127.0.0.1", member.client
+    with member.serve(True, has_certificate, False):
+        accepted = [*filter(accepts, ["1_1", "1_2", "1_3"])]
+    assert accepted == (["1_2", "1_3"] if has_certificate else ["1_3"])
 
 
 def test_requiring_client_certificates_closes_the_port(member, files):

@@ -7,7 +7,11 @@ import sys
 
 import pytest
 
+from consensus import SyncClient, proxy
 from consensus.launcher.ports import free_addresses
+from statemachines import Counter
+from tests.certificates import Authority
+from tests.ports import reserved_addresses
 from tests.waiting import wait_until_sync
 
 pytestmark = [pytest.mark.slow, pytest.mark.new_interpreter]
@@ -51,28 +55,41 @@ with replica, SyncClient([{address!r}], secret=create_credential({SECRET!r})) as
     assert done.stderr.count("Ed25519, which this host's OpenSSL policy") == 1
 
 
-def test_both_members_name_the_policy_of_one(restricted, tmp_path):
-    addresses = free_addresses(4)
-    cluster = f"--initial-cluster=a=http://{addresses[0]},b=http://{addresses[1]}"
+@contextlib.contextmanager
+def two_members(directory, addresses, environments, scheme, *flags):
+    cluster = f"--initial-cluster=a={scheme}://{addresses[0]},b={scheme}://{addresses[1]}"
     with contextlib.ExitStack() as running:
-        for place, (name, variables) in enumerate([("a", restricted), ("b", os.environ)]):
+        for place, name in enumerate("ab"):
             command = [
-                *(f"{sys.prefix}/bin/raftyard", "serve", "statemachines:Counter", cluster),
-                *(f"--name={name}", f"--listen-peer-urls=http://{addresses[place]}"),
-                f"--listen-client-urls=http://{addresses[2 + place]}",
+                *(f"{sys.prefix}/bin/raftyard", "serve", "statemachines:Counter", cluster, *flags),
+                *(f"--name={name}", f"--listen-peer-urls={scheme}://{addresses[place]}"),
+                f"--listen-client-urls={scheme}://{addresses[2 + place]}",
             ]
-            log = running.enter_context((tmp_path / name).open("w"))
-            environment = {**variables, "RAFTYARD_SECRET": SECRET}
-            process = subprocess.Popen(
-                command, cwd=tmp_path, env=environment, stdout=log, stderr=log
-            )
-            running.enter_context(process)
-            running.callback(process.kill)
+            log = running.enter_context((directory / name).open("w"))
+            options = {"cwd": directory, "env": environments[place], "stdout": log, "stderr": log}
+            running.callback(running.enter_context(subprocess.Popen(command, **options)).kill)
+        yield
 
-        def has_refused(name, words):
-            lines = (tmp_path / name).read_text().splitlines()
-            return any("a peer was refused" in line and words in line for line in lines)
 
-        wait_until_sync(lambda: has_refused("a", "this host's OpenSSL policy"), WAIT_S)
+def test_both_members_name_the_policy_of_one_and_certificates_work(restricted, tmp_path):
+    def has_refused(name, words):
+        lines = (tmp_path / name).read_text().splitlines()
+        return any("a peer was refused" in line and words in line for line in lines)
+
+    members = tmp_path, reserved_addresses(4), [restricted, os.environ]
+    (tmp_path / "secret").write_text(SECRET)
+    with two_members(*members, "http", "--secret-file=secret"):
+        wait_until_sync(lambda: has_refused("a", "Use certificates instead"), WAIT_S)
         wait_until_sync(lambda: has_refused("b", "it does not allow Ed25519"), WAIT_S)
     assert "another secret" not in (tmp_path / "a").read_text()
+
+    authority = Authority(tmp_path)
+    cert, key = authority.sign("member")
+    files = {"cert": cert, "key": key, "trusted-ca": authority.file}
+    flags = [f"--{port}{name}-file={files[name]}" for name in files for port in ("", "peer-")]
+    with (
+        two_members(*members, "https", *flags),
+        SyncClient(members[1][2], cacert=authority.file, cert=cert, key=key) as client,
+    ):
+        assert proxy(client, Counter, timeout_s=WAIT_S).add(5) == 5
+    assert "Ed25519" not in (tmp_path / "a").read_text()
