@@ -62,7 +62,7 @@ class Dialer:
         self,
         history: EndpointHistory,
         connect: Callable[[Dial], Coroutine[Any, Any, RemoteLink | Failure]],
-        refusals: Refusals | None = None,
+        refusals: Refusals,
     ) -> None:
         self.link: RemoteLink | None = None
         self.successor: RemoteLink | None = None
@@ -71,7 +71,7 @@ class Dialer:
         self.dials: dict[asyncio.Task[None], Dial] = {}
         self._history = history
         self._connect = connect
-        self._refusals = refusals or Refusals([history.endpoint])
+        self._refusals = refusals
         self._dialled_s = -math.inf
         self._redial_s = REDIAL_S
         self._failure: Failure | None = None
