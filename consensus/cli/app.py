@@ -134,6 +134,14 @@ class _Commands(click.Group):
             fail(str(error.__cause__ or error))  # the cause lacks the advice for Python programs
         except ConsensusError as error:
             fail(error)
+        except FileNotFoundError:  # many commands need a temporary directory
+            import tempfile
+
+            try:
+                tempfile.gettempdir()
+            except FileNotFoundError:
+                fail("there is no writable temporary directory. Set TMPDIR to one")
+            raise
 
 
 @click.group(
