@@ -557,7 +557,7 @@ def test_the_only_host_that_was_not_reverted_keeps_the_orders(versions, servers,
         shutil.copytree(server.home / "data", server.home / "last night")
         server.start(versions.first)
         server.wait_for("ready")
-    load.wait_for_orders(20)
+    load.wait_for_orders(100)  # more entries than the others log before they meet c again
     load.stop()
     load.verify(c)
     for server in c, a, b:
@@ -585,7 +585,7 @@ def test_the_only_host_that_was_not_reverted_keeps_the_orders(versions, servers,
     wait_until_sync(has_told_the_others, TIMEOUT_S)
     name = json.loads((c.home / "data/identity.json").read_text())["member"]
     notice = next(each for each in told if "has halted" in each)
-    assert f"{name} has committed entries that the leader lacks, as after a revert" in notice
+    assert f"{name} ({c.address}) has committed entries that the leader lacks, as after" in notice
     assert "Keep all data directories, and follow the advice in that member's log" in notice
     advice = f"stop the others. Then start {name} and restore its serializable backup"
     assert advice in "".join(server.log.read_text() for server in servers)
