@@ -33,6 +33,7 @@ def serve(web_socket, options):
 
     options = json.loads(options)
     os.environ["SHOP_ADDRESS"] = options.pop("address", "")
+    os.environ["SHOP_LISTEN"] = options.get("listen", "")
     os.environ["SHOP_MEMBERS"] = json.dumps(options.pop("members", {}))
     open_replica = partial(Replica.open, **options)
 
