@@ -6,10 +6,12 @@ uvicorn's ``Server`` would take over the process and its signals.
 from __future__ import annotations
 
 import asyncio
+import logging
 import re
 import socket
 import ssl
 import sys
+import time
 import weakref
 from collections.abc import Awaitable, Callable, Sequence
 from http import HTTPStatus
@@ -21,11 +23,16 @@ from uvicorn.protocols.http.h11_impl import H11Protocol
 from uvicorn.server import ServerState
 
 from consensus.runtime.concurrency.tasks import cancel_and_wait
-from consensus.runtime.net.descriptors import Acceptor
+from consensus.runtime.logs import get_logger
+from consensus.runtime.net.descriptors import WARNING_INTERVAL_S, Acceptor
 from consensus.runtime.net.request_limits import UnfinishedRequest
 from consensus.runtime.net.sockets import client_host
 from consensus.runtime.security.rights import identity_of, right_of
 from consensus.runtime.system import forksafety
+
+log = get_logger(__name__)
+_uvicorn_log: Final = logging.getLogger("uvicorn.error.raftyard")
+_uvicorn_log.setLevel(logging.ERROR)  # it warns of each invalid request, without naming the client
 
 App = Callable[[Any, Any, Any], Awaitable[None]]
 """An ASGI application."""
@@ -100,6 +107,12 @@ def _websocket_protocol(**arguments: Any) -> asyncio.Protocol:
     return protocol
 
 
+class _PortState(ServerState):
+    """What the connections of one application share."""
+
+    next_warning_s = 0.0
+
+
 class _Http1Connection(H11Protocol):
     """A connection that does not block the event loop with large requests."""
 
@@ -113,6 +126,7 @@ class _Http1Connection(H11Protocol):
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
         self.conn = _Parser(h11.SERVER, HEADER_BYTES_MAX)
+        self.logger = _uvicorn_log
         super().connection_made(transport)
         forksafety.close_connection_in_children(transport)
         # Each request gets this as scope["state"].
@@ -211,6 +225,15 @@ class _Http1Connection(H11Protocol):
 
     def send_400_response(self, msg: str) -> None:
         """Refuse a request. uvicorn calls this while it handles an exception of h11."""
+        state = cast(_PortState, self.server_state)
+        if time.monotonic() >= state.next_warning_s:
+            state.next_warning_s = time.monotonic() + WARNING_INTERVAL_S
+            log.warning(
+                "a client has sent an invalid HTTP request, or has used TLS on a port without it. "
+                "This is logged at most once a minute",
+                client=self.client and self.client[0],
+                port=self.server and self.server[1],
+            )
         error = sys.exc_info()[1]
         if isinstance(error, h11.RemoteProtocolError):
             if error.error_status_hint == 431:
@@ -271,7 +294,7 @@ class Http1:
     """
 
     def __init__(self, app: App, *, websockets: bool = False) -> None:
-        self._state = ServerState()
+        self._state = _PortState()
         self._config = Config(
             app,
             interface="asgi3",
