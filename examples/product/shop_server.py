@@ -53,6 +53,7 @@ with exit_on_errors():
     replica = Replica.open(
         home / "data",
         address=os.environ.get("SHOP_ADDRESS") or None,
+        listen=os.environ.get("SHOP_LISTEN") or None,
         members=new_addresses(),
         secret=setting("SHOP_SECRET"),
         accepted_secret=os.environ.get("SHOP_ACCEPTED_SECRET"),
