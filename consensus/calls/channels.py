@@ -26,6 +26,7 @@ from consensus.machines.calls.sizes import as_sent
 from consensus.machines.method_machine import MethodMachine
 from consensus.machines.outcomes.results import ErrorResult, decode_result
 from consensus.machines.running import RUNNING
+from consensus.runtime.logerrors import loggable
 from consensus.types import Consistency
 
 Arguments = dict[str, Any]
@@ -45,6 +46,10 @@ _WRITERS: Final[dict[type, Callable[[Any], str]]] = {
     type(None): lambda _: "null",
 }
 _SHORT_LIST_ITEMS: Final = 16
+_UNSUPPORTED: Final = (
+    "an argument cannot be replicated. Convert it, name its class in the method's annotations, or "
+    "call register_type for it"
+)
 
 
 class _NeedsCodec(ValueError):
@@ -182,7 +187,8 @@ class MachineChannel(Channel):
         try:
             return super().bind(method, args, named)
         except InvalidCommand as error:
-            raise InvalidCommand(f"{self.machine.__name__}.{method.name}: {error}") from None
+            reason = f"{self.machine.__name__}.{method.name}: {error}"  # it quotes no value
+            raise loggable(InvalidCommand(reason)) from None
 
     def watch(self, method: Method, arguments: Arguments, options: CallOptions) -> Stream[Any]:
         if warning := method.annotated.contradiction(arguments):
@@ -238,8 +244,9 @@ class MachineChannel(Channel):
         call.encode_result = as_text
         try:
             request = call.encode(self.machine._raftyard_methods.codec)
-        except TypeError:
+        except TypeError as error:
             self._check_json(method, arguments)
+            loggable(error, f"{self.machine.__name__}.{method.name}: {_UNSUPPORTED}")
             raise
         if request.startswith(b'{"values":'):  # its arguments are not plain JSON
             self._check_json(method, arguments)

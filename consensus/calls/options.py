@@ -7,6 +7,7 @@ from typing import Final
 
 import attrs
 
+from consensus.runtime.logerrors import loggable
 from consensus.types import Consistency
 
 KEY_BYTES_MAX: Final = 255
@@ -17,23 +18,25 @@ def _consistency(value: Consistency | str) -> Consistency:
         return value if type(value) is Consistency else Consistency(value)
     except ValueError:
         names = " or ".join(repr(each.value) for each in Consistency)
-        raise ValueError(f"consistency must be {names}, not {value!r}") from None
+        rule = f"consistency must be {names}"
+        raise loggable(ValueError(f"{rule}, not {value!r}"), rule) from None
 
 
 def _seconds(value: float) -> float:
     if isinstance(value, bool) or not isinstance(value, int | float):
-        raise TypeError(f"timeout_s must be a number of seconds, not {value!r}")
+        rule = "timeout_s must be a number of seconds"
+        raise loggable(TypeError(f"{rule}, not {value!r}"), rule)
     if not value > 0:
-        raise ValueError(f"timeout_s must be greater than 0, not {value!r}")
+        raise loggable(ValueError(f"timeout_s must be greater than 0, not {value!r}"))
     return value
 
 
 def _key(value: str | None) -> str | None:
     if value is not None:
         if not isinstance(value, str):
-            raise TypeError(f"idempotency_key must be text, not {type(value).__name__}")
+            raise loggable(TypeError(f"idempotency_key must be text, not {type(value).__name__}"))
         if not 0 < len(value.encode()) <= KEY_BYTES_MAX:
-            raise ValueError(f"idempotency_key must have 1 to {KEY_BYTES_MAX} bytes")
+            raise loggable(ValueError(f"idempotency_key must have 1 to {KEY_BYTES_MAX} bytes"))
     return value
 
 

@@ -20,6 +20,7 @@ from consensus.machines.calls.signatures import Method
 from consensus.machines.calls.tracing import API, PROVIDER, call_span, is_recording
 from consensus.machines.method_machine import MethodMachine
 from consensus.runtime.concurrency.pickling import ProcessBound
+from consensus.runtime.logerrors import loggable
 from consensus.runtime.timeouts import PROPOSE_TIMEOUT_S
 from consensus.types import Consistency
 
@@ -67,7 +68,9 @@ class ProxyMethod(ProcessBound):
     def watch(self, /, *args: Any, **named: Any) -> Stream[Any]:
         """Return the result of a query now and whenever it has changed."""
         if self._method.mark.kind != "query":
-            raise TypeError(f"{self.__qualname__} is a command; only a query can be watched")
+            raise loggable(
+                TypeError(f"{self.__qualname__} is a command; only a query can be watched")
+            )
         arguments = self._channel.bind(self._method, args, named)
         return self._channel.watch(self._method, arguments, self._options)
 
@@ -78,14 +81,18 @@ class _Proxy(ProcessBound):
     _raftyard_target: tuple[type[MethodMachine], Channel, CallOptions]
 
     def __getattr__(self, name: str) -> NoReturn:
-        raise AttributeError(
-            f"{type(self).__name__} has no command or query {name!r}. A method that changes the "
-            "state needs @command, and attributes are read by methods with @query"
+        raise loggable(
+            AttributeError(
+                f"{type(self).__name__} has no command or query {name!r}. A method that changes "
+                "the state needs @command, and attributes are read by methods with @query"
+            )
         )
 
     def __setattr__(self, name: str, value: Any) -> NoReturn:
-        raise AttributeError(
-            f"cannot set {name!r}: a replicated machine is changed by methods with @command"
+        raise loggable(
+            AttributeError(
+                f"cannot set {name!r}: a replicated machine is changed by methods with @command"
+            )
         )
 
     def __repr__(self) -> str:
@@ -216,11 +223,11 @@ def channel_of(proxy: object, function: str) -> tuple[MachineChannel, CallOption
     """Return the channel and the options of a proxy that was passed to ``function``."""
     _, channel, options = _parts_of(proxy, function)
     if not isinstance(channel, MachineChannel):
-        raise TypeError(f"{function} does not work through a {type(channel).__name__}")
+        raise loggable(TypeError(f"{function} does not work through a {type(channel).__name__}"))
     return channel, options
 
 
 def _parts_of(proxy: object, function: str) -> tuple[type[MethodMachine], Channel, CallOptions]:
     if not isinstance(proxy, _Proxy):
-        raise TypeError(f"{function} takes the result of Replica.replicate() or proxy()")
+        raise loggable(TypeError(f"{function} takes the result of Replica.replicate() or proxy()"))
     return proxy._raftyard_target

@@ -10,9 +10,17 @@ import errno
 import os
 import sys
 import traceback
-from typing import Final
+from typing import Final, TypeVar
 
-from consensus.errors import ConfigError, StorageError
+from consensus.errors import (
+    CommandTooLarge,
+    ConfigError,
+    PermissionDenied,
+    Stopped,
+    StorageError,
+)
+
+E = TypeVar("E", bound=BaseException)
 
 RELATED_DEPTH_MAX: Final = 10
 """The longest chain of causes that is followed. A chain can be a cycle."""
@@ -20,18 +28,35 @@ RELATED_DEPTH_MAX: Final = 10
 _OWN_PACKAGES: Final = frozenset({"consensus", "statemachines", "kvstore", "chaos"})
 _LIBRARIES: Final = _OWN_PACKAGES | sys.stdlib_module_names | {"uvloop", "pysyncobj"}
 _OF_THE_HOST: Final = (OSError, ImportError, StorageError, ConfigError)
+_OF_A_CALLER: Final = (CommandTooLarge, PermissionDenied, Stopped)
+"""Raftyard's own messages of these classes have no user data, even if a member has sent them."""
+
+
+def loggable(error: E, text: str = "") -> E:
+    """Return an error whose advice a log will show, even if it has passed through the program.
+
+    ``text`` replaces a message that may quote the user's data.
+    """
+    vars(error)["_raftyard_advice"] = text or str(error)
+    return error
 
 
 def loggable_summary(error: BaseException) -> str:
     """Return the type of an exception, and as much of its reason as cannot be user data.
 
     The message is kept if the error has a true attribute ``is_loggable``, or if it is an error of
-    the host that has passed no code of the program, whose file names may be arguments.
+    the host that has passed no code of the program, whose file names may be arguments. See
+    also ``loggable``.
     """
     kind, packages = type(error), {*_packages_of(error)}
+    is_own = not _OWN_PACKAGES.isdisjoint(_packages_of(error)[-1:])
     is_internal = packages <= _LIBRARIES and not packages.isdisjoint(_OWN_PACKAGES)
     is_of_host = isinstance(error, _OF_THE_HOST) or kind.__module__ == "lmdb"
-    if getattr(error, "is_loggable", False) or (is_internal and is_of_host):
+    if advice := vars(error).get("_raftyard_advice"):
+        reason = advice
+    elif is_own and kind in _OF_A_CALLER:
+        reason = str(error)
+    elif getattr(error, "is_loggable", False) or (is_internal and is_of_host):
         reason = without_program_messages(error)
     elif isinstance(error, OSError) and kind.__module__ == "builtins":  # ssl has its own numbers
         number = error.errno

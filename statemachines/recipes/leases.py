@@ -15,6 +15,7 @@ from consensus.calls.proxies import Machine, channel_of, with_options
 from consensus.errors import ConsensusError, OutcomeUnknown, ProposalDropped, ReadFailed, Refused
 from consensus.runtime.concurrency.portal import Portal
 from consensus.runtime.concurrency.threads import Flag
+from consensus.runtime.logerrors import loggable
 from consensus.runtime.logs import get_logger
 from consensus.runtime.system.host import uptime_s as _now_s
 from statemachines.checks import TTL_MS_MAX
@@ -72,7 +73,7 @@ class Lease:
     def check(self) -> None:
         """Raise ``LeaseLost`` if the lease has been lost."""
         if self.lost:
-            raise LeaseLost(f"{self._what} (token {self.token}) is no longer held")
+            raise loggable(LeaseLost(f"{self._what} (token {self.token}) is no longer held"))
 
     def wait_lost(self, timeout_s: float | None = None) -> bool:
         """Block until the lease is lost or ``timeout_s`` seconds pass, and return ``lost``."""
@@ -207,12 +208,16 @@ def check_proxy(function: str, proxy: object, *machines: type) -> type:
     """Return the one of ``machines`` that ``proxy`` calls; raise ``TypeError`` if there is none."""
     channel, options = channel_of(proxy, function)
     if options.idempotency_key is not None:
-        raise TypeError(f"{function} makes several calls: pass a proxy without idempotency_key")
+        raise loggable(
+            TypeError(f"{function} makes several calls: pass a proxy without idempotency_key")
+        )
     for machine in machines:
         if issubclass(channel.machine, machine):
             return machine
     names = " or ".join(machine.__name__ for machine in machines)
-    raise TypeError(f"{function} takes a proxy of {names}, not of {channel.machine.__name__}")
+    raise loggable(
+        TypeError(f"{function} takes a proxy of {names}, not of {channel.machine.__name__}")
+    )
 
 
 def check_seconds(
@@ -220,9 +225,8 @@ def check_seconds(
 ) -> None:
     """Raise ``ValueError`` unless the machines accept this duration."""
     if not isinstance(seconds, int | float) or not least_s <= seconds <= most_ms / 1000:
-        raise ValueError(
-            f"{name} must be {least_s:g} to {most_ms // 1000} seconds, not {seconds!r}"
-        )
+        rule = f"{name} must be {least_s:g} to {most_ms // 1000} seconds"
+        raise loggable(ValueError(f"{rule}, not {seconds!r}"), rule)
 
 
 def new_owner() -> str:

@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from consensus.errors import InvalidCommand
 from consensus.machines.calls.tracing import TRACE_CONTEXT, TRACEPARENT, TRACESTATE
+from consensus.runtime.logerrors import loggable
 
 METADATA_BYTES_MAX: Final = 1024
 """For all names and values in UTF-8, apart from a valid ``TRACEPARENT``."""
@@ -43,13 +44,17 @@ def checked_metadata(metadata: Any) -> dict[str, str]:
     if not isinstance(metadata, Mapping) or not all(
         isinstance(name, str) and isinstance(value, str) for name, value in metadata.items()
     ):
-        raise TypeError("metadata must map strings to strings: convert other values with str()")
+        raise loggable(
+            TypeError("metadata must map strings to strings: convert other values with str()")
+        )
     if "$" in metadata:  # the codec could read the object as a tagged value
-        raise ValueError('the name "$" is reserved in metadata: use another name')
+        raise loggable(ValueError('the name "$" is reserved in metadata: use another name'))
     if (size := _size(metadata)) > METADATA_BYTES_MAX:
-        raise ValueError(
-            f"the metadata has {size} bytes, and at most {METADATA_BYTES_MAX} are allowed: pass "
-            "larger values as arguments"
+        raise loggable(
+            ValueError(
+                f"the metadata has {size} bytes, and at most {METADATA_BYTES_MAX} are allowed: "
+                "pass larger values as arguments"
+            )
         )
     return dict(metadata)
 

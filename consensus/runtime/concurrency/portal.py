@@ -33,6 +33,7 @@ from consensus.errors import ConsensusError, Halted, OutcomeUnknown, Stopped
 from consensus.runtime.concurrency.threads import Waiter, new_waiter, unpatched
 from consensus.runtime.concurrency.turns import Turns
 from consensus.runtime.concurrency.wakeup import Wakeup
+from consensus.runtime.logerrors import loggable
 from consensus.runtime.system import forksafety
 
 T = TypeVar("T")
@@ -139,7 +140,7 @@ class Portal:
             job.refuse(self.closed_error())
             return
         if self.would_block():
-            job.refuse(RuntimeError(_WOULD_BLOCK))
+            job.refuse(loggable(RuntimeError(_WOULD_BLOCK)))
             return
         job.waiter = waiter = new_waiter()
         try:
@@ -165,7 +166,7 @@ class Portal:
             job.refuse(self.closed_error())
             loop.call_soon(_resolve, [future])  # a caller that retries must not block its loop
         elif self.runs_query() or (self.turns and self.turns.is_own()):  # in a query's own loop
-            job.refuse(RuntimeError(_WOULD_BLOCK))
+            job.refuse(loggable(RuntimeError(_WOULD_BLOCK)))
             future.set_result(None)
         else:
             if is_first:  # one wake-up, after all callers of this iteration
@@ -226,10 +227,11 @@ class Portal:
     def closed_error(self) -> ConsensusError:
         """Return the error for calls after the end of the loop or a fork."""
         if self.is_forked:
-            return Halted(
+            advice = (
                 "this process was forked after the member was started: start the member after "
                 "the fork, or use a client"
             )
+            return loggable(Halted(advice))
         return Stopped(self.closed_reason)
 
     def forked(self) -> None:
