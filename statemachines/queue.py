@@ -6,16 +6,22 @@ import heapq
 import json
 from bisect import bisect_left, insort
 from collections.abc import Iterator
-from typing import Any, ClassVar, Final
+from typing import TYPE_CHECKING, Any, ClassVar, Final, cast
 
 import attrs
 
 from consensus import Refused, command, context, query
 from consensus.calls.wakeups import IN_LINE
+from consensus.machines.adapter import adapter_of
 from consensus.machines.calls.encoding import call_endings
+from consensus.machines.calls.metadata import metadata_of
+from consensus.runtime.behaviours import JOB_FAILURES
 from statemachines.checks import DELAY_MS_MAX, check_integer, check_text, check_ttl_ms, check_value
 from statemachines.rows import Rows
 from statemachines.timed import Key, TimedMachine
+
+if TYPE_CHECKING:
+    from statemachines.rows_adapter import RowsAdapter
 
 ITEMS_MAX: Final = 100_000
 """Items in one queue, claimed, delayed and failed ones included."""
@@ -36,6 +42,17 @@ LAST: Final = "last"
 """The item is claimed, and fails unless this claim ends with ``ack``."""
 FAILED: Final = "failed"
 
+EXPIRED: Final = "claim expired"
+GIVEN_UP: Final = "given up"
+"""The causes of a failure other than an exception."""
+ERROR_METADATA: Final = "raftyard-error"
+"""The metadata of ``release`` that names the class of a worker's exception.
+
+It is not an argument, because older members and the overrides of subclasses ignore metadata. They
+would reject an argument, or halt if an override passes ``**kwargs`` on to an older ``release``.
+"""
+ERROR_CHARACTERS_MAX: Final = 100
+
 
 @attrs.frozen(slots=True)
 class Item:
@@ -53,6 +70,64 @@ class MarkedItem(Item):
     """An item that is ``DELAYED``, ``LAST`` or ``FAILED``. Other rows have no such field."""
 
     mark: str = ""
+
+
+@attrs.frozen(slots=True)
+class QueueItemFailure:
+    """An item's last failure. ``time_ms`` counts from the epoch.
+
+    The fingerprint of an inherited command covers each method of a subclass whose name occurs in
+    the command or its helpers. So they must not gain or lose a likely name, such as ``release`` or
+    ``get``, or an upgrade would look like a changed program. The search does not enter this class.
+    """
+
+    cause: str
+    time_ms: int
+    is_latest: bool = True
+    """False once the item was released without an error, or retried after failing for good."""
+
+    @classmethod
+    def with_cause(cls, queue: Queue, cause: str, clock_ms: int) -> QueueItemFailure | None:
+        """Return None without a cause, or while rows must stay as release 0.11 stores them."""
+        # ``lapse`` can run outside a command, where ``context`` does not work.
+        time = cast("RowsAdapter", adapter_of(queue)).time
+        if not (cause and JOB_FAILURES.applies_in(time.release)):
+            return None
+        return cls(cause[:ERROR_CHARACTERS_MAX], clock_ms + time.offset_ms)
+
+    @classmethod
+    def from_running_call(cls, queue: Queue) -> QueueItemFailure | None:
+        """Return the failure that a worker has reported in the metadata, if any."""
+        error = metadata_of(queue.entry.command).get(ERROR_METADATA, "")
+        return cls.with_cause(queue, error, queue.entry.clock_ms)
+
+
+@attrs.frozen(slots=True)
+class QueueItemWithFailure(MarkedItem):
+    """An item that has failed at least once since ``JOB_FAILURES``. Its mark may be empty."""
+
+    item_failure: QueueItemFailure | None = None
+
+
+def _failure_of_item(item: Item) -> QueueItemFailure | None:
+    return item.item_failure if isinstance(item, QueueItemWithFailure) else None
+
+
+def _earlier_failure(item: Item) -> QueueItemFailure | None:
+    failure = _failure_of_item(item)
+    return failure and attrs.evolve(failure, is_latest=False)
+
+
+def _with_failure(item: Item, failure: QueueItemFailure | None) -> Item:
+    if failure is None:
+        return item
+    return QueueItemWithFailure(**attrs.asdict(item), item_failure=failure)
+
+
+def _is_failing(item: Item) -> bool:
+    """Return whether an item is being retried. A claim counts only when it ends."""
+    failure = _failure_of_item(item)
+    return failure is not None and failure.is_latest and _mark(item) != FAILED
 
 
 def _mark(item: Item) -> str:
@@ -93,6 +168,7 @@ class Queue(TimedMachine):
         self._free: list[int] = []  # ids in order
         self._failed: list[int] = []  # ids in order
         self._delayed = 0
+        self._failing_items = 0
         self._last_id = 0
         self._last_receipt = 0
         self._size = 0
@@ -160,7 +236,7 @@ class Queue(TimedMachine):
         )
         if 0 < deliveries_max <= item.deliveries:
             item = MarkedItem(**attrs.asdict(item), mark=LAST)
-        self._put(identity, item)
+        self._put(identity, _with_failure(item, _failure_of_item(before)))
         return {
             "id": identity,
             "item": json.loads(item.text),
@@ -188,11 +264,12 @@ class Queue(TimedMachine):
     ) -> dict[str, int]:
         """Put a claimed item back in its original position, available after ``delay_ms``.
 
-        Raises ``Refused`` if the claim has expired.
+        Raises ``Refused`` if the claim has expired. To report a failure, pass the name of the
+        exception's class as the call's metadata "raftyard-error", as ``consume`` does.
         """
         check_integer("delay_ms", delay_ms, 0, DELAY_MS_MAX)
         self._claimed(id, receipt, worker)
-        self._return_item(id, delay_ms)
+        self._return_item(id, delay_ms, QueueItemFailure.from_running_call(self))
         return {"id": id}
 
     @command
@@ -212,16 +289,25 @@ class Queue(TimedMachine):
     @command
     def fail_item(self, id: int, receipt: int, worker: str | None = None) -> dict[str, int]:
         """Move a claimed item to ``failed_items``. Raises ``Refused`` if the claim has expired."""
-        item = self._claimed(id, receipt, worker)
-        self._take(id)
-        self._put(id, MarkedItem(item.text, item.deliveries, mark=FAILED))
+        self._claimed(id, receipt, worker)
+        given_up = QueueItemFailure.with_cause(self, GIVEN_UP, self.entry.clock_ms)
+        self._return_item(id, 0, given_up, is_final=True)
         return {"id": id}
 
     @command
     def retry_failed(self, id: int) -> dict[str, int]:
-        """Put a failed item back in its original position, and reset its delivery count to 0."""
-        self._check_failed(id)
-        self._put(id, Item(self._take(id).text))
+        """Put a failed item back in its original position, and reset its delivery count to 0.
+
+        For an item that is delayed after a failure, end the delay and keep the count. That needs
+        Raftyard 0.12 on all members. Raises ``Refused`` for any other item.
+        """
+        check_integer("id", id, 1, NUMBER_MAX)
+        if id in self._items and _mark(item := self._items[id]) == DELAYED and _is_failing(item):
+            self._return_item(id, 0, _failure_of_item(item))
+        else:
+            self._check_failed(id)
+            item = self._take(id)
+            self._put(id, _with_failure(Item(item.text), _earlier_failure(item)))
         return {"id": id}
 
     @command
@@ -253,8 +339,11 @@ class Queue(TimedMachine):
 
         Returns:
             A dictionary for each item, with ``id``, ``item``, ``deliveries``, the ``worker`` and
-            ``receipt`` of its claim, and ``visible_ms`` (when its claim or delay ends). The last
-            three are None where they do not apply.
+            ``receipt`` of its claim, ``visible_ms`` (when its claim or delay ends) and
+            ``last_failure``. The last four are None where they do not apply. A failure has a
+            ``cause`` (an exception's class, "claim expired" or "given up"), ``time_ms``, and
+            ``is_latest``, which is false if the item has since been released without an error, or
+            retried after failing for good.
         """
         check_integer("after", after, 0, NUMBER_MAX)
         if state in ("free", FAILED):
@@ -274,6 +363,7 @@ class Queue(TimedMachine):
                 "worker": item.worker or None,
                 "receipt": item.receipt or None,
                 "visible_ms": context.epoch_ms(item.visible_ms) if item.visible_ms else None,
+                "last_failure": attrs.asdict(last) if (last := _failure_of_item(item)) else None,
             }
             for identity, item in rows
         ]
@@ -328,9 +418,16 @@ class Queue(TimedMachine):
         yield "jobs", "claimed", len(self._items) - free - self._delayed - failed
         yield "jobs", DELAYED, self._delayed
         yield "jobs", FAILED, failed
+        yield "jobs_failing", "", self._failing_items
 
     def lapse(self, key: Key, now_ms: int) -> None:
-        self._return_item(int(key[0]))
+        item = self._items[identity := int(key[0])]
+        if item.receipt:
+            self._return_item(
+                identity, 0, QueueItemFailure.with_cause(self, EXPIRED, item.visible_ms)
+            )
+        else:  # the end of a delay is not a failure
+            self._return_item(identity, 0, _failure_of_item(item))
 
     def _raftyard_postpone(self, by_ms: int) -> None:
         for identity, item in [*self._items.items()]:
@@ -345,7 +442,10 @@ class Queue(TimedMachine):
         self._last_id, self._last_receipt = head
 
     def load_row(self, key: Any, row: Any) -> None:
-        item = Item(*row) if len(row) <= len(attrs.fields(Item)) else MarkedItem(*row)
+        if len(row) == len(attrs.fields(QueueItemWithFailure)):
+            item = _with_failure(MarkedItem(*row[:-1]), QueueItemFailure(*row[-1]))
+        else:
+            item = Item(*row) if len(row) <= len(attrs.fields(Item)) else MarkedItem(*row)
         self._size += len(item.text)
         self._put(key, item)
 
@@ -371,19 +471,26 @@ class Queue(TimedMachine):
         visible_ms = self.entry.clock_ms + delay_ms
         return MarkedItem(item.text, item.deliveries, visible_ms=visible_ms, mark=DELAYED)
 
-    def _return_item(self, identity: int, delay_ms: int = 0) -> None:
-        item = self._take(identity)
-        if _mark(item) == LAST:
-            self._put(identity, MarkedItem(item.text, item.deliveries, mark=FAILED))
+    def _return_item(
+        self, identity: int, delay_ms: int, failure: QueueItemFailure | None, is_final: bool = False
+    ) -> None:
+        """End a claim or a delay. ``failure`` is None if the latest delivery has not failed."""
+        before = self._take(identity)
+        if is_final or _mark(before) == LAST:
+            item: Item = MarkedItem(before.text, before.deliveries, mark=FAILED)
         else:
-            self._put(identity, self._after_delay(Item(item.text, item.deliveries), delay_ms))
+            item = self._after_delay(Item(before.text, before.deliveries), delay_ms)
+        self._put(identity, _with_failure(item, failure or _earlier_failure(before)))
 
     def _remove(self, identity: int) -> None:
         self._size -= len(self._take(identity).text)
 
     def _put(self, identity: int, item: Item) -> None:
         """Store an item, and add it to the list or the deadlines for its state."""
+        if identity in self._items:  # a claim replaces the row
+            self._failing_items -= _is_failing(self._items[identity])
         self._items[identity], mark = item, _mark(item)
+        self._failing_items += _is_failing(item)
         if item.receipt or mark == DELAYED:
             self.deadlines.set(_key(identity), item.visible_ms)
             self._delayed += mark == DELAYED
@@ -393,6 +500,7 @@ class Queue(TimedMachine):
     def _take(self, identity: int) -> Item:
         """Undo ``_put``."""
         item = self._items.pop(identity)
+        self._failing_items -= _is_failing(item)
         if item.receipt or _mark(item) == DELAYED:
             self.deadlines.cancel(_key(identity))
             self._delayed -= _mark(item) == DELAYED

@@ -10,17 +10,21 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Iter
 from functools import partial
 from typing import Any, Final, Literal, Self
 
+from consensus.calls.proxies import channel_of, with_options
 from consensus.errors import ConsensusError, InvalidCommand, OutcomeUnknown, Refused
 from consensus.runtime.concurrency.threads import Flag
+from consensus.runtime.logerrors import loggable
 from consensus.runtime.logs import get_logger
 from statemachines.checks import DELAY_MS_MAX, TTL_MS_MAX
-from statemachines.queue import Queue
+from statemachines.queue import ERROR_CHARACTERS_MAX, ERROR_METADATA, Queue
 from statemachines.recipes.failures import (
     PAUSE_S_MAX,
     LogLimit,
     call_async,
     call_blocking,
     check_function,
+    error_name,
+    is_shutdown,
     pause_s,
 )
 from statemachines.recipes.fallback import call_newest, is_checked
@@ -123,7 +127,10 @@ class Job(Lease):
         self._acked_by_loop = False
         self._is_last = False
         """Whether the job moves to the failed items unless this delivery succeeds."""
-        self._has_failed = False
+        self._error = ""
+        """The class of this delivery's first exception."""
+        self._was_taken = False
+        """Whether the group has refused a call before the claim could expire."""
         self._pause_s = 0.0
         """The delay after an exception. Only ``run`` sets it."""
         self._runner: asyncio.Task[Any] | None = None
@@ -136,6 +143,7 @@ class Job(Lease):
 
         Raises ``LeaseLost`` if the job has already returned to the queue.
         """
+        self._check_blocking("ack")
         self._portal.run(self._settle("ack"))
 
     async def ack_async(self) -> None:
@@ -145,6 +153,7 @@ class Job(Lease):
     def release(self, delay_s: float = 0) -> None:
         """Put the job back in its original position, available after ``delay_s`` seconds."""
         check_seconds("delay_s", delay_s, 0, DELAY_MS_MAX)
+        self._check_blocking("release")
         self._portal.run(self._settle("release", delay_s))
 
     async def release_async(self, delay_s: float = 0) -> None:
@@ -154,6 +163,7 @@ class Job(Lease):
 
     def fail(self) -> None:
         """Move the job to ``Queue.failed_items``. Use this when a retry would not help."""
+        self._check_blocking("fail")
         self._portal.run(self._settle("fail_item"))
 
     async def fail_async(self) -> None:
@@ -179,14 +189,24 @@ class Job(Lease):
     def _subject(self) -> dict[str, Any]:
         return {"machine": machine_name(self._queue), "id": self.id, "deliveries": self.deliveries}
 
+    def _check_blocking(self, method: str) -> None:
+        if asyncio._get_running_loop() is self._portal.loop:
+            advice = f"job.{method}() would block the event loop: use `await job.{method}_async()`"
+            raise loggable(RuntimeError(advice))
+
+    def _is_failure(self, error: BaseException) -> bool:
+        """A shutdown is not a failure, and neither is the cancellation of the worker's own task."""
+        if isinstance(error, asyncio.CancelledError):
+            return self._runner is not None and not self._runner.cancelling()
+        return not (isinstance(error, GeneratorExit) or is_shutdown(error))
+
     def _note_exception(self, error: object) -> float:
-        """Log this delivery's first failure, and return the delay. A shutdown is not a failure."""
-        goes_on = self._runner is not None and not self._runner.cancelling()
-        if not isinstance(error, (Exception, asyncio.CancelledError) if goes_on else Exception):
+        """Log this delivery's first failure, and return the delay."""
+        if not (isinstance(error, BaseException) and self._is_failure(error)):
             return 0
-        if not self._has_failed:
-            self._has_failed = True
-            if self._is_last and self._settling is None:
+        if not self._error:
+            self._error = error_name(error)[:ERROR_CHARACTERS_MAX]
+            if self._is_last and self._settling is None and not self._was_taken:
                 log.error("a job has failed for good", **self._subject(), exc_info=error)
             elif self._log_limit.admits(self.id) or self.deliveries == 1:
                 log.error("a job has failed", **self._subject(), exc_info=error)
@@ -223,11 +243,20 @@ class Job(Lease):
         return True
 
     async def _call(self, queue: Queue, method: str, *args: Any) -> None:
-        await call_newest(queue, method, self.id, self.token, *args, **self._worker)
+        with self._noting_refusal():
+            await call_newest(queue, method, self.id, self.token, *args, **self._worker)
+
+    @contextlib.contextmanager
+    def _noting_refusal(self) -> Iterator[None]:
+        try:
+            yield
+        except Refused:
+            self._was_taken |= self._left_s() > 0
+            raise
 
     async def _ack_for_loop(self) -> None:
         is_first = self._settling is None
-        if self._has_failed and not is_first:
+        if self._error and not is_first:
             return
         try:
             await self._settle("ack")
@@ -262,17 +291,20 @@ class Job(Lease):
         if decision != "ack":  # another process may get the job before the answer arrives
             self._end()
         try:
+            queue = self._with_error()
             if delay_ms:
-                await self._release_later(delay_ms)
-            elif decision == "fail_item" and not is_checked(self._queue):
-                raise InvalidCommand("fail() needs a Queue without a session or its own apply()")
+                await self._release_later(queue, delay_ms)
+            elif decision == "fail_item" and not is_checked(queue):
+                advice = "fail() needs a Queue without a session or its own apply()"
+                raise loggable(InvalidCommand(advice))
             elif self.token:
-                await self._call(self._queue, decision)
+                await self._call(queue, decision)
             is_final = decision == "fail_item" or (decision == "release" and self._is_last)
-            if is_final and not self._has_failed:
+            if is_final and not self._error:
                 log.error("a job has failed for good", **self._subject())
         except Refused:
-            return LeaseLost(f"the claim of job {self.id} has expired")
+            reason = "was ended by another caller" if self._was_taken else "has expired"
+            return loggable(LeaseLost(f"the claim of job {self.id} {reason}"))
         except ConsensusError as error:
             return None if is_committed(error) and not self.lost else error
         finally:
@@ -280,10 +312,18 @@ class Job(Lease):
             self._on_settled()
         return None
 
-    async def _release_later(self, delay_ms: int) -> None:
+    def _with_error(self) -> Queue:
+        """Return a proxy that reports the exception's class. An own ``apply`` may not expect it."""
+        if self._error and is_checked(self._queue):
+            own = channel_of(self._queue, "consume")[1].metadata or {}
+            with contextlib.suppress(ValueError):  # the user's metadata leaves no room
+                return with_options(self._queue, metadata={**own, ERROR_METADATA: self._error})
+        return self._queue
+
+    async def _release_later(self, queue: Queue, delay_ms: int) -> None:
         if self._worker:
-            with contextlib.suppress(InvalidCommand):
-                await self._queue.release.aio(self.id, self.token, self._worker["worker"], delay_ms)
+            with contextlib.suppress(InvalidCommand), self._noting_refusal():
+                await queue.release.aio(self.id, self.token, self._worker["worker"], delay_ms)
                 return
         # The job returns when that expires.
         await self._call(self._queue, "extend", min(delay_ms, TTL_MS_MAX))
@@ -340,9 +380,13 @@ class Consumer:
     def run(self, function: Callable[[Job], object]) -> None:
         """Call ``function(job)`` for each job, until ``close`` is called or ``idle_s`` passes.
 
-        A job is acknowledged when the function returns. An ``Exception`` is logged without its
+        A job is acknowledged when the function returns. An exception is logged without its
         message, and the job returns after a pause that doubles from one second to an hour. Other
         jobs proceed meanwhile. For a pool, call this method in several threads. New in 0.11.
+
+        In the main thread, an exception that is not an ``Exception`` also ends this method, because
+        it may come from a signal handler. ``SystemExit`` and ``KeyboardInterrupt`` then release the
+        job without a pause. So does gevent's ``GreenletExit``, in any thread.
         """
         self._check_run(function, is_async=False)
         with contextlib.closing(self.__iter__()) as jobs:
@@ -350,8 +394,11 @@ class Consumer:
                 job._pause_s = pause_s(job.deliveries, PAUSE_S_MAX)
                 try:
                     call_blocking(function, job)
-                except Exception as error:
-                    job.__exit__(type(error), error)
+                except BaseException as error:
+                    if job._is_failure(error):
+                        job.__exit__(type(error), error)
+                    if not isinstance(error, Exception):
+                        raise
 
     async def run_async(self, function: Callable[[Job], Awaitable[object]]) -> None:
         """Like ``run``, for a coroutine function. A cancellation releases the job. New in 0.11."""
@@ -362,8 +409,11 @@ class Consumer:
                 job._runner = asyncio.current_task()
                 try:
                     await call_async(function, job, job._subject())
-                except Exception as error:
-                    await job.__aexit__(type(error), error)
+                except BaseException as error:
+                    if job._is_failure(error):
+                        await job.__aexit__(type(error), error)
+                    if not isinstance(error, Exception):
+                        raise
 
     def _check_run(self, function: Callable[[Job], object], *, is_async: bool) -> None:
         check_function(function, "the job", is_async=is_async)
@@ -448,4 +498,8 @@ def _logging_redelivery(job: Job) -> Iterator[None]:
     try:
         yield
     except (LeaseLost, *UNAVAILABLE) as error:
-        log.warning("a finished job may be delivered again", **job._subject(), reason=str(error))
+        if job._was_taken:
+            log.warning("a job was discarded or released while it ran", **job._subject())
+        else:
+            subject = job._subject()
+            log.warning("a finished job may be delivered again", **subject, reason=str(error))

@@ -6,11 +6,15 @@ import asyncio
 import contextlib
 import inspect
 import math
+import os
+import sys
+import threading
 import time
-from collections.abc import Callable, Hashable
+from collections.abc import AsyncGenerator, Callable, Coroutine, Generator, Hashable, Iterator
 from typing import Any, Final
 
 from consensus.runtime.annotations import signature_of
+from consensus.runtime.logerrors import loggable
 from consensus.runtime.logs import get_logger
 
 log = get_logger(__name__)
@@ -52,7 +56,7 @@ class LogLimit:
         return self._repeats <= REPEATS_MAX
 
 
-def check_argument(function: Callable[[Any], object], argument: str) -> None:
+def _check_argument(function: Callable[[Any], object], argument: str) -> None:
     """Raise ``TypeError`` unless ``function`` can be called with one argument."""
     try:
         with contextlib.suppress(ValueError):  # some built-in functions have no signature
@@ -65,25 +69,37 @@ def check_function(function: Callable[[Any], object], argument: str, *, is_async
     """Raise ``TypeError`` if ``run`` would fail for every item, or finish items without work."""
     # A decorator may supply arguments, and its wrapper still has the original signature.
     if not hasattr(function, "__wrapped__"):
-        check_argument(function, argument)
+        _check_argument(function, argument)
     if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
         raise TypeError(f"{function!r} contains `yield`, so calling it would not run its body")
     if inspect.iscoroutinefunction(function) and not is_async:
         raise TypeError("a coroutine function needs `await run_async(...)` instead of `run(...)`")
 
 
+def is_shutdown(error: BaseException) -> bool:
+    """Return whether an exception tells the worker to stop, instead of being the work's failure.
+
+    A signal handler raises only in the system's main thread, but there in any greenlet.
+    """
+    if isinstance(error, SystemExit | KeyboardInterrupt):
+        main = threading.main_thread()  # after a fork, its native ID can be that of the parent
+        is_native_main = threading.get_native_id() in (main.native_id, os.getpid())
+        return is_native_main or threading.current_thread() is main
+    return isinstance(error, getattr(sys.modules.get("greenlet"), "GreenletExit", ()))
+
+
+def error_name(error: BaseException) -> str:
+    """Return the name of the class that the user's function has raised."""
+    return type(error.__cause__ if isinstance(error, FunctionInterrupted) else error).__name__
+
+
 def call_blocking(function: Callable[[Any], object], argument: object) -> None:
-    """Call a function, and fail if it has only returned a coroutine, as a lambda can."""
+    """Call a function. If it raises anything but an ``Exception``, the worker must stop."""
     try:
-        result = function(argument)
-    except asyncio.CancelledError as error:  # from its own event loop; the caller is not a task
-        raise RuntimeError("the function awaited something cancelled") from error
-    if inspect.iscoroutine(result):
-        result.close()
-        raise _CoroutineReturnedError(
-            "the function returned a coroutine, which was not run: pass the `async def` function "
-            "itself, or a functools.partial of it, to `run_async` or `async with singleton(...)`"
-        )
+        with _surviving():
+            _check_result(function(argument))
+    except (asyncio.CancelledError, GeneratorExit) as error:  # the caller is not a coroutine
+        raise FunctionInterrupted(f"the function raised {type(error).__name__}") from error
 
 
 async def call_async(
@@ -95,16 +111,21 @@ async def call_async(
     function that suppresses the cancellation has not finished its work, and does not keep the
     caller running. ``subject`` identifies the work in the log.
     """
+
+    async def call() -> None:
+        with _surviving():  # inside the task, where ``SystemExit`` would end the event loop
+            result = function(argument)
+            _check_result(await result if inspect.isawaitable(result) else result)
+
     caller = asyncio.current_task()
     assert caller is not None
     cancellations = caller.cancelling()
     try:
-        if inspect.isawaitable(result := function(argument)):
-            await asyncio.ensure_future(result)
+        await asyncio.create_task(call())
     except asyncio.CancelledError as error:
         if caller.cancelling() > cancellations:
             raise
-        raise RuntimeError("the function awaited something cancelled") from error
+        raise FunctionInterrupted("the function awaited something cancelled") from error
     except Exception as error:
         if caller.cancelling() <= cancellations:
             raise
@@ -113,7 +134,36 @@ async def call_async(
         raise asyncio.CancelledError
 
 
-class _CoroutineReturnedError(TypeError):
-    """A blocking function has returned a coroutine. The message has no user data."""
+class FunctionInterrupted(RuntimeError):
+    """Stands for its cause, a ``BaseException`` that the worker survives."""
 
     is_loggable = True
+
+
+@contextlib.contextmanager
+def _surviving() -> Iterator[None]:
+    """Replace a ``BaseException``, such as a time limit, unless a signal handler can raise it."""
+    try:
+        yield
+    except (Exception, asyncio.CancelledError, GeneratorExit):
+        raise
+    except BaseException as error:
+        if is_shutdown(error) or threading.current_thread() is threading.main_thread():
+            raise
+        raise FunctionInterrupted(f"the function raised {type(error).__name__}") from error
+
+
+def _check_result(result: object) -> None:
+    """Fail if a function has returned its work instead of doing it, as a lambda can."""
+    if isinstance(result, Coroutine):  # ``inspect.iscoroutine`` misses compiled ones
+        result.close()
+        advice = (
+            "the function returned a coroutine, which was not run: await it, or pass the `async "
+            "def` function itself, or a functools.partial of it, to `run_async` or `async with "
+            "singleton(...)`"
+        )
+        raise loggable(TypeError(advice))
+    if isinstance(result, Generator | AsyncGenerator):
+        raise loggable(
+            TypeError("the function returned a generator, which was not run: loop over it")
+        )

@@ -15,6 +15,7 @@ from typing import Any, Final
 from consensus.calls.proxies import channel_of, with_options
 from consensus.errors import ConsensusError, InvalidCommand, QueueFull, Refused, Stopped
 from consensus.runtime.concurrency.threads import Flag
+from consensus.runtime.logerrors import loggable
 from consensus.runtime.logs import get_logger
 from consensus.types import Consistency
 from statemachines.lock import Locks
@@ -109,7 +110,7 @@ def hold(
     if timeout_s is not None:
         check_seconds("timeout_s", timeout_s, 0)
     if machine is Locks and permits != 1:
-        raise ValueError("a lock has one holder: use Semaphores for several permits")
+        raise loggable(ValueError("a lock has one holder: use Semaphores for several permits"))
     return Hold(partial(new_request, proxy, name, ttl_s, permits), timeout_s)
 
 
@@ -141,7 +142,9 @@ class Hold:
     def _entering(self) -> Iterator[Request]:
         request = self._new_request()
         if self._current.setdefault("request", request) is not request:  # atomic
-            raise RuntimeError("this result of hold() is in use: call hold() for each block")
+            raise loggable(
+                RuntimeError("this result of hold() is in use: call hold() for each block")
+            )
         try:
             yield request
         except BaseException:
@@ -160,7 +163,7 @@ class Hold:
             request.release_soon()
             raise
         if report_loss and (lost or request.was_taken):
-            raise LeaseLost(f"{request.what} was lost before the end of the block")
+            raise loggable(LeaseLost(f"{request.what} was lost before the end of the block"))
 
 
 class Request(abc.ABC):
@@ -175,7 +178,7 @@ class Request(abc.ABC):
         self.was_taken = False
         """Whether the group refused the release, because this owner was not the holder."""
         self._proxy = self._asking = proxy
-        self._name = name
+        self.name = name
         self._permits = permits
         self._turn_key = self.portal, channel_of(proxy, "hold")[0].target, self.what, repr(permits)
         self._owner = new_owner()
@@ -212,14 +215,14 @@ class Request(abc.ABC):
             raise Stopped(f"the replica or client was stopped during the wait for {self.what}")
         await asyncio.wait([self._start_release()], timeout=WITHDRAW_S if self._answered else 0)
         reason = "was not free" if self._answered else "got no answer from the group"
-        raise TimeoutError(f"{self.what} {reason} within {timeout_s:g} s")
+        raise loggable(TimeoutError(f"{self.what} {reason} within {timeout_s:g} s"))
 
     async def call_as_holder(self, method: str, *args: Any) -> Any:
         """Call a command that a subclass may lack; return None in that case."""
         if self._is_current:
             with contextlib.suppress(InvalidCommand):
                 call = getattr(self._proxy, method).aio
-                return await call(self._name, self.lease.token, self._owner, *args)
+                return await call(self.name, self.lease.token, self._owner, *args)
         return None
 
     async def wait_briefly(self, call: asyncio.Task[Any], stop: Flag | None = None) -> bool:
@@ -271,7 +274,7 @@ class Request(abc.ABC):
         if not (self._answered or awaits_rollout(error) or isinstance(error, QueueFull)):
             raise error
         if awaits_rollout(error) and self._outage.begins():
-            log.warning("a lock waits for the switch", lock=self.what, reason=str(error))
+            log.warning("a lock waits for the switch", lock=self.name, reason=str(error))
         await asyncio.sleep(retry_s(error))
 
     async def release(self) -> None:
@@ -305,12 +308,12 @@ class Request(abc.ABC):
 
     async def _call_with_owner(self, method: str, token: int, proxy: object) -> None:
         new = {"owner": self._owner} if self._is_current else {}
-        await call_newest(proxy, method, self._name, token, **new)
+        await call_newest(proxy, method, self.name, token, **new)
 
     async def _wait_for_turn(self) -> None:
         """Wait until it is worth asking again."""
         if self._is_current:
-            async with self._proxy.is_waiting.watch(self._name, self._owner) as answers:
+            async with self._proxy.is_waiting.watch(self.name, self._owner) as answers:
                 async for is_waiting in answers:
                     if not is_waiting:
                         return
@@ -333,18 +336,18 @@ class _LockRequest(Request):
     _proxy: Locks
 
     async def _ask(self, wait_ms: int, answer_ms: int) -> tuple[dict[str, Any], bool]:
-        args = self._name, self._owner, self._ttl_ms, wait_ms
+        args = self.name, self._owner, self._ttl_ms, wait_ms
         return await call_newest(self._asking, "acquire", *args, answer_ms=answer_ms)
 
     async def _watch_holders(self) -> None:
-        async with self._proxy.holder.watch(self._name) as holders:
+        async with self._proxy.holder.watch(self.name) as holders:
             async for holder in holders:
                 if holder is None or self._owner not in holder["waiters"]:
                     return
 
     async def _withdraw(self) -> int | None:
-        await self._proxy.cancel.aio(self._name, self._owner)
-        holder = await self._proxy.holder.aio(self._name)
+        await self._proxy.cancel.aio(self.name, self._owner)
+        holder = await self._proxy.holder.aio(self.name)
         return holder["token"] if holder and holder["owner"] == self._owner else None
 
 
@@ -352,13 +355,13 @@ class _PermitRequest(Request):
     _proxy: Semaphores
 
     async def _ask(self, wait_ms: int, answer_ms: int) -> tuple[dict[str, Any], bool]:
-        args = self._name, self._owner, self._ttl_ms, self._permits
+        args = self.name, self._owner, self._ttl_ms, self._permits
         return await call_newest(
             self._asking, "acquire", *args, wait_ms=wait_ms, answer_ms=answer_ms
         )
 
     async def _watch_holders(self) -> None:
-        async with self._proxy.status.watch(self._name) as changes:
+        async with self._proxy.status.watch(self.name) as changes:
             async for status in changes:
                 if not status["available"] < self._permits <= status["permits"]:
                     return
@@ -366,8 +369,8 @@ class _PermitRequest(Request):
     async def _withdraw(self) -> int | None:
         if (self._is_current or not self._answered) and is_checked(self._proxy):
             with contextlib.suppress(InvalidCommand):
-                await self._proxy.cancel.aio(self._name, self._owner)
-        holders = (await self._proxy.status.aio(self._name))["holders"]
+                await self._proxy.cancel.aio(self.name, self._owner)
+        holders = (await self._proxy.status.aio(self.name))["holders"]
         return next((each["token"] for each in holders if each["owner"] == self._owner), None)
 
 

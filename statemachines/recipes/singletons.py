@@ -19,10 +19,11 @@ from statemachines.lock import Locks
 from statemachines.recipes.failures import (
     PAUSE_S_MAX,
     SHORT_PAUSE_S_MAX,
+    FunctionInterrupted,
     LogLimit,
     call_async,
     call_blocking,
-    check_argument,
+    check_function,
     pause_s,
 )
 from statemachines.recipes.leases import (
@@ -45,6 +46,8 @@ RESTART_S: Final = 1.0
 """Seconds after an interruption between runs before this process asks for the lock again."""
 FULL_QUEUE_S: Final = 60.0
 """Seconds before it asks again if the lock's queue is full. Enough others can take over."""
+SLOW_STOP_S: Final = 10.0
+"""Seconds after which a waiting shutdown is logged. An outage delays it by less."""
 
 
 def singleton(
@@ -94,7 +97,7 @@ def singleton(
     check_seconds("ttl_s", ttl_s)
     if interval_s is not None:
         check_seconds("interval_s", interval_s, most_ms=DELAY_MS_MAX)
-    check_argument(function, "the lease")
+    check_function(function, "the lease", is_async=True)
     return Singleton(lambda: new_request(locks, name, ttl_s), function, interval_s)
 
 
@@ -158,7 +161,8 @@ class Singleton:
         return self
 
     def __exit__(self, *exc_info: object) -> None:
-        if self._stop():
+        if self._stop() and not self._ended.wait(SLOW_STOP_S):
+            self._log_slow_stop()
             self._ended.wait()
         if self._denied is not None and not any(exc_info):
             raise self._denied
@@ -172,7 +176,8 @@ class Singleton:
         return self
 
     async def __aexit__(self, *exc_info: object) -> None:
-        if self._stop():
+        if self._stop() and not await self._ended.wait_async(SLOW_STOP_S):
+            self._log_slow_stop()
             await self._ended.wait_async()
         if self._denied is not None and not any(exc_info):
             raise self._denied
@@ -189,6 +194,10 @@ class Singleton:
         self._stopping.set()
         self._interrupted.set()
         return True
+
+    def _log_slow_stop(self) -> None:
+        assert self._request is not None
+        log.warning("a shutdown waits for a singleton's function", **_subject(self._request))
 
     def _requests(self) -> Iterator[Request]:
         while True:
@@ -233,7 +242,7 @@ class Singleton:
 
     def _give_up(self, request: Request, error: ConsensusError) -> None:
         self._stopping.set()
-        log.error("a singleton cannot run", lock=request.what, reason=str(error))
+        log.error("a singleton cannot run", **_subject(request), reason=str(error))
 
     def _run(self) -> None:
         try:
@@ -277,11 +286,11 @@ class Singleton:
             await request.portal.run_async(self._wait_for_interval(request, held))
 
     async def _call_async(self, request: Request, lease: Lease) -> bool:
-        async def call(lease: Lease) -> None:
+        async def call(lease: Lease) -> object:
             try:
-                await self._function(lease)
+                return await self._function(lease)
             except SystemExit as error:  # in a task it would end the event loop
-                raise RuntimeError("the function called sys.exit()") from error
+                raise FunctionInterrupted("the function called sys.exit()") from error
 
         await call_async(call, lease, _subject(request))
         return True
@@ -350,7 +359,7 @@ class Singleton:
             if isinstance(error, Removed):
                 self._give_up(request, error)
             elif not isinstance(error, (Halted, *UNAVAILABLE)) or self._outage.begins():
-                log.warning("a singleton was interrupted", lock=request.what, reason=str(error))
+                log.warning("a singleton was interrupted", **_subject(request), reason=str(error))
         except BaseException as error:
             if self._ends_task(error):
                 raise
@@ -362,7 +371,7 @@ class _UnrecordedError(Exception):
 
 
 def _subject(request: Request) -> dict[str, Any]:
-    return {"machine": machine_name(request._proxy), "lock": request.what}
+    return {"machine": machine_name(request._proxy), "lock": request.name}
 
 
 async def _record_run(request: Request) -> bool:

@@ -31,6 +31,7 @@ from statemachines.recipes.failures import (
     call_async,
     call_blocking,
     check_function,
+    is_shutdown,
     pause_s,
 )
 from statemachines.recipes.leases import (
@@ -237,7 +238,7 @@ class Subscriber(Generic[T]):
     def run(self, function: Callable[[Delivery[T]], object]) -> None:
         """Call ``function(event)`` for each event, until ``close`` is called or ``idle_s`` passes.
 
-        An ``Exception`` is logged without its message, and the event is retried after a pause that
+        An exception is logged without its message, and the event is retried after a pause that
         doubles from one second to a minute. Later events wait. If other processes run the same
         consumer, one of them makes the next attempt. New in 0.11.
         """
@@ -248,7 +249,7 @@ class Subscriber(Generic[T]):
                 for event in events:
                     try:
                         call_blocking(function, event)
-                    except Exception as error:
+                    except BaseException as error:
                         wait_s = self._note_failure(event, error)
                         break
                 else:
@@ -265,7 +266,9 @@ class Subscriber(Generic[T]):
                 async for event in events:
                     try:
                         await call_async(function, event, self._settings.subject(event.position))
-                    except Exception as error:
+                    except (asyncio.CancelledError, GeneratorExit):
+                        raise
+                    except BaseException as error:
                         wait_s = self._note_failure(event, error)
                         break
                 else:
@@ -273,13 +276,17 @@ class Subscriber(Generic[T]):
                 await portal.run_async(self._pause(event.lease, wait_s), writes=False)
             await self._closed.wait_async(HANDOVER_S)
 
-    def _note_failure(self, event: Delivery[T], error: Exception) -> float:
-        """Log a failure, and return the pause before the next attempt."""
+    def _note_failure(self, event: Delivery[T], error: BaseException) -> float:
+        """Log a failure, and return the pause before the next attempt. Raise what ends ``run``."""
+        if is_shutdown(error):
+            raise error
         if event.position != self._failed_position:
             self._failed_position, self._failures = event.position, 0
         self._failures += 1
         subject = self._settings.subject(event.position)
         log.error("an event has failed", **subject, attempts=self._failures, exc_info=error)
+        if not isinstance(error, Exception):
+            raise error
         return pause_s(self._failures, SHORT_PAUSE_S_MAX)
 
     async def _pause(self, lease: Lease, wait_s: float) -> None:

@@ -61,6 +61,28 @@ async def test_the_function_raises_once(workers, caplog):
     assert "in send_mail" in caplog.text and "MessageWithheld: ConnectionError" in caplog.text
 
 
+class TimeLimit(BaseException):
+    pass
+
+
+@pytest.mark.parametrize("kind", [SystemExit, KeyboardInterrupt, TimeLimit, GeneratorExit])
+async def test_any_exception_outside_the_main_thread_is_a_failure(group, pauses, caplog, kind):
+    def stop_once(item, lease):
+        if item == "a" and len(workers.attempts["a"]) == 1:
+            raise kind(PRIVATE)
+
+    for form in Jobs, Events, Tasks:
+        workers = form(group, False, 1)
+        workers.submit()
+        workers.behave = stop_once
+        async with workers.running():
+            await workers.finish()
+        workers.close()
+        assert_pauses_double(workers)
+        assert len(lines(caplog, workers, workers.failure)) == 1
+    assert f"the function raised {kind.__name__}" in caplog.text and PRIVATE not in caplog.text
+
+
 async def test_the_function_always_raises_for_one_item(workers, caplog):
     bad = {"a"}
     fail_while(workers, bad.__contains__)

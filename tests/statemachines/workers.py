@@ -9,6 +9,7 @@ from collections import defaultdict
 from functools import partial
 
 import pytest
+from greenlet import GreenletExit
 
 from consensus import MethodMachine, command, context
 from consensus.runtime.concurrency.threads import in_thread
@@ -107,7 +108,7 @@ class Workers:
         recipe, function = self.recipe(), self.function(self.unpack)
 
         def run():
-            with contextlib.suppress(SystemExit):
+            with contextlib.suppress(GreenletExit):
                 recipe.run(function)
 
         tasks = [
@@ -128,10 +129,10 @@ class Workers:
         assert all(task.cancelled() or task.result() is None for task in tasks)
 
     def be_stopped(self, lease):
-        """Behave like a function whose process gets SIGTERM."""
+        """Behave like a function that is told to stop. No signal handler runs in its thread."""
         self.stopping.wait(PATIENCE_S)
         if not self.is_async:
-            raise SystemExit
+            raise GreenletExit
         return "unfinished"
 
     def pass_time(self):
@@ -210,7 +211,7 @@ class Tasks(Workers):
     failure = "a singleton failed"
 
     def submit(self):
-        self.subject = f"machine='Locks' lock=\"lock '{self.name} a'\""
+        self.subject = f"machine='Locks' lock='{self.name} a'"
 
     @contextlib.asynccontextmanager
     async def running(self, *, is_interrupted=False):
