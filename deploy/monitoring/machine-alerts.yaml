@@ -168,15 +168,28 @@ groups:
           summary: "The consumer {{ $labels.consumer }} of {{ $labels.job }} is not handling its events"
           description: Start the consumer, or read its log. `raftyard consumers` shows its lag.
 
+      # Jobs wait for a worker, or keep failing, or a batch has failed and waits for its retries.
+      # A single job soon fails less than three times in five minutes.
+      # A refused acknowledgement has not finished a job.
       - alert: RaftyardQueueStuck
         expr: |
-          max by (job, machine) (raftyard_jobs{job=~"raftyard.*", state="free"}) > 0
-          unless max by (job, machine) (rate(raftyard_commands_total{command=~"ack|pop"}[5m])) > 0
+          (
+            max by (job, machine) (raftyard_jobs{job=~"raftyard.*", state="free"}) > 0
+            or (
+              max by (job, machine) (raftyard_jobs{job=~"raftyard.*", state="delayed"}) > 0
+              and max by (job, machine) (increase(raftyard_commands_total{command="release"}[5m])) > 2
+            )
+            or max by (job, machine) (raftyard_jobs_failing{job=~"raftyard.*"}) >= 10
+          )
+          unless max by (job, machine) (
+            rate(raftyard_commands_total{command=~"ack|pop"}[5m])
+              > rate(raftyard_command_failures_total{command=~"ack|pop"}[5m])
+          )
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: "Jobs are waiting in {{ $labels.machine }} of {{ $labels.job }}, and none finishes"
-          description: Start a worker, or read its log. The console's Jobs page shows who has claimed jobs.
+          summary: "Jobs are waiting or failing in {{ $labels.machine }} of {{ $labels.job }}, and none finishes"
+          description: "`raftyard jobs failures` and the console's Jobs page show why jobs fail. If none does, start a worker, or see who has claimed jobs."
 
       - alert: RaftyardJobsFailed
         expr: max by (job, machine) (raftyard_jobs{job=~"raftyard.*", state="failed"}) > 0
@@ -184,7 +197,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Jobs in {{ $labels.machine }} of {{ $labels.job }} have failed for good"
-          description: Find the error in a worker's log. Then retry or discard them on the console's Jobs page.
+          description: "`raftyard jobs failures` and the console's Jobs page show why. Fix the cause, and then retry or discard the jobs."
 
       - alert: RaftyardBackupOverdue
         expr: |

@@ -81,7 +81,8 @@ SERIES = {
     "ConsumerStuck": {"raftyard_consumer_stalled_seconds": ("40", "0+60")},
     "QueueStuck": {
         'raftyard_jobs machine="busy",state="free"': ("9", "9"),
-        'raftyard_commands_total machine="busy",command="ack"': ("0+1", "5"),
+        'raftyard_commands_total machine="busy",command="ack"': ("0+2", "5+1"),
+        'raftyard_command_failures_total machine="busy",command="ack"': ("0+1", "5+1"),
         'raftyard_commands_total machine="busy",command="extend"': ("0+20", "0+20"),
         'raftyard_commands_total machine="other",command="ack"': ("0+1", "0+1"),
         'raftyard_jobs machine="idle",state="free"': ("0", "0"),
