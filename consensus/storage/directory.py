@@ -18,6 +18,7 @@ from typing import Any, Final, NamedTuple
 from consensus.errors import StorageError
 from consensus.runtime.system import forksafety
 from consensus.runtime.system.file_errors import directory_errors, read_file
+from consensus.runtime.system.files import matching_files
 from consensus.storage.durable import (
     lock_file,
     make_directory,
@@ -231,7 +232,7 @@ class DataDirectory:
         if (content := read_file(path)) is None:
             if (self.path / RESTORING).exists():
                 raise StorageError(f"a restore into {self.path} was interrupted: repeat it")
-            if any(self.path.glob(data)):
+            if matching_files((self.path / data).parent, Path(data).name):
                 raise StorageError(f"{path} is missing beside a log. {self._remedy()}")
             sync_parent(self.path)  # the program may have created the directory itself
             return self._write({**expected, _HAS_LOG: False})

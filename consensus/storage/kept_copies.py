@@ -51,7 +51,7 @@ def next_copy(path: Path) -> Iterator[Path]:
 
 def copies(parent: Path) -> list[Path]:
     """Return the copies in ``NAME.discarded``, the oldest first."""
-    numbered = (each for each in parent.glob("*") if each.name.isdecimal())
+    numbered = (each for each in matching_files(parent, "*") if each.name.isdecimal())
     return sorted(numbered, key=lambda each: int(each.name))
 
 

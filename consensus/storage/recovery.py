@@ -21,7 +21,7 @@ import attrs
 from consensus.errors import DataDamaged
 from consensus.raft.messages import LogEntry
 from consensus.raft.ready import HardState
-from consensus.storage.files import File, FileSystem
+from consensus.storage.files import File, FileSystem, rename_damaged
 from consensus.storage.records import Record, SnapshotRecord
 from consensus.storage.segments import (
     INITIAL_END_OFFSET,
@@ -172,7 +172,11 @@ def read_log(
             first = segment_name(found[0].number)
             raise LogDamaged(first, 0, "the segments before it are missing", recovered)
         for number in unneeded:
-            files.remove(segment_name(number))
+            # A repair that was interrupted has not yet renamed the log that it replaces.
+            if recovered.hard_state.lost_term and number < found[0].number:
+                rename_damaged(files, segment_name(number))
+            else:
+                files.remove(segment_name(number))
     except BaseException:
         for file in opened:
             file.close()

@@ -99,15 +99,18 @@ def test_a_block_of_one_disk_stays_unreadable(group, tmp_path_factory):
 
 
 @pytest.mark.drill("files-deleted")
-@pytest.mark.parametrize("deleted", ["identity.json", "snap"])
+@pytest.mark.parametrize("deleted", ["identity.json", "snap", "machine.json"])
 def test_a_clean_up_job_deletes_files_of_all_members(short_checks, group, deleted):
     group.create("founded")
     for name in "abc":
+        if deleted == "machine.json":  # it is older than the identity, which each startup writes
+            group.run(name)
         path = group.directory / name / deleted
         path.rmdir() if path.is_dir() else path.unlink()
     for name in "abc":
         problem = group.problem(name, "files-deleted", f"{deleted} in {group.directory / name}")
-        wait_until_sync((group.directory / name / deleted).exists, TIMEOUT_S)
+        if deleted != "machine.json":
+            wait_until_sync((group.directory / name / deleted).exists, TIMEOUT_S)
     assert problem.is_warning
     assert problem.remedy.startswith("Save a backup now, and exclude the data directory")
     group["a"].backup(group.directory / "backup")

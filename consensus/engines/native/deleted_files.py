@@ -1,8 +1,9 @@
 """Notices that another program deletes a running member's files, such as a clean-up of old files.
 
-``identity.json`` is rarely written, so it is among the first files that such a program deletes, as
-is an empty ``snap``. Both are created again, because the member would halt or not start without
-them. No other file can be, so the member warns until its next startup.
+The member itself deletes snapshots and log segments, so it watches other files: those that are
+written when the directory is created, and are therefore the first that such a program deletes. It
+creates ``identity.json`` and an empty ``snap`` again, because it would halt or not start without
+them. Other files may be gone too, so it warns until its next startup.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ import asyncio
 import contextlib
 import os
 from pathlib import Path
+from typing import Final
 
 from consensus.engines.native.startup.bootstrap import LOG_FILES
 from consensus.errors import StorageError
@@ -18,12 +20,16 @@ from consensus.problems import Code, Problem
 from consensus.runtime.concurrency.steps import wait_step
 from consensus.runtime.logs import get_logger
 from consensus.runtime.space import CHECK_INTERVAL_S
-from consensus.runtime.system.files import matching_files
+from consensus.runtime.system.file_errors import directory_errors
+from consensus.runtime.system.files import file_names, matching_files
 from consensus.storage.directory import IDENTITY, DataDirectory
 from consensus.storage.durable import make_directory
 from consensus.storage.jobs import DiskThread
 
 log = get_logger(__name__)
+
+_OLDEST_FILES: Final = frozenset({"host.json", "machine.json"})
+"""Not every kind of member has them, but no member deletes them."""
 
 
 class DeletedFiles:
@@ -36,7 +42,9 @@ class DeletedFiles:
     def __init__(self, data: DataDirectory, directory: Path) -> None:
         self._data = data
         self._directory = directory
-        self._original = directory.stat()
+        with directory_errors(directory):
+            self._original = directory.stat()
+            self._oldest = _OLDEST_FILES.intersection(file_names(directory))
         self.problem: Problem | None = None
 
     async def run(self, thread: DiskThread) -> None:
@@ -55,9 +63,13 @@ class DeletedFiles:
             if not matching_files(self._data.path, IDENTITY):
                 self._warn(IDENTITY)
                 self._data.rewrite_identity()
-            if not matching_files(self._directory, "snap"):
+            names = file_names(self._directory)
+            if "snap" not in names:
                 self._warn("the folder snap")
                 make_directory(self._directory / "snap")
+            self._oldest |= _OLDEST_FILES.intersection(names)
+            if deleted := self._oldest.difference(names):
+                self._warn(min(deleted))
 
     def _has_log(self) -> bool:
         """Only the system's word that a file does not exist counts, and no other error."""

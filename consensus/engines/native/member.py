@@ -110,8 +110,8 @@ class RunningMember:
         self.transport = TcpTransport(attrs.evolve(config.transport, origin=origin), self)
         directory_ids = self._open_directory_ids(data)
         self._rebuild_reason = data.rebuild_reason
-        self.driver = driver = self._open_driver(data)
         self.deleted_files = DeletedFiles(data, config.directory)
+        self.driver = driver = self._open_driver(data)
         self._heartbeats = HeartbeatFilter(driver, self.transport)
         self._log_thread = DiskThread("raftyard-log")
         self._snapshot_thread = DiskThread("raftyard-snapshots")

@@ -23,6 +23,7 @@ from consensus.errors import StorageError
 from consensus.runtime.checksums import crc32c
 from consensus.runtime.logs import get_logger
 from consensus.runtime.system import forksafety
+from consensus.runtime.system.files import matching_files
 from consensus.storage.durable import write_private
 
 log = get_logger(__name__)
@@ -277,7 +278,7 @@ class SegmentJournal(Journal):  # type: ignore[misc]
             ) from None
 
     def _load_segments(self) -> None:
-        paths = sorted(self._directory.glob("log-*.seg"))
+        paths = sorted(matching_files(self._directory, "log-*.seg"))
         for path in paths:
             segment = self._load_segment(path, is_last=path == paths[-1])
             if segment.first_index:

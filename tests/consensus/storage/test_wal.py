@@ -544,3 +544,24 @@ def test_renaming_damaged_files_overwrites_none(tmp_path: Path) -> None:
         (tmp_path / "file").write_text(content)
         assert (tmp_path / rename_damaged(files, "file")).read_text() == content
     assert files.names() == ["file.damaged", "file.damaged.1", "file.damaged.2"]
+
+
+def test_an_interrupted_salvage_keeps_the_old_segments(tmp_path: Path) -> None:
+    class NoRenames(RealFileSystem):
+        def rename(self, old: str, new: str) -> None:
+            raise OSError(errno.EIO, "Input/output error")
+
+    log = filled(tmp_path, 30)
+    log.append([HardState(term=1)])
+    log.close()
+    names = segments(tmp_path)
+    with (tmp_path / names[0]).open("r+b") as file:
+        file.write(b"damage")
+    log = WriteAheadLog(NoRenames(tmp_path), segment_bytes=SEGMENT_BYTES)
+    with pytest.raises(LogDamaged) as damaged:
+        log.open()
+    with pytest.raises(StorageError, match="Input/output error"):
+        log.salvage(damaged.value)
+    log.close()
+    open_log(tmp_path)[0].close()
+    assert sorted(path.stem for path in tmp_path.glob("*.damaged")) == names

@@ -1,6 +1,8 @@
 """After a crash, a database can have commands that its member has not yet stored as committed."""
 
+import contextlib
 import shutil
+import sqlite3
 
 import pytest
 
@@ -59,3 +61,14 @@ def test_a_member_halts_instead_of_serving_a_row_that_the_group_has_lost(crashed
         crashed.notes["a"].add("after the revert")
     crashed.run("c")
     assert "c has committed entries that the leader lacks" in crashed.halt_reason("c")
+
+
+def test_a_database_without_a_checkpoint_is_kept_if_its_log_is_damaged(crashed):
+    directory = crashed.directory / "c"
+    (directory / "checkpoint").unlink()
+    (segment,) = (directory / "wal").iterdir()
+    segment.write_bytes(segment.read_bytes().replace(b"first", b"FIRST"))
+    crashed.run("c")
+    (kept,) = directory.glob("machines/InSqlite.discarded/1/*.sqlite")
+    with contextlib.closing(sqlite3.connect(kept)) as database:
+        assert database.execute("SELECT row FROM rows").fetchall() == [("first",), ("last",)]

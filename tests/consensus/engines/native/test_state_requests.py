@@ -11,6 +11,7 @@ import pytest
 
 from consensus.engine import REBUILD_REQUESTED
 from consensus.engines.native import NativeEngine
+from consensus.engines.native.startup.startup import REPLACING
 from consensus.errors import SnapshotFailed, StateUnavailable, Unsupported
 from consensus.node.node import Node
 from consensus.statemachine import StateSnapshot
@@ -214,3 +215,22 @@ async def test_a_damaged_snapshot_does_not_hide_the_one_that_arrives(tmp_path: P
         await running.start(name)
         assert not running.engine(name).member.driver.damage
         assert damaged.with_suffix(".snap.damaged").read_bytes() == bytes(100)
+
+
+async def test_an_old_snapshot_is_not_taken_for_a_damaged_received_one(tmp_path: Path) -> None:
+    async with group(tmp_path, machine=lambda name: Faulty()) as running:
+        await running.propose(3)
+        name = await running.follower()
+        engine = running.engine(name)
+        await wait_until(lambda: len(engine.member.releases) == 2, PATIENCE_S, "both are known")
+        await diverge(running, name)
+        machine(running, name).delays = 0
+        await engine.save_snapshot()
+        engine.distrust(REPLACING)
+        for each in NAMES:
+            await running.stop(each)
+        (engine.data_directory / "snap" / f"{1000:020}-{1:020}.snap").write_bytes(bytes(100))
+        for _ in range(2):
+            await running.start(name)
+            assert not machine(running, name).commands
+            await running.stop(name)

@@ -149,3 +149,15 @@ def test_the_log_begins_with_the_last_entries_of_a_snapshot(tmp_path: Path) -> N
     with pytest.raises(StorageError, match="entries between them are missing"):
         journal.start_with(entry(9), entry(10))
     journal._destroy()
+
+
+def test_a_directory_that_cannot_be_listed_is_not_taken_for_an_empty_one(tmp_path, monkeypatch):
+    def denied(path):
+        raise PermissionError(13, "Permission denied", path)
+
+    written(tmp_path, 3)._destroy()
+    with monkeypatch.context() as patch, pytest.raises(PermissionError):
+        patch.setattr(os, "listdir", denied)
+        patch.setattr(os, "scandir", denied)
+        SegmentJournal(tmp_path)
+    assert len(reopened(tmp_path)) == 3
