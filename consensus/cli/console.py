@@ -9,11 +9,12 @@ from typing import Any
 
 import click
 
-from consensus.cli.common import client_options, connector, timeout_s
+from consensus.cli.common import client_options, client_settings, timeout_s
 from consensus.console.development import DevelopmentGroup
 from consensus.console.operations import ConsoleOperations
 from consensus.console.server import serving
 from consensus.remote.client import Client
+from consensus.runtime.security.secret import match_credential
 from consensus.runtime.serverlog import LEVELS
 from consensus.runtime.system.processes import export_commands, on_stop
 from consensus.runtime.timeouts import PROPOSE_TIMEOUT_S
@@ -36,15 +37,16 @@ def console(port: int, **options: Any) -> None:
     is served on the loopback interface until you press Ctrl-C. Anyone who can open the printed URL
     acts with this command's credentials.
     """
-    connect = connector(Client, options)
+    settings = client_settings(options)
+    credential = match_credential(settings["secret"] or "")
+    may_command = not (credential and credential[0].startswith(b"raftyard-queries-"))
 
     async def run() -> None:
-        async with (
-            connect() as client,
-            serving(ConsoleOperations(client, timeout_s()).routes, port) as address,
-        ):
-            click.echo(f"Console: {address}\nCtrl-C stops it.")
-            await asyncio.Event().wait()
+        async with Client(options["endpoints"], **settings) as client:
+            operations = ConsoleOperations(client, timeout_s(), may_command=may_command)
+            async with serving(operations.routes, port) as address:
+                click.echo(f"Console: {address}\nCtrl-C stops it.")
+                await asyncio.Event().wait()
 
     with contextlib.suppress(KeyboardInterrupt):
         asyncio.run(run())

@@ -117,7 +117,9 @@ class _Queue:
         """Send a command for each listed job, so that a job that fails again gets no second one."""
         changed = refused = 0
         try:
-            with click.progressbar(length=len(listed), show_pos=True, file=sys.stderr) as progress:
+            with click.progressbar(
+                length=len(listed), label=f"{_count(len(listed))} listed", file=sys.stderr
+            ) as progress:
                 for first in range(0, len(listed), PAGE_JOBS):
                     ids = [each.id for each in listed[first : first + PAGE_JOBS]]
                     results = self._dispatcher.portal.run(self._remote.change(command, ids))

@@ -13,20 +13,31 @@ from consensus.errors import ConsensusError
 from consensus.hosting.ports.routing import Request, Route
 from consensus.remote.client import Client
 from consensus.remote.json_calls import parse_arguments, post_call
+from consensus.remote.queues import EXPIRED, PAGE_JOBS, RemoteQueue
 from consensus.remote.wire import BadRequest
 from consensus.report import to_json
 
 CHARACTERS_MAX: Final = 100_000
+_JOB_COMMANDS: Final = ("retry_failed", "discard_failed", "discard_item")
 
 Answer = dict[str, Any]
 
 
 class ConsoleOperations:
-    """The ``routes`` of a console; those that control processes exist only with ``development``."""
+    """The ``routes`` of a console; those that control processes exist only with ``development``.
+
+    ``may_command`` only tells the pages which buttons to offer. The members check each request.
+    """
 
     def __init__(
-        self, client: Client, timeout_s: float, development: DevelopmentGroup | None = None
+        self,
+        client: Client,
+        timeout_s: float,
+        development: DevelopmentGroup | None = None,
+        *,
+        may_command: bool = True,
     ) -> None:
+        self._may_command = may_command
         self._client = client
         self._timeout_s = timeout_s
         self._development = development
@@ -34,6 +45,8 @@ class ConsoleOperations:
             "report": self._report,
             "timers": self._timers,
             "jobs": self._jobs,
+            "failing-jobs": self._failing_jobs,
+            "change-jobs": self._change_jobs,
             "log": self._log,
             "browse": partial(self._forward, "/browse"),
             "methods": partial(self._forward, "/methods"),
@@ -56,18 +69,32 @@ class ConsoleOperations:
     async def _timers(self, _: Request) -> Answer:
         return {"timers": to_json(await self._client.list_timers(timeout_s=self._timeout_s))}
 
+    def _queue(self, request: Request) -> RemoteQueue:
+        if not isinstance(name := request.get("queue"), str):
+            raise BadRequest("'queue' must be the name of a queue")
+        return RemoteQueue(self._client._get_dispatcher(), name, self._timeout_s)
+
     async def _jobs(self, request: Request) -> Answer:
-        arguments = {"state": request.get("state"), "after": request.get("after") or 0}
-        methods = (await post_call(self._client, "/methods", {}, self._timeout_s))["methods"]
-        # The methods of a machine that is served alone have no prefix.
-        prefix = f"{request.get('queue')}." if any("." in it["method"] for it in methods) else ""
-        body = {"method": f"{prefix}list_items", "args": arguments}
-        jobs = (await post_call(self._client, "/query", body, self._timeout_s))["result"]
-        try:
-            shown = [{**job, "item": _as_text(job["item"])} for job in jobs]
-        except (TypeError, KeyError):  # a refusal, or a subclass's own method of that name
-            raise BadRequest(f"the jobs cannot be listed: {_as_text(jobs):.200}") from None
-        return {"jobs": shown, "prefix": prefix}
+        queue, state = self._queue(request), request.get("state", "")
+        jobs = await queue.page(state, request.get("after") or 0)
+        return {
+            "jobs": [{**job, "item": _as_text(job["item"])} for job in jobs],
+            "has_more": len(jobs) == PAGE_JOBS and bool(await queue.page(state, jobs[-1]["id"])),
+            "may_command": self._may_command,
+        }
+
+    async def _failing_jobs(self, request: Request) -> Answer:
+        found = await self._queue(request).failures(request.get("state", ""))
+        return {
+            "ids": [each.id for each in found],
+            "expired": [each.id for each in found if each.cause == EXPIRED],
+        }
+
+    async def _change_jobs(self, request: Request) -> Answer:
+        command, ids = request.get("command"), request.get("ids")
+        if command not in _JOB_COMMANDS or not isinstance(ids, list) or len(ids) > PAGE_JOBS:
+            raise BadRequest(f"pass a 'command' for jobs, and up to {PAGE_JOBS} 'ids'")
+        return {"results": await self._queue(request).change(command, ids)}
 
     async def _log(self, request: Request) -> Answer:
         names = ("command", "contains", "kind", "end_index", "last")

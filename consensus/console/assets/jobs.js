@@ -1,21 +1,10 @@
 // The page "Jobs": the counts of each queue, and its jobs in one state.
 
 import { call } from "./api.js";
-import { confirmDialog } from "./dialogs.js";
-import {
-  actions,
-  button,
-  empty,
-  errorBox,
-  fill,
-  h,
-  heading,
-  href,
-  table,
-  toast,
-} from "./dom.js";
+import { actions, button, empty, errorBox, fill, h, heading, href, table } from "./dom.js";
 import { number } from "./format.js";
-import { group, reportView } from "./group.js";
+import { group, onReport, reportView } from "./group.js";
+import { discardAll, discardJob, retryAll, retryJob } from "./job_actions.js";
 import { relative } from "./units.js";
 
 const STATES = new Map([
@@ -24,7 +13,6 @@ const STATES = new Map([
   ["delayed", "Delayed"],
   ["failed", "Failed"],
 ]);
-const PAGE_JOBS = 100;
 const SUMMARY_CHARACTERS = 120;
 
 /** Returns null if the group has no queue, or if the member's release does not report queues. */
@@ -45,6 +33,7 @@ export function queueCounts({ jobs }) {
   return h("section.card", h("h2", "Queues"), table(["Queue", ...STATES.values()], rows));
 }
 
+/** The address has an `after` for each page that was turned, so that the user can go back. */
 export function jobsPage(parameters, signal) {
   const [queue, state] = [parameters.get("queue"), parameters.get("state")];
   const isChosen = queue !== null && STATES.has(state);
@@ -54,58 +43,90 @@ export function jobsPage(parameters, signal) {
     if (!queues) return empty(`${group.report.reporter} reports no queues.`);
     return [queues, !isChosen && empty("Select a number to list those jobs.")];
   });
-  const list = isChosen && jobList(queue, state, Number(parameters.get("after")), signal);
+  const turned = parameters.getAll("after").map(Number).filter(Boolean);
+  const list = isChosen && jobList(queue, state, turned, signal);
   return { content: [heading(h("h1", "Jobs")), counts, list] };
 }
 
 /** The list is loaded on request only: that can scan the queue, and rows should not move. */
-function jobList(queue, state, after, signal) {
+function jobList(queue, state, turned, signal) {
+  const title = h("h2", { tabIndex: -1 }, `${STATES.get(state)} jobs in ${queue}`);
   const content = h("div", empty("Loading…"));
-  let methodPrefix = "";
+  // The rows need the group's time, and the counts above them decide where the list begins.
+  const reported = new Promise((resolve) => {
+    onReport(signal, () => (group.report || group.error) && resolve());
+  });
 
-  async function change(command, id, done) {
-    const request = { method: methodPrefix + command, arguments: { id: String(id) } };
-    const { status, text } = await call("command", request).finally(load);
-    if (status === "refused") throw new Error(JSON.parse(text));
-    if (status === "failed") throw new Error(text);
-    toast(`Job ${id} ${JSON.parse(text)?.state === null ? "had already left the queue" : done}.`);
+  /** Runs a button's action and reloads. The focus goes to the same place in the new list. */
+  function reloading(text, label, action) {
+    const sameButtons = () =>
+      [...content.querySelectorAll("button")].filter((each) => each.textContent === text);
+    async function run() {
+      const place = sameButtons().indexOf(element);
+      try {
+        await action();
+      } finally {
+        await load();
+        const buttons = sameButtons();
+        const isLost = document.activeElement === document.body;
+        if (isLost) (buttons[place] ?? buttons.at(-1) ?? title).focus();
+      }
+    }
+    const element = button(text, run, { label });
+    return element;
   }
 
-  function discard(id) {
-    const command = state === "failed" ? "discard_failed" : "discard_item";
-    const text = "This cannot be undone. A worker that is running the job is not interrupted.";
-    confirmDialog(`Discard job ${id}?`, text, "Discard", () => change(command, id, "was discarded"));
+  const retryText = state === "delayed" ? "Run now" : "Retry";
+  const retryLabel = (id) => (state === "delayed" ? `Run now: job ${id}` : `Retry job ${id}`);
+  const canRetry = (job) => state === "failed" || (state === "delayed" && isFailing(job));
+  const retryButton = ({ id }) =>
+    reloading(retryText, retryLabel(id), () => retryJob(queue, id));
+  const discardButton = ({ id }) =>
+    reloading("Discard", `Discard job ${id}`, () => discardJob(queue, state, id));
+
+  function jobTable(jobs, mayCommand) {
+    const detail = { claimed: "Worker", delayed: "Due" }[state];
+    const row = (job) => [
+      String(job.id),
+      itemView(job.item),
+      number(job.deliveries),
+      failureView(job),
+      ...(state === "claimed" ? [h("span.mono", job.worker)] : []),
+      ...(state === "delayed" ? [relative(job.visible_ms, nowMs())] : []),
+      actions(canRetry(job) && retryButton(job), discardButton(job)),
+    ];
+    const columns = ["ID", "Item", "Deliveries", "Last failure", detail, mayCommand && "Actions"];
+    return table(columns, jobs.map(row));
   }
 
-  const detail = { claimed: "Worker", delayed: "Due" }[state];
-  const due = (timeMs) => relative(timeMs, group.report?.time_ms || Date.now());
-  const row = ({ id, item, deliveries, worker, visible_ms: visibleMs }) => [
-    String(id),
-    itemView(item),
-    number(deliveries),
-    ...(detail ? [worker ? h("span.mono", worker) : due(visibleMs)] : []),
-    actions(
-      state === "failed" &&
-        button("Retry", () => change("retry_failed", id, "is back in the queue"), {
-          label: `Retry job ${id}`,
-        }),
-      button("Discard", () => discard(id), { label: `Discard job ${id}` }),
-    ),
-  ];
+  function actionsForAll() {
+    const retry = (text) => reloading(text, null, () => retryAll(queue, state));
+    if (state === "delayed") return actions(retry("Run all retries now"));
+    const discard = reloading("Discard all", null, () => discardAll(queue));
+    return state === "failed" && actions(retry("Retry all"), discard);
+  }
+
+  function pageLink(text, pages) {
+    const fields = [["queue", queue], ["state", state], ...pages.map((id) => ["after", id])];
+    return h("a", { href: href("jobs", fields) }, text);
+  }
 
   async function load() {
-    const link = (text, id) => h("a", { href: href("jobs", { queue, state, after: id }) }, text);
     try {
-      const { jobs, prefix } = await call("jobs", { queue, state, after }, signal);
-      methodPrefix = prefix;
+      const answer = await call("jobs", { queue, state, after: turned.at(-1) }, signal);
+      await reported;
+      const { jobs, has_more: hasMore, may_command: mayCommand } = answer;
       fill(
         content,
+        !mayCommand && h("p.note", "This console's credential cannot retry or discard jobs."),
+        mayCommand && jobs.length > 0 && actionsForAll(),
         jobs.length
-          ? table(["ID", "Item", "Deliveries", detail, "Actions"], jobs.map(row))
-          : empty(`There are no ${after ? "further " : ""}${state} jobs.`),
+          ? jobTable(jobs, mayCommand)
+          : empty(`There are no ${turned.length ? "further " : ""}${state} jobs.`),
         actions(
-          after > 0 && link("First page", 0),
-          jobs.length === PAGE_JOBS && link("Next page", jobs.at(-1).id),
+          turned.length > 1 && pageLink("First page", []),
+          turned.length > 0 && pageLink("Previous page", turned.slice(0, -1)),
+          hasMore && pageLink("Next page", [...turned, jobs.at(-1).id]),
         ),
       );
     } catch (error) {
@@ -113,9 +134,25 @@ function jobList(queue, state, after, signal) {
     }
   }
 
-  load();
-  const title = h("h2", `${STATES.get(state)} jobs in ${queue}`);
+  // The list follows the counts of all queues, so on a small screen it begins out of view.
+  load().then(() => {
+    if (![document.body, title.closest("main")].includes(document.activeElement)) return;
+    title.focus({ preventScroll: true });
+    const { top } = title.getBoundingClientRect();
+    if (top < 0 || top > innerHeight / 2) title.scrollIntoView();
+  });
   return h("section.card.jobs", heading(title, button("Refresh", load)), content);
+}
+
+const isFailing = (job) => Boolean(job.last_failure?.is_latest);
+const nowMs = () => group.report?.time_ms || Date.now();
+
+function failureView(job) {
+  if (!job.last_failure) return h("span.note", job.deliveries ? "None recorded" : "None");
+  const { cause, time_ms: timeMs } = job.last_failure;
+  const ago = relative(timeMs, Math.max(timeMs, nowMs())); // the report can be a second old
+  const when = h("div.note", ago, !isFailing(job) && ", in an earlier delivery");
+  return [h("span.mono", cause), when];
 }
 
 function itemView(text) {

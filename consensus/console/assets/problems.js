@@ -35,7 +35,7 @@ function failedJobs({ jobs }) {
       code: "failed-jobs",
       severity: "note",
       text: `the queue ${queue} has ${plural(failed, "failed job")}`,
-      remedy: "Find the error in a worker's log. Then retry or discard each job on the Jobs page.",
+      remedy: "The Jobs page shows why. Fix the cause, and then retry or discard the jobs there.",
       members: [],
     }));
 }

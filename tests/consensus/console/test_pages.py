@@ -262,11 +262,10 @@ def test_a_credential_for_queries_shows_what_it_may_and_why_not_more(tab, addres
             tab.see(page.title(), "h1")
             tab.see("credential", "[role=alert]")
         tab.go("jobs?queue=mails&state=failed")
-        tab.click("Retry job 3")
-        tab.see("credential", "#toasts")
-        tab.click("Discard job 3")
-        tab.click("Discard", "dialog button")
-        tab.see("credential", "dialog [role=alert]")
+        tab.see("credential cannot retry or discard", ".jobs")
+        assert tab.texts(".jobs button") == ["Refresh"] and tab.texts(".jobs td")
+        denied = console.call("change-jobs", queue="mails", command="retry_failed", ids=[3])
+        assert "credential" in denied["message"]
         assert "credential" in console.call("command", method="shop.remind")["message"]
         assert console.call("query", method="shop.statistics")["status"] == "answered"
         console.process.send_signal(signal.SIGINT)
