@@ -8,6 +8,7 @@ import sys
 from functools import partial
 
 from consensus import Replica
+from consensus.problems import Code
 
 CLONE_NEWNS = 0x20000
 
@@ -43,6 +44,8 @@ def serve(web_socket, options):
         return open_replica(*arguments, **named)
 
     Replica.open = open_without_uploads
+    if not hasattr(Code, "is_data_free"):  # before release 0.12
+        Code.is_data_free = False
     uvicorn.run("shop_server:app", uds=web_socket, access_log=False, timeout_graceful_shutdown=5)
 
 
