@@ -110,6 +110,9 @@ def test_an_api_key_expires_and_one_job_kills_its_worker(drill, tmp_path):
             assert worker.process.returncode == 137
             group.advance(10)
             worker.start()
+        owners = {int(job["worker"].split(":")[1]) for job in jobs.list_items("claimed")}
+        if owners and worker.process.pid not in owners:  # a dead worker's claim has arrived late
+            group.advance(10)
         size = jobs.size()
         return not size["free"] + size["claimed"]
 
