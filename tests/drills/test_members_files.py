@@ -12,6 +12,7 @@ from consensus import StorageError
 from consensus.engines.native import deleted_files
 from tests.consensus.hosting.hosts import raftyard
 from tests.drills.members import TIMEOUT_S, group  # noqa: F401
+from tests.file_faults.machines import InSqlite
 from tests.interop import require_program, unavailable
 from tests.waiting import wait_until_sync
 
@@ -23,9 +24,10 @@ START = """
 import sys
 from consensus import Replica, StorageError
 from tests.consensus.served import Notes
+from tests.file_faults.machines import InSqlite
 
 replica = Replica.open(sys.argv[1])
-replica.replicate(Notes())
+replica.replicate(InSqlite() if sys.argv[2:] else Notes())
 try:
     replica.start()
 except StorageError as error:
@@ -45,6 +47,13 @@ def create_with_snapshots(group):
     group.stop()
 
 
+def start_without_privileges(*arguments):
+    command = [sys.executable, "-c", START, *arguments]
+    if os.geteuid() == 0:
+        command = [require_program("setpriv"), "--bounding-set=-dac_override", *command]
+    return subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_S).stderr
+
+
 @pytest.fixture
 def short_checks(monkeypatch):
     monkeypatch.setattr(deleted_files, "CHECK_INTERVAL_S", 0.05)
@@ -56,12 +65,8 @@ def test_no_member_may_open_its_snapshots(group):
     files = files_of(group.directory)
     for path in files:
         path.chmod(0o400)
-    command = [sys.executable, "-c", START]
-    if os.geteuid() == 0:
-        command = [require_program("setpriv"), "--bounding-set=-dac_override", *command]
     for name in "abc":
-        options = {"capture_output": True, "text": True, "timeout": TIMEOUT_S}
-        error = subprocess.run([*command, group.directory / name], **options).stderr
+        error = start_without_privileges(group.directory / name)
         assert f"Permission denied: '{group.directory / name}/snap/" in error
         assert "(chown -R, chmod -R u+rwX), and restart the member" in error
     assert files_of(group.directory) == files
@@ -69,6 +74,16 @@ def test_no_member_may_open_its_snapshots(group):
     for name in "abc":
         group.run(name)
     group.assert_whole("abc")
+
+
+def test_a_database_that_is_not_writable_has_the_same_remedy(group):
+    group.run("a", members=group.listed("a"), machine=InSqlite)
+    group.notes["a"].add("row")
+    group.stop()
+    (database,) = group.directory.rglob("*.sqlite")
+    database.chmod(0o400)
+    error = start_without_privileges(group.directory / "a", "sqlite")
+    assert f"{database} cannot be read: Permission denied. Give the member's user access" in error
 
 
 @pytest.mark.drill("refusal: Input/output error")

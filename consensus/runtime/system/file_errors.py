@@ -27,6 +27,7 @@ _REMEDIES: Final[dict[int | None, str]] = {
     errno.EPERM: _ACCESS,
     errno.EROFS: "Check the system log, mount the file system writable, and restart the member",
     errno.ENOMEM: "Free memory on this host, and restart the member",
+    errno.ENOSPC: "Free up space on that disk, and restart the member",
     errno.EIO: (
         "Restart the member. If the error recurs while the other members are healthy, replace this "
         "member, and use another disk"
@@ -69,15 +70,15 @@ def read_file(path: Path) -> bytes | None:
         raise _unreadable(path, error) from error
 
 
-def check_readable(path: Path) -> None:
-    """Raise ``StorageError`` if a database exists, but cannot be opened for writing or read whole.
+def check_readable(path: Path, *, whole: bool = True) -> None:
+    """Raise ``StorageError`` if a database exists, but cannot be opened for writing or read.
 
     It finds the errors that SQLite and LMDB report as damage, or without their cause. Closing the
-    file releases the POSIX locks of this process, so call it only if the database stays unused.
+    file releases the POSIX locks of this process, so call it only while the database is not in use.
     """
     try:
-        with path.open("r+b", buffering=0) as file:
-            while file.read(_READ_BYTES):
+        with when_available(path, lambda: path.open("r+b", buffering=0)) as file:
+            while file.read(_READ_BYTES) and whole:
                 pass
     except FileNotFoundError:
         return

@@ -18,7 +18,6 @@ from pathlib import Path
 from typing import Any, BinaryIO, Final
 
 from consensus import Position
-from consensus.errors import DataDamaged, StorageError
 from consensus.plugins import Step, Steps, sync_data, sync_directory
 from consensus.runtime.system.files import (
     create_private,
@@ -61,12 +60,8 @@ class Directory:
         self._remove_leftovers()
         with storage_errors(self._path):
             provide_temporary_directory(self._path)
-        try:
-            self.store = self._open(self._current)
-        except StorageError as error:
-            if not isinstance(error, DataDamaged):
-                check_files(self._current)
-            raise
+        check_files(self._current, whole=False)  # SQLite would fall back to read-only access
+        self.store = self._open(self._current)
 
     def close(self) -> None:
         if self.store is not None:

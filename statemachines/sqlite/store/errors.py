@@ -106,13 +106,28 @@ class storage_errors:
             raise storage_error(error, self._path, self._connect) from error
 
 
-def check_files(path: Path) -> None:
+def check_files(path: Path, *, whole: bool = True) -> None:
     """Raise ``Unreadable`` with the system's error, which SQLite hides; see ``check_readable``."""
     try:
         for suffix in "", "-wal", "-shm":
-            check_readable(Path(f"{path}{suffix}"))
+            check_readable(Path(f"{path}{suffix}"), whole=whole)
     except StorageError as error:
         raise Unreadable(*error.args) from error
+
+
+def check_pages(connection: sqlite3.Connection) -> None:
+    """Raise SQLite's error for a damaged file if any page is broken, even one of an index."""
+    connection.execute("PRAGMA ignore_check_constraints = ON")
+    try:
+        (verdict,) = connection.execute("PRAGMA quick_check(1)").fetchone()
+    except sqlite3.Error as error:
+        if is_statement_error(error):
+            return
+        raise
+    if str(verdict).startswith(_BROKEN_PAGES):
+        broken = sqlite3.DatabaseError("database disk image is malformed")
+        broken.sqlite_errorcode = sqlite3.SQLITE_CORRUPT
+        raise broken
 
 
 def _page_fault(error: BaseException, path: Path, connect: Connect) -> StorageError | None:
@@ -124,7 +139,7 @@ def _page_fault(error: BaseException, path: Path, connect: Connect) -> StorageEr
     except Unreadable as unreadable:
         return unreadable
     if _has_broken_pages(path, connect):
-        return DataDamaged(f"{path} is damaged: {error}")
+        return DataDamaged(f"{path} is damaged: {error}.")
     return Unreadable(*_unusable(error, path).args)
 
 
