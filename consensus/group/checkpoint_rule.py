@@ -27,10 +27,10 @@ QUIET_BYTES_PER_S: Final = 10_000
 
 
 class Work(NamedTuple):
-    """The size and the CPU time of some commands, or of one checkpoint."""
+    """The size of some commands or of one checkpoint, and the time that they take."""
 
     size_bytes: int = 0
-    cpu_s: float = 0.0
+    time_s: float = 0.0
 
 
 class _Mark(NamedTuple):
@@ -61,7 +61,7 @@ class CheckpointRule:
         commands, (before, frozen_s, cost) = self._commands(), self._written
         allowance = (monotonic() - frozen_s) * QUIET_BYTES_PER_S
         is_large = commands.size_bytes - before.size_bytes + allowance >= cost.size_bytes
-        return is_large or is_replay_long(commands.cpu_s - before.cpu_s, cost.cpu_s)
+        return is_large or is_replay_long(commands.time_s - before.time_s, cost.time_s)
 
     async def freeze(self, freezing: Awaitable[T]) -> T:
         """Begin the next checkpoint. ``freezing`` waits for a task between two batches."""
@@ -81,15 +81,18 @@ class CheckpointRule:
         return chunks
 
     def write(self, write: Callable[[], None]) -> None:
-        """Call the function that writes that checkpoint. This runs in the thread for files."""
-        began_cpu_s = thread_time()
-        write()
-        self._add_cost(0, thread_time() - began_cpu_s)
+        """Call the function that writes that checkpoint. This runs in the thread for files.
 
-    def _add_cost(self, size_bytes: int, cpu_s: float) -> None:
+        The wait for the disk is a part of the cost, so a slow disk gets fewer checkpoints.
+        """
+        began_s = monotonic()
+        write()
+        self._add_cost(0, monotonic() - began_s)
+
+    def _add_cost(self, size_bytes: int, time_s: float) -> None:
         cost = self._next.cost
         self._next = self._next._replace(
-            cost=Work(cost.size_bytes + size_bytes, cost.cpu_s + cpu_s)
+            cost=Work(cost.size_bytes + size_bytes, cost.time_s + time_s)
         )
 
     def note_written(self) -> None:

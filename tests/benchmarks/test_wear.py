@@ -27,7 +27,7 @@ def device():
 
 
 def test_the_checkpoints_follow_the_term_that_is_due_first():
-    checkpoint = Work(size_bytes=6_000_000, cpu_s=0.2)
+    checkpoint = Work(size_bytes=6_000_000, time_s=0.2)
     assert checkpoint_rate(checkpoint, Work(5000, 0.01), seconds=10) == 10_500
     assert checkpoint_rate(checkpoint, Work(5000, 1), seconds=10) == 300_000
 

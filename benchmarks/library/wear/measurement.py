@@ -28,8 +28,8 @@ class Writes(NamedTuple):
 def checkpoint_rate(checkpoint: Work, commands: Work, seconds: float) -> float:
     """Return the bytes per second of such checkpoints, if such commands keep arriving."""
     by_size = QUIET_BYTES_PER_S + commands.size_bytes / seconds
-    replay_s = max(REPLAY_CPU_S_MIN, COST_RATIO * checkpoint.cpu_s)
-    return max(by_size, checkpoint.size_bytes * commands.cpu_s / seconds / replay_s)
+    replay_s = max(REPLAY_CPU_S_MIN, COST_RATIO * checkpoint.time_s)
+    return max(by_size, checkpoint.size_bytes * commands.time_s / seconds / replay_s)
 
 
 def zeros_ahead(log_file: Path) -> int:
@@ -56,17 +56,17 @@ def used_bytes(device: Path) -> int:
 def measure(servers: Servers, device: Path, rows: int, rate: int, seconds: int) -> Writes:
     """Send ``rate`` commands a second, each after the answer to the previous one."""
     servers.save()
-    began_bytes, before, began_s = used_bytes(device), servers.rule_inputs(), time.monotonic()
+    before, began_bytes, began_s = servers.rule_inputs(), used_bytes(device), time.monotonic()
     for number in range(rate * seconds):
         time.sleep(max(0, began_s + number / rate - time.monotonic()))
         servers.put((rate * seconds + number) * KEY_STEP % rows)
     time.sleep(max(0, began_s + seconds - time.monotonic()))
     # If the servers were too slow for the rate, all commands still count for the planned time.
-    measured, after = (used_bytes(device) - began_bytes) / seconds, servers.rule_inputs()
+    after, measured = servers.rule_inputs(), (used_bytes(device) - began_bytes) / seconds
     if not after:
         return Writes(measured)
     checkpoint, first, last = map(
         Work._make, (after["checkpoint"], before["commands"], after["commands"])
     )
-    commands = Work(last.size_bytes - first.size_bytes, last.cpu_s - first.cpu_s)
+    commands = Work(last.size_bytes - first.size_bytes, last.time_s - first.time_s)
     return Writes(measured, checkpoint_rate(checkpoint, commands, seconds), checkpoint.size_bytes)
