@@ -1,12 +1,18 @@
 """One member, which answers each line of its input with the inputs of its checkpoint rule.
 
+Before each answer, it copies SQLite's write-ahead log to the database. That otherwise happens only
+every 16 MB, so a measurement would include either none of this work, or that of earlier commands.
+
 Arguments: "memory" or "sqlite", its number, its directory, its client address, and all peers.
 """
 
 from __future__ import annotations
 
 import json
+import sqlite3
 import sys
+from contextlib import closing
+from pathlib import Path
 from typing import Any
 
 from benchmarks.library.wear.machines import History, MemoryRows, SqliteRows
@@ -32,6 +38,9 @@ def main(kind: str, name: str, directory: str, client_address: str, *peers: str)
     replica.replicate(Locks())
     with replica:
         for _ in sys.stdin:
+            for database in Path(directory).glob("machines/rows/state-*.sqlite"):
+                with closing(sqlite3.connect(database)) as connection:
+                    connection.execute("PRAGMA wal_checkpoint(PASSIVE)")
             print(json.dumps(replica._run(rule_inputs)), flush=True)
 
 
