@@ -9,6 +9,7 @@ import attrs
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
+from structlog.testing import capture_logs
 
 from consensus.errors import NotLeader, ProposalDropped, ReadFailed
 from consensus.types import Applied, Committed, EngineStatus, Role
@@ -467,3 +468,15 @@ async def test_only_a_lease_with_a_committed_revocation_waits_for_applying() -> 
     response = await renew(7, 8)
     assert response.found and not response.more_ttls_s and unapplied
     assert not (await renew(8)).found
+
+
+async def test_leases_expire_without_a_line_in_the_log():
+    cluster = Cluster()
+    cluster.lead()
+    for lease_id in range(1, 51):
+        cluster.grant(lease_id, lease_id)
+    await cluster.pass_time(TICK_S)
+    with capture_logs() as lines:
+        await cluster.pass_time(60)
+    assert not cluster.applied
+    assert {line["log_level"] for line in lines} == {"debug"}
