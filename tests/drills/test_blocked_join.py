@@ -2,6 +2,8 @@
 
 import errno
 import os
+import sqlite3
+import time
 
 import pytest
 
@@ -16,6 +18,7 @@ from consensus import (
 from consensus.engines.native.driver import Driver
 from consensus.engines.native.snapshots import streams
 from consensus.problems import Code
+from consensus.statemachine import SLICE_S, releasing
 from tests.waiting import wait_until_sync
 
 pytestmark = pytest.mark.slow
@@ -28,11 +31,17 @@ def full_disk():
     return OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), "/private/name")
 
 
+def hidden_full_disk():
+    error = TypeError("private")
+    error.__context__ = full_disk()
+    return error
+
+
 class Fault:
     """Raises ``error()`` while that is set."""
 
     def __init__(self, error=None):
-        self.error, self.attempts = error, 0
+        self.error, self.attempts, self.unreleased = error, 0, 0
 
     def hit(self):
         if error := self.error:
@@ -44,11 +53,19 @@ def plain(tax, fault, place):
     class Snapshot(StateSnapshot):
         def __init__(self, gross):
             self.gross = gross
+            fault.unreleased += 1
+
+        def release(self):
+            fault.unreleased -= 1
 
         def freeze_steps(self):
             if place == "freeze_steps":
                 fault.hit()
-            yield None
+            if place == "late step":
+                for _ in range(10):
+                    time.sleep(SLICE_S)
+                    yield None
+                fault.hit()
 
         def chunks(self):
             if place == "chunks":
@@ -111,13 +128,16 @@ def first_warning(status):
     [
         ("snapshot", full_disk, "OSError: No space left on device"),
         ("freeze_steps", MemoryError, "MemoryError"),
+        ("late step", MemoryError, "MemoryError"),
+        ("snapshot", sqlite3.OperationalError, "OperationalError"),
+        ("snapshot", hidden_full_disk, "OSError: No space left on device"),
         ("chunks", full_disk, "OSError: No space left on device"),
         ("chunks", lambda: StorageError("private"), "StorageError"),
         ("engine", lambda: TypeError("private"), "TypeError"),
         ("engine", lambda: KeyError("private"), "KeyError"),
     ],
 )
-def test_the_member_waits_however_long_an_error_of_the_host_or_the_engine_lasts(
+def test_the_member_waits_however_long_the_error_lasts(
     replica_group, monkeypatch, caplog, place, error, named
 ):
     fault, meta_at = Fault(error), Driver._meta_at
@@ -131,15 +151,25 @@ def test_the_member_waits_however_long_an_error_of_the_host_or_the_engine_lasts(
     assert answer_after_join(group) == 107
     assert caplog.text.count("no snapshot can be sent") == 1
     assert "interrupted" not in caplog.text
+    wait_until_sync(lambda: fault.unreleased == 0, WAIT_S)
     wait_until_sync(lambda: not warnings_of(group.replicas["a"].status), WAIT_S)
 
 
-def test_another_error_of_the_program_gets_time_to_pass(replica_group, monkeypatch):
-    monkeypatch.setattr(streams, "LASTING_S", WAIT_S)
-    group = join_plain(replica_group, fault := Fault(RuntimeError), "snapshot")
-    wait_until_sync(lambda: fault.attempts > 3, WAIT_S)
-    fault.error = None
-    assert answer_after_join(group) == 107
+def test_commands_continue_after_an_error_in_a_late_step_of_a_regular_snapshot(replica_group):
+    fault = Fault(MemoryError)
+    group = replica_group(plain(7, fault, "late step"), size=1, timeout_s=WAIT_S)
+
+    async def propose_during_snapshot(node):
+        await node.propose(b"100", WAIT_S)
+        _, snapshot = node.snapshot()
+        with releasing(snapshot):
+            await node.propose(b"200", WAIT_S)
+            fault.error = None
+            for read in snapshot.freeze_steps, snapshot.chunks:
+                with pytest.raises(MemoryError):
+                    list(read())
+
+    group.replicas["a"]._run(propose_during_snapshot)
 
 
 @pytest.mark.parametrize(
@@ -147,7 +177,6 @@ def test_another_error_of_the_program_gets_time_to_pass(replica_group, monkeypat
     [
         ("snapshot", NotImplementedError),
         ("chunks", TypeError),
-        ("chunks", KeyError),
         ("nowhere", None),
     ],
 )

@@ -12,7 +12,7 @@ from typing import Final, TypeVar
 
 from consensus.errors import ConsensusError, SnapshotFailed, StateUnavailable, StorageError
 from consensus.problems import Code, Problem, advised
-from consensus.runtime.logerrors import RELATED_DEPTH_MAX, has_passed_program, loggable_summary
+from consensus.runtime.logerrors import RELATED_DEPTH_MAX, loggable_summary
 from consensus.statemachine import snapshot_error
 from consensus.types import NodeId
 
@@ -33,12 +33,12 @@ def of_machine(items: Callable[[], Iterator[T]]) -> Iterator[T]:
         raise snapshot_error("StateMachine", error) from error
 
 
-def cannot_make_snapshots(error: Exception, *, has_lasted: bool) -> bool:
-    """Return whether the machine is the cause. Other errors of its program get time to pass."""
+def cannot_make_snapshots(error: Exception) -> bool:
+    """Return whether the machine or its state is the cause, so that waiting would not help."""
     causes = _causes(error)
     if not isinstance(error, SnapshotFailed) or any(isinstance(it, _OF_THE_HOST) for it in causes):
         return False
-    return isinstance(causes[-1], _UNSUPPORTED) or (has_lasted and has_passed_program(causes[-1]))
+    return any(isinstance(it, _UNSUPPORTED) for it in causes)
 
 
 def blocked_peer(leader: NodeId, peer: NodeId, error: Exception) -> Problem:
@@ -51,6 +51,6 @@ def blocked_peer(leader: NodeId, peer: NodeId, error: Exception) -> Problem:
 
 def _causes(error: BaseException) -> list[BaseException]:
     causes = [error]
-    while (cause := causes[-1].__cause__) and len(causes) < RELATED_DEPTH_MAX:
-        causes.append(cause)
+    while (cause := error.__cause__ or error.__context__) and len(causes) < RELATED_DEPTH_MAX:
+        causes.append(error := cause)
     return causes

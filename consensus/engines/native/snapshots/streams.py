@@ -48,7 +48,7 @@ CONNECTION_ERRORS: Final = (OSError, BadFrame, asyncio.IncompleteReadError)
 RETRY_S: Final = 1.0
 """The pause after a snapshot could not be made."""
 LASTING_S: Final = 5.0
-"""An error that recurs for this long is not expected to pass by itself."""
+"""The status names an error that has recurred for this long."""
 SILENT_TIMEOUTS: Final = 5
 """No snapshot is retried for a member that has been silent for this many election timeouts."""
 
@@ -118,8 +118,7 @@ class SnapshotStreams:
     def _gives_up(self, peer: NodeId, error: Exception, has_lasted: bool) -> bool:
         """Report an error, and return whether the member gets the whole log instead."""
         reason = str(error) if isinstance(error, ConsensusError) else loggable_summary(error)
-        is_unable = failures.cannot_make_snapshots(error, has_lasted=has_lasted)
-        if is_unable and self._core.send_log_instead(peer):
+        if failures.cannot_make_snapshots(error) and self._core.send_log_instead(peer):
             log.warning(
                 "no snapshot can be sent; the member applies the whole log with its own code",
                 peer=peer,

@@ -12,7 +12,7 @@ import pytest
 from consensus.engine import REBUILD_REQUESTED
 from consensus.engines.native import NativeEngine
 from consensus.engines.native.startup.startup import REPLACING
-from consensus.errors import SnapshotFailed, StateUnavailable, Unsupported
+from consensus.errors import StateUnavailable, Unsupported
 from consensus.node.node import Node
 from consensus.statemachine import StateSnapshot
 from consensus.testing.machines import RecordingMachine
@@ -43,7 +43,7 @@ class Faulty(RecordingMachine):
             self.delays -= 1
             raise StateUnavailable("in a moment")
         if not self.can_snapshot:
-            raise SnapshotFailed("not now")
+            raise NotImplementedError
         return super().snapshot()
 
 
