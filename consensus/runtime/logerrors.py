@@ -86,11 +86,6 @@ def without_program_messages(error: BaseException) -> str:
     return text
 
 
-def has_passed_program(error: BaseException) -> bool:
-    """Return whether an error's traceback has code outside Raftyard and the standard library."""
-    return not _LIBRARIES.issuperset(_packages_of(error))
-
-
 def _packages_of(error: BaseException) -> list[str]:
     """Return the top-level package of each frame in a traceback."""
     frames = traceback.walk_tb(error.__traceback__)
