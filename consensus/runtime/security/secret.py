@@ -25,7 +25,7 @@ from typing import Any, Final, NamedTuple
 
 from consensus.errors import ConfigError
 from consensus.runtime.logs import get_logger
-from consensus.runtime.security.verification import VerifyingContext
+from consensus.runtime.security.verification import VerifyingContext, ignore_invalid_server_names
 from consensus.runtime.system.files import memory_file
 
 log = get_logger("consensus.runtime.secret")
@@ -205,6 +205,7 @@ def derive_contexts(
         return ssl.ALERT_DESCRIPTION_ACCESS_DENIED
 
     server.sni_callback = select_context
+    ignore_invalid_server_names()
     server.num_tickets = 0  # a resumed session could ask for another name without that name's key
     return SecretContexts(server, _derive_client_context(secret, salt, common_name), server_name)
 

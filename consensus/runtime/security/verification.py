@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import math
 import ssl
+import sys
 import time
 from collections.abc import Callable, Sequence
 from typing import Any, Final, Protocol, cast
@@ -79,6 +80,29 @@ class _VerifyingSession(ssl.SSLObject):
         if code in WRONG_NAME:
             return "add that to its subject alternative names, or use one of them in the URL"
         return ""
+
+
+class _UnraisableFilter:
+    """Passes on all errors that Python cannot raise, except that of an invalid server name."""
+
+    def __init__(self, hook: Callable[[Any], object]) -> None:
+        self._hook = hook
+
+    def __call__(self, unraisable: Any) -> None:
+        origin = unraisable.exc_traceback
+        is_name = unraisable.exc_type is UnicodeDecodeError and origin is not None
+        if not (is_name and isinstance(origin.tb_frame.f_locals.get("self"), _VerifyingSession)):
+            self._hook(unraisable)
+
+
+def ignore_invalid_server_names() -> None:
+    """Keep Python from printing each server name that it cannot decode for an ``sni_callback``.
+
+    Anybody could fill the log in that way. The handshake fails before the callback runs, so only
+    ``sys.unraisablehook`` sees that error.
+    """
+    if not isinstance(sys.unraisablehook, _UnraisableFilter):
+        sys.unraisablehook = _UnraisableFilter(sys.unraisablehook)
 
 
 class VerifyingContext(StandardContext):

@@ -6,6 +6,7 @@ import logging
 import re
 import socket
 import ssl
+import sys
 
 import pytest
 
@@ -136,6 +137,27 @@ def test_a_thousand_attempts_cause_few_lines_and_hide_no_denial(tmp_path, record
     assert denials_omitted == "omitted records of='denied request' count=2 hosts={'127.0.0.1': 2}"
     assert f"count={1000 - audit.RECORDS_MAX} " in failures_omitted
     assert failures_omitted.count("127.0.1.") == audit.RECORDS_MAX
+
+
+def test_an_invalid_server_name_is_not_printed(tmp_path, records, monkeypatch):
+    class Failing:
+        def __del__(self):
+            b"\xff".decode()
+
+    printed, sent = [], ssl.MemoryBIO()
+    monkeypatch.setattr(sys, "unraisablehook", lambda each: printed.append(each.exc_type))
+    client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).wrap_bio(ssl.MemoryBIO(), sent, False, PRIVATE)
+    with contextlib.suppress(ssl.SSLWantReadError):
+        client.do_handshake()
+    with (
+        member(tmp_path, secret=SECRET) as address,
+        socket.create_connection(split_address(address), WAIT_S) as connection,
+    ):
+        connection.sendall(sent.read().replace(b"-text", b"-t\xc3\xbct"))
+        wait_until_sync(records, WAIT_S)
+    assert records()[0].startswith("failed authentication") and not printed
+    Failing()
+    assert printed == [UnicodeDecodeError], "the program's hook still gets other errors"
 
 
 async def test_a_period_ends_by_itself_and_a_repeating_client_displaces_no_other(
