@@ -17,10 +17,13 @@ from types import SimpleNamespace
 
 import httpx
 import pytest
+import truststore
 
 from consensus import Replica, SyncClient, proxy
+from consensus.hosting.start.exposure import check_client_port
 from consensus.launcher.ports import free_ports
 from consensus.runtime.security.credentials import context_of_client
+from consensus.runtime.security.trust import without_added_trust
 from consensus.transport.handshake import describe_group
 from statemachines import Counter
 from tests.certificates import Authority
@@ -197,6 +200,14 @@ def test_a_context_that_does_not_insist_on_a_certificate_is_reported(setting, me
     setattr(tls, setting, ssl.CERT_OPTIONAL if setting == "verify_mode" else True)
     with member.replica(True, True, True, tls=tls):
         assert downloads_backup(member.client) and not member.passes("health/strict")
+        (warning,) = member.warnings()
+        assert ("post_handshake_auth=False" in warning) == (setting == "post_handshake_auth")
+
+
+def test_truststore_does_not_hide_such_a_context():
+    tls = truststore.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.verify_mode, tls.post_handshake_auth = ssl.CERT_REQUIRED, True
+    assert check_client_port("host:1", without_added_trust(tls), has_secret=True, is_local=False)
 
 
 def test_on_loopback_only_the_log_has_the_warning(tmp_path, files, caplog):

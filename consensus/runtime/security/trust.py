@@ -54,5 +54,6 @@ def without_added_trust(context: ssl.SSLContext | None) -> ssl.SSLContext | None
     outer = StandardContext(inner.protocol)
     outer.check_hostname = inner.check_hostname
     outer.verify_mode = inner.verify_mode
+    outer.post_handshake_auth = inner.post_handshake_auth
     vars(outer)["wrap_bio"] = inner.wrap_bio
     return outer
