@@ -219,7 +219,7 @@ def _upload(report: GroupReport) -> str:
     backups = [each.backup for each in report.details.values() if each.backup]
     times_ms = [each.uploaded_ms for each in backups if each.uploaded_ms is not None]
     if not any(times_ms):
-        return "; NO upload yet" if times_ms else ""
+        return "; NO upload since the members started" if times_ms else ""
     return f"; last upload {duration(max(0, time.time() - max(times_ms) / 1000))} ago"
 
 

@@ -474,6 +474,9 @@ def test_a_bucket_in_the_endpoint_is_named_with_the_real_folder(
         (file,) = tmp_path.glob("saved/*")
         assert check_release([Map()], f"s3://bucket/twice/{file.name}") == []
         folder = re.search(r"Remove that name.* are in (\S+)", error_of("s3://bucket/twice"))[1]
+        patch.setenv("AWS_ENDPOINT_URL_S3", ENVIRONMENT["AWS_ENDPOINT"])  # it takes precedence
+        assert "these are the newest" in error_of(folder)
+        patch.delenv("AWS_ENDPOINT_URL_S3")
         patch.setenv("AWS_VIRTUAL_HOSTED_STYLE_REQUEST", "true")  # obstore then appends nothing
         assert "Remove that name" not in error_of("s3://bucket/twice")
     assert check_release([Map()], error_of(folder).splitlines()[-1]) == []

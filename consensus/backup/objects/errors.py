@@ -82,7 +82,8 @@ def doubled_bucket(scheme: str, bucket: str, key: str) -> str:
     is_in_endpoint = os.environ.get("AWS_VIRTUAL_HOSTED_STYLE_REQUEST", "").lower() in _TRUE
     if scheme != "s3" or is_in_endpoint:
         return ""
-    for name in "AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT":
+    specific = "AWS_ENDPOINT_URL_S3"  # it overrides the others
+    for name in [specific] if specific in os.environ else ["AWS_ENDPOINT_URL", "AWS_ENDPOINT"]:
         if re.fullmatch(rf"\w+://[^/]+/{re.escape(bucket)}/?", os.environ.get(name, "")):
             url = f"s3://{bucket}/{bucket}/{key}".removesuffix("/")
             return (
