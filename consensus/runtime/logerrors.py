@@ -68,6 +68,11 @@ def loggable_summary(error: BaseException) -> str:
     return f"{kind.__name__}: {reason}" if reason else kind.__name__
 
 
+def has_passed_program(error: BaseException) -> bool:
+    """Return whether an error's traceback has code of the program, which may have raised it."""
+    return not _LIBRARIES.issuperset(_packages_of(error))
+
+
 def without_program_messages(error: BaseException) -> str:
     """Return an error's message, in which each ``TypeError`` of the program is only a place.
 
