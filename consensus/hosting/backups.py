@@ -24,7 +24,7 @@ from consensus.report import BackupReport
 from consensus.runtime.clock import Clock, SystemClock
 from consensus.runtime.concurrency.tasks import cancel_and_wait
 from consensus.runtime.concurrency.threads import in_thread
-from consensus.runtime.logerrors import loggable_summary
+from consensus.runtime.logerrors import has_passed_program, loggable_summary
 from consensus.runtime.logs import get_logger
 from consensus.runtime.timeouts import READ_TIMEOUT_S
 from consensus.statemachine import releasing
@@ -74,12 +74,14 @@ async def encode_blocks(source: BackupSource) -> AsyncGenerator[bytes, None]:
 
 
 async def _scheduled_blocks(node: Node) -> AsyncGenerator[bytes, None]:
-    """Like ``backup_blocks``, but the message of a storage error has nothing of the program."""
+    """Like ``backup_blocks``, but without the messages of the program's own errors."""
     try:
         async with contextlib.aclosing(backup_blocks(node)) as blocks:
             async for block in blocks:
                 yield block
-    except (OSError, StorageError) as error:
+    except (OSError, StorageError, ReadFailed) as error:
+        if isinstance(error, ReadFailed) and not has_passed_program(error):
+            raise
         raise StorageError(f"cannot read the state: {loggable_summary(error)}") from None
 
 

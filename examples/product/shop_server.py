@@ -11,6 +11,7 @@ import signal
 import sys
 from collections.abc import AsyncGenerator, Generator
 from contextlib import asynccontextmanager, contextmanager, suppress
+from functools import partial
 from importlib.metadata import version
 from pathlib import Path
 from typing import Annotated, Any, Literal
@@ -183,17 +184,20 @@ async def lock_upgrade() -> bool:
 DATA_FREE_CODES = {code.value for code in Code if code.is_data_free}
 
 
-def without_data(fields: dict[str, Any]) -> dict[str, Any]:
+def without_data(codes: set[str], fields: dict[str, Any]) -> dict[str, Any]:
     """Omit the keys and arguments of timers, and the messages that can quote stored data."""
     private = {"key", "arguments", "halted", "trial_omission"}
-    if fields.get("code") not in DATA_FREE_CODES:
+    if fields.get("code") not in codes:
         private |= {"text", "cause"}
     return {name: value for name, value in fields.items() if name not in private}
 
 
 @admin.get("/diagnosis")
 async def diagnosis() -> Any:
-    found = await replica.health.aio()
+    found, report = await replica.health.aio(), await replica.report.aio()
+    codes = DATA_FREE_CODES
+    if any(it.details and it.release != consensus.__version__ for it in report.members):
+        codes = codes - {"backup-failed"}  # before Raftyard 0.12, its message could quote data
     probes = {"live": found.live, "serving": found.serving, "ready": found.ready}
     content = {
         "versions": {
@@ -203,9 +207,9 @@ async def diagnosis() -> Any:
         },
         "health": {**probes, "problems": [each.to_json() for each in found.problems]},
         "members": await replica.members.aio(),
-        "report": (await replica.report.aio()).to_json(),
+        "report": report.to_json(),
     }
-    return json.loads(json.dumps(content), object_hook=without_data)
+    return json.loads(json.dumps(content), object_hook=partial(without_data, codes))
 
 
 UNAVAILABLE = consensus.ProposalDropped, consensus.ReadFailed, consensus.Halted, consensus.Stopped

@@ -8,11 +8,14 @@ import errno
 import importlib.util
 import json
 import sys
+from types import SimpleNamespace
 
+import attrs
 import pytest
 
 from consensus import (
     CommandFailed,
+    ReadFailed,
     Replica,
     StateMachine,
     StateSnapshot,
@@ -114,8 +117,9 @@ def test_a_failed_migration_leaves_no_marker_in_other_problems(drill, diagnosis_
         (OSError(MARKER), "OSError"),
         (OSError(errno.EIO, MARKER, MARKER), "Input/output error"),
         (StorageError(MARKER), "StorageError"),
+        (ReadFailed(MARKER), "ReadFailed"),
     ],
-    ids=["value", "text", "number", "storage"],
+    ids=["value", "text", "number", "storage", "read"],
 )
 def test_a_failed_backup_leaves_no_marker(error, shown, diagnosis_of, drill, tmp_path):
     class Unreadable(StateSnapshot):
@@ -149,6 +153,24 @@ def test_the_cause_of_a_problem_of_the_host_is_kept(drill, diagnosis_of, tmp_pat
     drill.until(
         lambda: all(problem.text in diagnosis_of(it) for it in drill.group.replicas.values())
     )
+
+
+def test_a_failed_backup_has_no_message_while_a_member_runs_an_older_release(
+    drill, diagnosis_of, tmp_path
+):
+    (tmp_path / "saved").touch()
+    drill.found(drill.release(), options_of_a={"backup_directory": tmp_path / "saved"})
+    text, replica = drill.advice("backup-failed").text, drill.group.replicas["b"]
+    drill.until(lambda: text in diagnosis_of(replica))
+
+    async def mixed_report():
+        report = await replica.report.aio()
+        older, *others = report.members
+        return attrs.evolve(report, members=(attrs.evolve(older, release="0.11.0"), *others))
+
+    report = SimpleNamespace(aio=mixed_report)
+    mixed = SimpleNamespace(health=replica.health, members=replica.members, report=report)
+    assert "backup-failed" in diagnosis_of(mixed) and text not in diagnosis_of(mixed)
 
 
 def test_an_unknown_code_is_not_data_free():
