@@ -51,6 +51,7 @@ class Services:
     ) -> None:
         self._node = context.node
         self._passwords = Passwords(config.bcrypt_cost)
+        context.authenticator.permission_listeners.add(self._passwords.forget)
         machine = context.machine
         hub = WatchHub(machine.store, context.header, max_request_bytes=config.max_request_bytes)
         machine.store.watch_sink = hub
