@@ -38,7 +38,8 @@ def test_members_that_are_down_are_started_or_replaced(group, origin):
     assert "Start a majority" in group.problem("c", "no-leader").remedy
     group.run("b")
     group.write("c")
-    assert "Start the member, or replace it" in group.problem("c", "member-unreachable").remedy
+    remedy = group.problem("c", "member-unreachable").remedy
+    assert "Otherwise start the member. Replace it only if its data is lost" in remedy
     assert "Do not stop another" in group.problem("c", "redundancy-lost", "without a").remedy
     group.run("a")
     group.assert_whole("abc")

@@ -72,7 +72,7 @@ def test_one_endpoint_shows_a_dead_member_a_stuck_consumer_and_a_missing_backup(
         assert [line[0] for line in lines if line.endswith("DOWN")] == [dead]
         for code in "member-unreachable", "redundancy-lost", "consumer-stuck":
             assert f"warning {code}" in lines
-        assert "  remedy: Start the member, or replace it." in lines
+        assert any(line.startswith("  remedy: First read that member's log") for line in lines)
         assert "NONE scheduled" in done.stdout
 
         (status,) = json.loads(run(group, asked, "status", "--json").stdout).values()
