@@ -190,11 +190,14 @@ class Schedule:
 
     def resume(self, clock_ms: int, from_ms: int, offset_ms: int, group_id: str) -> None:
         """Apply ``resume`` at an entry with this timestamp."""
-        self.time.offset_ms, self.time.group_id = offset_ms, group_id
+        periodic_ms = jump_ms = clock_ms - from_ms
         is_downtime = UNSET_BEFORE_MS <= from_ms <= clock_ms  # not the first setting of the clocks
-        keeps_periods = is_downtime and PERIODS_INCLUDE_DOWNTIME.applies_in(self.time.release)
+        if is_downtime and PERIODS_INCLUDE_DOWNTIME.applies_in(self.time.release):
+            # The jump also absorbs the offset of earlier steps of the date, which is no downtime.
+            periodic_ms = self.time.offset_ms - offset_ms
+        self.time.offset_ms, self.time.group_id = offset_ms, group_id
         for timers in self.timers.values():
-            timers.postpone(clock_ms - from_ms, periodic=not keeps_periods)
+            timers.postpone(jump_ms, periodic_ms)
 
     def snapshot(self) -> StateSnapshot:
         """Return a frozen copy for ``load_steps``."""

@@ -304,10 +304,11 @@ class Timers:
             heapq.heappush(heap, item)
         return iter(first)
 
-    def postpone(self, by_ms: int, *, periodic: bool = True) -> None:
+    def postpone(self, once_ms: int, periodic_ms: int) -> None:
         """Move the timers with a duration, because ``Entry.clock_ms`` has jumped."""
         for number, timer in self.pending.items():
-            if not timer.is_date and (periodic or not timer.every_ms):
+            if not timer.is_date:
+                by_ms = periodic_ms if timer.every_ms else once_ms
                 self.pending[number] = timer._replace(
                     due_ms=timer.due_ms + by_ms, first_ms=timer.first_ms + by_ms
                 )

@@ -1,5 +1,7 @@
 """Periodic timers count the time during which all hosts were off. Other durations do not."""
 
+import time
+
 import pytest
 
 from consensus import MethodMachine, command, context, query
@@ -10,7 +12,7 @@ from consensus.machines.timers.pending import change_text
 from consensus.runtime.clock import UNSET_BEFORE_MS
 from consensus.statemachine import GroupTime
 from tests.consensus.group.failures.conftest import members as members
-from tests.consensus.group.time.test_time import DAY_S
+from tests.consensus.group.time.test_time import DAY_S, Calendar
 from tests.consensus.group.time.test_time import start as start
 from tests.waiting import wait_until_sync
 
@@ -50,6 +52,26 @@ def test_a_due_periodic_timer_runs_once_after_a_reboot_or_a_restore(start, tmp_p
     wait_until_sync(group.proxies["a"].read, 60)
     group.proxies["a"].run("later")
     assert group.proxies["a"].read() == ["daily", "later"]
+
+
+@pytest.mark.slow
+def test_an_earlier_step_of_the_date_is_no_downtime(start):
+    group = start(Archive, Calendar, ahead_s=-30.25 * DAY_S)
+    group.shift(group.names, 0)
+    wait_until_sync(lambda: abs(group.callers["a"][1].stamp()[0] - time.time()) < DAY_S, 60)
+    group.proxies["a"].start()
+    group.stop()
+    for name in group.names:
+        (group.directory / name / clock_file.FILE.name).unlink(missing_ok=True)
+    group.start()
+    clock_ms = group.callers["a"][1].stamp()[1] * 1000
+    timers = group["a"]._run(pending_timers)
+    assert [round((each.due_ms - clock_ms) / 3_600_000) for each in timers] == [12, 24]
+    assert group.proxies["a"].read() == []
+
+
+async def pending_timers(node):
+    return [*node.group.machine.schedule.timers["Archive"].pending.values()]
 
 
 @pytest.mark.parametrize(
