@@ -187,8 +187,10 @@ class MachineChannel(Channel):
         try:
             return super().bind(method, args, named)
         except InvalidCommand as error:
-            reason = f"{self.machine.__name__}.{method.name}: {error}"  # it quotes no value
-            raise loggable(InvalidCommand(reason)) from None
+            name, advice = f"{self.machine.__name__}.{method.name}", str(error)
+            if not method.by_name.issuperset(named):  # the names may come from ``**data``
+                advice = f"an argument is not one of {sorted(method.by_name)}"
+            raise loggable(InvalidCommand(f"{name}: {error}"), f"{name}: {advice}") from None
 
     def watch(self, method: Method, arguments: Arguments, options: CallOptions) -> Stream[Any]:
         if warning := method.annotated.contradiction(arguments):

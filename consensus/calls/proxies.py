@@ -81,19 +81,17 @@ class _Proxy(ProcessBound):
     _raftyard_target: tuple[type[MethodMachine], Channel, CallOptions]
 
     def __getattr__(self, name: str) -> NoReturn:
-        raise loggable(
-            AttributeError(
-                f"{type(self).__name__} has no command or query {name!r}. A method that changes "
+        def text(subject: str) -> str:
+            return (
+                f"{type(self).__name__} has no command or query {subject}. A method that changes "
                 "the state needs @command, and attributes are read by methods with @query"
             )
-        )
+
+        raise loggable(AttributeError(text(repr(name))), text("of that name"))
 
     def __setattr__(self, name: str, value: Any) -> NoReturn:
-        raise loggable(
-            AttributeError(
-                f"cannot set {name!r}: a replicated machine is changed by methods with @command"
-            )
-        )
+        rule = "a replicated machine is changed by methods with @command"
+        raise loggable(AttributeError(f"cannot set {name!r}: {rule}"), rule)
 
     def __repr__(self) -> str:
         return f"<proxy of {type(self).__name__}>"

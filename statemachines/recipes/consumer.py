@@ -393,7 +393,7 @@ class Consumer:
             for job in jobs:
                 job._pause_s = pause_s(job.deliveries, PAUSE_S_MAX)
                 try:
-                    call_blocking(function, job)
+                    call_blocking(function, job, job._subject())
                 except BaseException as error:
                     if job._is_failure(error):
                         job.__exit__(type(error), error)

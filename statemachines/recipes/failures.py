@@ -93,10 +93,12 @@ def error_name(error: BaseException) -> str:
     return type(error.__cause__ if isinstance(error, FunctionInterrupted) else error).__name__
 
 
-def call_blocking(function: Callable[[Any], object], argument: object) -> None:
+def call_blocking(
+    function: Callable[[Any], object], argument: object, subject: dict[str, Any]
+) -> None:
     """Call a function. If it raises anything but an ``Exception``, the worker must stop."""
     try:
-        with _surviving():
+        with _surviving(subject):
             _check_result(function(argument))
     except (asyncio.CancelledError, GeneratorExit) as error:  # the caller is not a coroutine
         raise FunctionInterrupted(f"the function raised {type(error).__name__}") from error
@@ -113,7 +115,7 @@ async def call_async(
     """
 
     async def call() -> None:
-        with _surviving():  # inside the task, where ``SystemExit`` would end the event loop
+        with _surviving(subject):  # in the task, where ``SystemExit`` would end the event loop
             result = function(argument)
             _check_result(await result if inspect.isawaitable(result) else result)
 
@@ -141,7 +143,7 @@ class FunctionInterrupted(RuntimeError):
 
 
 @contextlib.contextmanager
-def _surviving() -> Iterator[None]:
+def _surviving(subject: dict[str, Any]) -> Iterator[None]:
     """Replace a ``BaseException``, such as a time limit, unless a signal handler can raise it."""
     try:
         yield
@@ -149,6 +151,8 @@ def _surviving() -> Iterator[None]:
         raise
     except BaseException as error:
         if is_shutdown(error) or threading.current_thread() is threading.main_thread():
+            if isinstance(error, SystemExit):  # the function may have called it
+                log.warning("sys.exit() ends a worker during its work", **subject)
             raise
         raise FunctionInterrupted(f"the function raised {type(error).__name__}") from error
 

@@ -73,7 +73,8 @@ class Lease:
     def check(self) -> None:
         """Raise ``LeaseLost`` if the lease has been lost."""
         if self.lost:
-            raise loggable(LeaseLost(f"{self._what} (token {self.token}) is no longer held"))
+            loss = f"(token {self.token}) is no longer held"
+            raise loggable(LeaseLost(f"{self._what} {loss}"), f"the grant {loss}")
 
     def wait_lost(self, timeout_s: float | None = None) -> bool:
         """Block until the lease is lost or ``timeout_s`` seconds pass, and return ``lost``."""

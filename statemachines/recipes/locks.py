@@ -163,7 +163,8 @@ class Hold:
             request.release_soon()
             raise
         if report_loss and (lost or request.was_taken):
-            raise loggable(LeaseLost(f"{request.what} was lost before the end of the block"))
+            loss = "was lost before the end of the block"
+            raise loggable(LeaseLost(f"{request.what} {loss}"), f"the grant {loss}")
 
 
 class Request(abc.ABC):
@@ -212,10 +213,12 @@ class Request(abc.ABC):
             on_leave.discard(self._leave)
             self._ended.set()
         if self._closing.is_set():
-            raise Stopped(f"the replica or client was stopped during the wait for {self.what}")
+            stop = "the replica or client was stopped during the wait"
+            raise loggable(Stopped(f"{stop} for {self.what}"), stop)
         await asyncio.wait([self._start_release()], timeout=WITHDRAW_S if self._answered else 0)
         reason = "was not free" if self._answered else "got no answer from the group"
-        raise loggable(TimeoutError(f"{self.what} {reason} within {timeout_s:g} s"))
+        reason += f" within {timeout_s:g} s"
+        raise loggable(TimeoutError(f"{self.what} {reason}"), f"the lock or semaphore {reason}")
 
     async def call_as_holder(self, method: str, *args: Any) -> Any:
         """Call a command that a subclass may lack; return None in that case."""

@@ -272,7 +272,7 @@ class Singleton:
         held = request.portal.run(self._acquire(request))
         while held is not None and not held.lost:
             with self._running(request) as lease:
-                call_blocking(self._function, lease)
+                call_blocking(self._function, lease, _subject(request))
                 request.portal.run(self._record(request, lease))
             request.portal.run(self._wait_for_interval(request, held))
 

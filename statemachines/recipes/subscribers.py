@@ -248,7 +248,7 @@ class Subscriber(Generic[T]):
             with contextlib.closing(self.__iter__()) as events:
                 for event in events:
                     try:
-                        call_blocking(function, event)
+                        call_blocking(function, event, self._settings.subject(event.position))
                     except BaseException as error:
                         wait_s = self._note_failure(event, error)
                         break

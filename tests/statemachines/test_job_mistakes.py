@@ -60,6 +60,8 @@ class TestBaseExceptions:
         wait_until_sync(lambda: not jobs.size()["claimed"], PATIENCE_S)
         (job,) = jobs.list_items("delayed" if is_failure else "free")
         assert bool(job["last_failure"]) == caplog.text.count("a job has failed") == is_failure
+        warning = f"sys.exit() ends a worker during its work machine='Queue' id={job['id']}"
+        assert (warning in caplog.text) == (kind is SystemExit)
 
 
 @pytest.mark.parametrize("is_async", [False, True])
@@ -114,8 +116,16 @@ class CompiledCoroutine(collections.abc.Coroutine):
 
 
 def hold_twice(job, group):
-    with hold(group.proxy(Locks), "a"), hold(group.proxy(Locks), "a", timeout_s=0):
+    with hold(group.proxy(Locks), PRIVATE), hold(group.proxy(Locks), PRIVATE, timeout_s=0):
         pass
+
+
+def lose_lock(group, checks):
+    with hold(locks := group.proxy(Locks), PRIVATE, ttl_s=0.3) as lock:
+        locks.release(PRIVATE, lock.token)
+        lock.wait_lost(PATIENCE_S)
+        if checks:
+            lock.check()
 
 
 MISTAKES = {
@@ -126,14 +136,17 @@ MISTAKES = {
     "hold takes a proxy of Locks": lambda job, group: hold(group.proxy(Queue), "a"),
     "takes the result of Replica.replicate": lambda job, group: hold(Locks(), "a"),
     "use Semaphores": lambda job, group: hold(group.proxy(Locks), "a", permits=2),
-    "lock 'a' was not free": hold_twice,
+    "was not free": hold_twice,
+    "lost before the end": lambda job, group: lose_lock(group, checks=False),
+    "the grant (token": lambda job, group: lose_lock(group, checks=True),
+    "not one of ['delay_ms', 'item']": lambda job, group: group.proxy(Queue).push(**{PRIVATE: 1}),
     "is no longer held": lambda job, group: (job.release(delay_s=9), job.check()),
     "a value is of type date": lambda job, group: group.proxy(Queue).push(
         {PRIVATE: datetime.date.min}
     ),
     "'delay_ms' must be int": lambda job, group: group.proxy(Queue).push(1, delay_ms=PRIVATE),
     "missing a required argument": lambda job, group: group.proxy(Queue).push(),
-    "has no command or query 'put'": lambda job, group: group.proxy(Queue).put(PRIVATE),
+    "has no command or query": lambda job, group: getattr(group.proxy(Queue), PRIVATE),
     "only a query can be watched": lambda job, group: group.proxy(Queue).pop.watch(),
     "cannot be replicated": lambda job, group: group.proxy(Outbox).send(mail={PRIVATE: sys}),
     "timeout_s must be a number": lambda job, group: with_options(
