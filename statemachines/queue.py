@@ -21,6 +21,7 @@ from statemachines.rows import Rows
 from statemachines.timed import Key, TimedMachine
 
 if TYPE_CHECKING:
+    from consensus.statemachine import GroupTime
     from statemachines.rows_adapter import RowsAdapter
 
 ITEMS_MAX: Final = 100_000
@@ -52,6 +53,8 @@ It is not an argument, because older members and the overrides of subclasses ign
 would reject an argument, or halt if an override passes ``**kwargs`` on to an older ``release``.
 """
 ERROR_CHARACTERS_MAX: Final = 100
+STATE_METADATA: Final = "raftyard-state"
+"""The metadata of ``retry_failed`` that names the state which the item must still have."""
 
 
 @attrs.frozen(slots=True)
@@ -86,14 +89,28 @@ class QueueItemFailure:
     is_latest: bool = True
     """False once the item was released without an error, or retried after failing for good."""
 
+    @staticmethod
+    def active_group_time(queue: Queue) -> GroupTime | None:
+        """Return None while the queue must behave as in release 0.11.
+
+        A queue inside a user's own state machine is not attached, and never learns the release.
+        """
+        time = cast("RowsAdapter", adapter_of(queue)).group_time  # ``lapse`` may lack a ``context``
+        return time if time and JOB_FAILURES.applies_in(time.release) else None
+
     @classmethod
     def with_cause(cls, queue: Queue, cause: str, clock_ms: int) -> QueueItemFailure | None:
-        """Return None without a cause, or while rows must stay as release 0.11 stores them."""
-        # ``lapse`` can run outside a command, where ``context`` does not work.
-        time = cast("RowsAdapter", adapter_of(queue)).time
-        if not (cause and JOB_FAILURES.applies_in(time.release)):
+        """Return None without a cause, or before the activation."""
+        if not (cause and (time := cls.active_group_time(queue))):
             return None
         return cls(cause[:ERROR_CHARACTERS_MAX], clock_ms + time.offset_ms)
+
+    @classmethod
+    def check_listed_state(cls, queue: Queue, identity: int, item: Item) -> None:
+        """Refuse a retry if the item has left the state in which an operator has listed it."""
+        listed = metadata_of(queue.entry.command).get(STATE_METADATA)
+        if listed not in (None, _state(item)) and cls.active_group_time(queue):
+            raise Refused(f"item {identity} is {_state(item)} by now")
 
     @classmethod
     def from_running_call(cls, queue: Queue) -> QueueItemFailure | None:
@@ -302,6 +319,8 @@ class Queue(TimedMachine):
         Raftyard 0.12 on all members. Raises ``Refused`` for any other item.
         """
         check_integer("id", id, 1, NUMBER_MAX)
+        if id in self._items:
+            QueueItemFailure.check_listed_state(self, id, self._items[id])
         if id in self._items and _mark(item := self._items[id]) == DELAYED and _is_failing(item):
             self._return_item(id, 0, _failure_of_item(item))
         else:

@@ -26,7 +26,7 @@ from consensus.machines.state.attributes import attributes_of, take_attributes
 from consensus.machines.storage import ReplaceState
 from consensus.runtime.behaviours import COMPLETE_OBJECT_CONTENT
 from consensus.runtime.logs import get_logger
-from consensus.statemachine import BytesSnapshot, Hashes, NodeContext, Steps, run_steps
+from consensus.statemachine import BytesSnapshot, GroupTime, Hashes, NodeContext, Steps, run_steps
 from statemachines.helpers import Helpers
 from statemachines.rows_format import (
     FORMAT_WITH_ATTRIBUTES,
@@ -218,15 +218,19 @@ class RowsAdapter(MethodAdapter):
     fails_if_unstorable = False  # release 0.2.0 accepts any value in an added attribute
 
     state: RowsState
+    group_time: GroupTime | None = None
+    """None unless a node runs the machine, or the machine of which it is a copy."""
 
     def for_copy(self, machine: Any) -> Self:
         adapter = super().for_copy(machine)
         adapter.state.continue_from(self.state)
+        adapter.group_time = self.group_time
         return adapter
 
     def attach(self, context: NodeContext) -> None:
         is_first = self.context is None
         super().attach(context)
+        self.group_time = context.group_time
         if is_first:
             self.state.remember_first_attributes()
 

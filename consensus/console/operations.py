@@ -46,6 +46,7 @@ class ConsoleOperations:
             "timers": self._timers,
             "jobs": self._jobs,
             "failing-jobs": self._failing_jobs,
+            "job-causes": self._job_causes,
             "change-jobs": self._change_jobs,
             "log": self._log,
             "browse": partial(self._forward, "/browse"),
@@ -90,11 +91,15 @@ class ConsoleOperations:
             "expired": [each.id for each in found if each.cause == EXPIRED],
         }
 
+    async def _job_causes(self, request: Request) -> Answer:
+        return {"causes": await self._queue(request).causes()}
+
     async def _change_jobs(self, request: Request) -> Answer:
         command, ids = request.get("command"), request.get("ids")
         if command not in _JOB_COMMANDS or not isinstance(ids, list) or len(ids) > PAGE_JOBS:
             raise BadRequest(f"pass a 'command' for jobs, and up to {PAGE_JOBS} 'ids'")
-        return {"results": await self._queue(request).change(command, ids)}
+        state = str(request.get("state"))
+        return {"results": await self._queue(request).change(command, state, ids)}
 
     async def _log(self, request: Request) -> Answer:
         names = ("command", "contains", "kind", "end_index", "last")

@@ -6,12 +6,15 @@ This package cannot import that class, so it calls the methods by their names.
 from __future__ import annotations
 
 import asyncio
+import math
+from collections import defaultdict
 from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
 from consensus.calls.dispatcher import Dispatcher, PendingCommand, Target
 from consensus.calls.options import CallOptions
 from consensus.machines.calls.encoding import encode_call
+from consensus.machines.calls.metadata import with_metadata
 from consensus.machines.outcomes.results import raise_failure
 from consensus.remote.wire import BadRequest
 from consensus.types import Consistency
@@ -20,14 +23,26 @@ PAGE_JOBS: Final = 100
 """Jobs in a full result of ``list_items``, and the most commands that are sent together."""
 EXPIRED: Final = "claim expired"
 """The cause of a failure that a worker could not report."""
+UNKNOWN: Final = "not recorded"
+SHOWN_IDS_MAX: Final = 10
 
 
 class Failure(NamedTuple):
-    """How a job's latest delivery has failed. ``cause`` is empty if the queue does not know."""
+    """How a job's latest delivery has failed. ``time_ms`` is 0 if the cause is ``UNKNOWN``."""
 
     id: int
     cause: str
     time_ms: int
+
+
+class Cause(NamedTuple):
+    """The jobs in one state that have failed in the same way."""
+
+    state: str
+    name: str
+    jobs: int
+    latest_ms: int
+    first_ids: str
 
 
 class RemoteQueue:
@@ -48,33 +63,56 @@ class RemoteQueue:
             raise BadRequest(f"the jobs cannot be listed: {jobs!s:.200}")
         return jobs
 
-    async def failures(self, state: str) -> list[Failure]:
-        """Return all failed jobs, or all delayed jobs that wait for a retry after a failure."""
-        found, after = [], 0
+    async def failures(self, state: str, after: int = 0, last: float = math.inf) -> list[Failure]:
+        """Return the jobs in a state whose latest delivery has failed, within a range of IDs."""
+        found = []
         while True:
             jobs = await self.page(state, after)
             for job in jobs:
-                if (last := job.get("last_failure")) and last["is_latest"]:
-                    found.append(Failure(job["id"], last["cause"], last["time_ms"]))
+                if (failure := job.get("last_failure")) and failure["is_latest"]:
+                    found.append(Failure(job["id"], failure["cause"], failure["time_ms"]))
                 elif state == "failed":
-                    found.append(Failure(job["id"], "", 0))
-            if len(jobs) < PAGE_JOBS or jobs[-1]["id"] <= after:
+                    found.append(Failure(job["id"], UNKNOWN, 0))
+            if len(jobs) < PAGE_JOBS or not after < jobs[-1]["id"] < last:
                 return found
             after = jobs[-1]["id"]
 
-    async def change(self, command: str, ids: Sequence[int]) -> list[Any]:
+    async def causes(self) -> list[Cause]:
+        """Group the failures of each state by their cause, the most frequent first.
+
+        A job that keeps killing its workers is only ever free or claimed, so those count too.
+        """
+        causes = []
+        for state in "free", "claimed", "delayed", "failed":
+            by_cause = defaultdict(list)
+            for failure in await self.failures(state):
+                by_cause[failure.cause].append(failure)
+            for name, found in sorted(by_cause.items(), key=lambda pair: -len(pair[1])):
+                latest_ms = max(each.time_ms for each in found)
+                causes.append(Cause(state, name, len(found), latest_ms, first_ids(found)))
+        return causes
+
+    async def change(self, command: str, state: str, ids: Sequence[int]) -> list[Any]:
         """Send a command for each job, and return the results, which may be refusals.
 
-        Like a proxy's calls, the commands survive a failover, and are applied at most once.
+        ``state`` is where the jobs were listed, so that running a retry early never revives a job
+        that has failed for good since. Like a proxy's calls, the commands survive a failover, and
+        are applied at most once.
         """
-        kind = self._target, self._options.timeout_s, None
-        calls = [encode_call(command, {"id": each}) for each in ids]
+        kind, metadata = (self._target, self._options.timeout_s, None), {"raftyard-state": state}
+        calls = [with_metadata(encode_call(command, {"id": each}), metadata) for each in ids]
         pending = [PendingCommand(self._dispatcher, kind, call, False) for call in calls]
         await asyncio.gather(*map(self._dispatcher.portal.wait_async, pending))
         results = [each.outcome().result for each in pending]
         for result in results:
             raise_failure(result)
         return results
+
+
+def first_ids(found: Sequence[Failure]) -> str:
+    """Return the IDs of the first few jobs, for display."""
+    shown = ", ".join(str(each.id) for each in found[:SHOWN_IDS_MAX])
+    return f"{shown}, ..." if len(found) > SHOWN_IDS_MAX else shown
 
 
 def is_refusal(result: Any) -> bool:

@@ -1,5 +1,7 @@
 """What a queue remembers of a job's failures, against a model and through workers."""
 
+from functools import partial
+
 import attrs
 import pytest
 from hypothesis import strategies as st
@@ -11,6 +13,7 @@ from consensus.machines.adapter import adapter_of
 from consensus.machines.calls.metadata import METADATA_BYTES_MAX, with_metadata
 from consensus.methods import encode_call
 from consensus.runtime.releases import RELEASE_0_11
+from consensus.statemachine import NodeContext
 from statemachines import Queue, Session, SessionMachine, consume
 from tests.statemachines.driver import STATEFUL, Driver, MachineRules, refused, snapshot_bytes
 from tests.statemachines.workers import PRIVATE
@@ -20,9 +23,19 @@ from tests.statemachines.workers import shared_group as shared_group
 STATES = "free", "claimed", "delayed", "failed"
 
 
+def attached():
+    adapter_of(queue := Queue()).attach(NodeContext())
+    return queue
+
+
+def do(driver, method, metadata=None, **arguments):
+    """Apply a call as a member logs it."""
+    call = encode_call(method, arguments, checked=True)
+    return driver.apply(with_metadata(call, metadata or {}))
+
+
 def release(driver, error, **arguments):
-    metadata = {"raftyard-error": error} if error else {}
-    return driver.apply(with_metadata(encode_call("release", arguments), metadata))
+    return do(driver, "release", {"raftyard-error": error} if error else {}, **arguments)
 
 
 @attrs.define
@@ -45,11 +58,11 @@ class Model:
 
 
 class FailureRules(MachineRules):
-    machine = Queue
+    machine = staticmethod(attached)
 
     def __init__(self):
         super().__init__()
-        self.model = {}
+        self.model, self.do = {}, partial(do, self.driver)
 
     def pick(self, place, *states):
         found = [each for each in self.model.items() if each[1].state in states]
@@ -88,14 +101,16 @@ class FailureRules(MachineRules):
             self.do(ending, **named, visibility_ms=10)
             job.state, job.until_ms = "claimed", self.now_ms + 10
 
-    @rule(place=st.integers(0, 9))
-    def retry(self, place):
+    @rule(place=st.integers(0, 9), listed=st.sampled_from(["", "delayed", "failed"]))
+    def retry(self, place, listed):
         number, job = self.pick(place, *STATES)
         if not job:
             return
         applies = job.state == "failed" or (job.state == "delayed" and job.is_failing())
-        assert refused(self.do("retry_failed", id=number)) != applies
-        if job.state == "failed":
+        applies &= listed in ("", job.state)
+        metadata = {"raftyard-state": listed} if listed else {}
+        assert refused(self.do("retry_failed", metadata, id=number)) != applies
+        if applies and job.state == "failed":
             job.deliveries = 0
             job.end_delivery("", 0)
         elif applies:
@@ -123,12 +138,14 @@ TestFailures = pytest.mark.slow(FailureRules.TestCase)
 TestFailures.settings = STATEFUL
 
 
-def test_before_the_activation_no_failure_is_stored_and_no_retry_runs_early():
-    def before_activation():
-        adapter_of(queue := Queue()).time.release = RELEASE_0_11
-        return queue
+def before_activation():
+    adapter_of(queue := attached()).time.release = RELEASE_0_11
+    return queue
 
-    driver = Driver(before_activation)
+
+@pytest.mark.parametrize("create", [before_activation, Queue], ids=["mixed group", "in a wrapper"])
+def test_without_the_activation_no_failure_is_stored_and_no_retry_runs_early(create):
+    driver = Driver(create)
     for number in 1, 2, 3:
         driver.do("push", item=0)
         driver.do("claim", worker="w", visibility_ms=number)
@@ -141,10 +158,11 @@ def test_before_the_activation_no_failure_is_stored_and_no_retry_runs_early():
         b'[2,["0",1,0,"",0,"failed"]]',
         b'[3,["0",1,0,"",0]]',
     ]
+    assert do(driver, "retry_failed", {"raftyard-state": "delayed"}, id=2) == {"id": 2}
 
 
 def test_the_name_of_an_error_is_shortened():
-    driver = Driver(Queue)
+    driver = Driver(attached)
     driver.do("push", item=0)
     driver.do("claim", worker="w", visibility_ms=10)
     release(driver, "E" * 1000, id=1, receipt=1)

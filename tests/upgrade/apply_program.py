@@ -1,8 +1,8 @@
 """``python -m tests.upgrade.apply_program LOGS OUTCOMES``: apply logged commands.
 
 It runs in the tree of any release. Each line of LOGS is a JSON object: ``machine`` and ``entries``,
-each a time in milliseconds and a command in hexadecimal, and optionally the ``active`` release.
-OUTCOMES gets a line for each machine, with each command's result and the state's hash after it.
+each a time in milliseconds and a command in hexadecimal. OUTCOMES gets a line for each machine,
+with the result of each command and the hash of the state after it.
 
 With ``--parameters MACHINE...`` it prints the methods and parameters that the release has.
 """
@@ -72,9 +72,6 @@ def main() -> None:
         log = json.loads(line)
         with tempfile.TemporaryDirectory() as directory:
             machine = make(log["machine"], Path(directory))
-            time = getattr(getattr(machine, "_raftyard_adapter", None), "time", None)
-            if log.get("active") and hasattr(time, "release"):
-                time.release = min(time.release, tuple(log["active"]))
             outcomes = []
             for index, (clock_ms, command) in enumerate(log["entries"], 1):
                 entry = Entry(1, index, clock_ms, bytes.fromhex(command))

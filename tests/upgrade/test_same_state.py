@@ -16,7 +16,6 @@ from typing import Any
 
 import pytest
 
-from consensus.runtime.releases import RELEASE_0_11
 from tests.upgrade.apply_program import KVSTORE, SESSIONS, machine_class
 from tests.upgrade.cluster import MACHINES as USERS_MACHINES
 from tests.upgrade.logged import Parameters, calls, session_commands, store_commands, times
@@ -76,10 +75,8 @@ def test_both_releases_come_to_the_same_state(
         rng = Random(f"{name}/{seed}")
         commands = islice(commands_of(name, known, rng), COMMANDS)
         logs.append([(ms, each.hex()) for ms, each in zip(times(rng), commands, strict=False)])
-    # The queue's rows change with an activation, which a member of the old release prevents.
-    active = {"Queue": RELEASE_0_11}
     texts = [
-        json.dumps({"machine": name, "entries": log, "active": active.get(name)})
+        json.dumps({"machine": name, "entries": log})
         for name, log in zip(MACHINES, logs, strict=True)
     ]
     (tmp_path / "logs").write_text("\n".join(texts))

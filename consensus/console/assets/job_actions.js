@@ -10,14 +10,14 @@ const IRREVERSIBLE = "This cannot be undone.";
 
 const count = (length, kind = "") => `${number(length)} ${kind}job${length === 1 ? "" : "s"}`;
 
-async function change(queue, command, id) {
-  const { results } = await call("change-jobs", { queue, command, ids: [id] });
+async function change(request, id) {
+  const { results } = await call("change-jobs", { ...request, ids: [id] });
   if (results[0]?.refused) throw new Error(results[0].refused);
   return results[0];
 }
 
-export async function retryJob(queue, id) {
-  await change(queue, "retry_failed", id);
+export async function retryJob(queue, state, id) {
+  await change({ queue, state, command: "retry_failed" }, id);
   toast(`Job ${id} is back in the queue.`);
 }
 
@@ -25,7 +25,7 @@ export function discardJob(queue, state, id) {
   const command = state === "failed" ? "discard_failed" : "discard_item";
   const text = `${IRREVERSIBLE} A worker that is running the job is not interrupted.`;
   return confirmDialog(`Discard job ${id}?`, text, "Discard", async () => {
-    const last = (await change(queue, command, id))?.state;
+    const last = (await change({ queue, state, command }, id))?.state;
     if (last === null) toast(`Job ${id} had already left the queue.`);
     else if (last === "claimed" && state !== "claimed") {
       toast(`Job ${id} was discarded, but a worker had claimed it and may finish it.`, "warn");
@@ -37,14 +37,14 @@ export function discardJob(queue, state, id) {
  * Only the listed jobs get a command, so a job that fails again is not retried twice. They are
  * removed from `ids`, so that a further attempt after an error continues with the others.
  */
-async function changeAll(queue, command, ids, verb, { signal, progress }) {
+async function changeAll(request, ids, verb, { signal, progress }) {
   const total = ids.length;
   let refused = 0;
   const summary = () => `${verb} ${number(total - ids.length - refused)} of ${count(total)}.`;
   while (ids.length && !signal.aborted) {
     progress(summary());
     const batch = ids.slice(0, BATCH_JOBS);
-    const { results } = await call("change-jobs", { queue, command, ids: batch }).catch((error) => {
+    const { results } = await call("change-jobs", { ...request, ids: batch }).catch((error) => {
       throw new Error(`${summary()} Then: ${error.message}`);
     });
     ids.splice(0, batch.length);
@@ -61,7 +61,7 @@ export async function retryAll(queue, state) {
   const isDelayed = state === "delayed";
   const text = isDelayed
     ? "These jobs are waiting after a failure. Jobs that your program has delayed stay delayed."
-    : `${count(others.length)} will return to the queue, with the deliveries reset to 0.`;
+    : `${count(others.length)} will be retried, including any that your program gave up on.`;
   return formDialog({
     title: isDelayed ? `Run ${count(ids.length)} now?` : "Retry the failed jobs?",
     content: [
@@ -73,7 +73,7 @@ export async function retryAll(queue, state) {
     ],
     action: isDelayed ? "Run now" : "Retry",
     submit: ({ all }, work) =>
-      changeAll(queue, "retry_failed", all ? ids : others, "Retried", work),
+      changeAll({ queue, state, command: "retry_failed" }, all ? ids : others, "Retried", work),
   });
 }
 
@@ -82,6 +82,6 @@ export async function discardAll(queue) {
   if (!ids.length) return toast("There are no failed jobs.", "warn");
   const title = `Discard ${count(ids.length, "failed ")}?`;
   return confirmDialog(title, IRREVERSIBLE, "Discard", (_, work) =>
-    changeAll(queue, "discard_failed", ids, "Discarded", work),
+    changeAll({ queue, state: "failed", command: "discard_failed" }, ids, "Discarded", work),
   );
 }

@@ -1,6 +1,7 @@
 // The page "Jobs": the counts of each queue, and its jobs in one state.
 
 import { call } from "./api.js";
+import { formDialog } from "./dialogs.js";
 import { actions, button, empty, errorBox, fill, h, heading, href, table } from "./dom.js";
 import { number } from "./format.js";
 import { group, onReport, reportView } from "./group.js";
@@ -80,7 +81,7 @@ function jobList(queue, state, turned, signal) {
   const retryLabel = (id) => (state === "delayed" ? `Run now: job ${id}` : `Retry job ${id}`);
   const canRetry = (job) => state === "failed" || (state === "delayed" && isFailing(job));
   const retryButton = ({ id }) =>
-    reloading(retryText, retryLabel(id), () => retryJob(queue, id));
+    reloading(retryText, retryLabel(id), () => retryJob(queue, state, id));
   const discardButton = ({ id }) =>
     reloading("Discard", `Discard job ${id}`, () => discardJob(queue, state, id));
 
@@ -141,7 +142,17 @@ function jobList(queue, state, turned, signal) {
     const { top } = title.getBoundingClientRect();
     if (top < 0 || top > innerHeight / 2) title.scrollIntoView();
   });
-  return h("section.card.jobs", heading(title, button("Refresh", load)), content);
+  const causes = button("Count failures", () => showCauses(queue));
+  return h("section.card.jobs", heading(title, causes, button("Refresh", load)), content);
+}
+
+async function showCauses(queue) {
+  const { causes } = await call("job-causes", { queue });
+  const row = ([state, cause, jobs, , ids]) => [state, h("span.mono", cause), number(jobs), ids];
+  const content = causes.length
+    ? h("div.causes", table(["State", "Cause", "Jobs", "IDs"], causes.map(row)))
+    : empty("No job has a recorded failure.");
+  formDialog({ title: `Failures in ${queue}`, content, action: "Close" });
 }
 
 const isFailing = (job) => Boolean(job.last_failure?.is_latest);

@@ -1,6 +1,7 @@
 """``raftyard jobs``."""
 
 import asyncio
+import re
 
 import pytest
 from click.testing import CliRunner
@@ -47,7 +48,7 @@ def group(replica_group):
 
 def test_an_operator_counts_retries_and_discards_jobs(group):
     jobs = group.proxy(Queue)
-    assert "no job has failed" in raftyard(group, "failures")
+    assert "no job has a recorded failure" in raftyard(group, "failures")
     jobs.push("fatal"), jobs.claim("w", 1000, deliveries_max=1)
     add_failures(jobs, 2)  # as by a worker of 0.11
     add_failures(jobs, PAGE_JOBS, "KeyError")
@@ -63,25 +64,28 @@ def test_an_operator_counts_retries_and_discards_jobs(group):
     ]
     assert "retried 2 jobs" in raftyard(group, "retry", "delayed")
     assert [each["deliveries"] for each in jobs.list_items("free")] == [1, 1]
-    assert "no delayed job has" in raftyard(group, "retry", "delayed")
+    assert "retried 0 jobs" in raftyard(group, "retry", "delayed")
+    assert re.search(r"free +OSError +2 ", raftyard(group, "failures"))
     assert "not among" in raftyard(group, "retry", "delayed", "--id", 107, exit_code=1)
-    assert "retried 1 job\n" in raftyard(group, "retry", "failed", "--id", 2)
+    assert "retried 2 jobs" in raftyard(group, "retry", "failed", "--id", 2, "--id", 103)
+    unknown = "discard", "failed", "--cause", "not recorded", "--yes"
+    assert "discarded 1 job" in raftyard(group, *unknown)
     output = raftyard(group, "retry", "failed")
-    assert "retried 101 jobs\nskipped 1 job with an expired claim: 1." in output
+    assert "retried 99 jobs\nskipped 1 job with an expired claim: 1." in output
     assert "--yes" in raftyard(group, "discard", "failed", exit_code=1)
-    assert "retried 1 job" in raftyard(group, "retry", "failed", "--expired")
+    assert "retried 1 job" in raftyard(group, "retry", "failed", "--cause", "claim expired")
     jobs.fail_item(1, jobs.claim("w", 1000)["receipt"])
     assert "discarded 1 job" in raftyard(group, "discard", "failed", "--yes")
-    assert jobs.size().items() >= {"free": 104, "delayed": 2}.items()
+    assert jobs.size().items() >= {"free": 103, "delayed": 2}.items()
 
 
 def test_a_retry_is_sent_in_parts_and_can_be_interrupted_and_repeated(group, monkeypatch):
     add_failures(jobs := group.proxy(Queue), 250, "KeyError")
     change, sent = RemoteQueue.change, []
 
-    async def change_and_interfere(queue, command, ids):
+    async def change_and_interfere(queue, command, state, ids):
         sent.append(ids)
-        results = await change(queue, command, ids)
+        results = await change(queue, command, state, ids)
         if len(sent) == 1:  # one job fails again, and somebody else discards another
             await jobs.fail_item.aio(1, (await jobs.claim.aio("w", 1000))["receipt"])
             await jobs.discard_failed.aio(101)
@@ -99,13 +103,35 @@ def test_a_retry_is_sent_in_parts_and_can_be_interrupted_and_repeated(group, mon
     assert jobs.size()["free"] == 249
 
 
+def test_a_job_that_keeps_killing_its_worker_is_named_before_it_fails_for_good(group):
+    (jobs := group.proxy(Queue)).push("fatal"), jobs.claim("w", 1000)
+    group.advance(1)
+    assert re.search(r"free +claim expired +1 ", raftyard(group, "failures"))
+    jobs.claim("w", 1000)
+    assert re.search(r"claimed +claim expired +1 ", raftyard(group, "failures"))
+
+
+def test_running_a_retry_now_does_not_revive_a_job_that_has_failed_since(group, monkeypatch):
+    add_failures(jobs := group.proxy(Queue), 1, "KeyError", deliveries_max=0)
+    change = RemoteQueue.change
+
+    async def fail_and_change(*arguments):
+        await jobs.retry_failed.aio(1)
+        await jobs.fail_item.aio(1, (await jobs.claim.aio("w", 1000))["receipt"])
+        return await change(*arguments)
+
+    monkeypatch.setattr(RemoteQueue, "change", fail_and_change)
+    assert "retried 0 jobs; 1 had left" in raftyard(group, "retry", "delayed")
+    assert jobs.size()["failed"] == 1
+
+
 def test_a_retry_survives_the_loss_of_the_leader(replica_group, monkeypatch):
     group = replica_group(Queue, ports=True, checking=False, timeout_s=60)
     add_failures(group.proxy(Queue), 250, "KeyError")
     change = RemoteQueue.change
 
-    async def change_and_crash(queue, command, ids):
-        changing = asyncio.create_task(change(queue, command, ids))
+    async def change_and_crash(queue, command, state, ids):
+        changing = asyncio.create_task(change(queue, command, state, ids))
         if ids[0] == 101:
             await asyncio.to_thread(lambda: group.stop(group.leader(), crash=True))
         return await changing

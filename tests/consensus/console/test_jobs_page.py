@@ -53,6 +53,11 @@ def test_all_failed_jobs_are_retried_and_discarded_by_keyboard(tab, group):
     tab.see(MARKUP, ".jobs td")
     assert tab.texts("main img") == []
 
+    tab.press("Tab", "Enter")
+    tab.see_all("dialog td:nth-child(3)", ["352", "1"])
+    tab.see_all("dialog td:nth-child(2)", [MARKUP, "claim expired"])
+    tab.press("Escape")
+    focus_is_on(tab, "Count failures")
     tab.press(*["Tab"] * 6, "Enter")
     tab.see("Job 2 is back", "#toasts")
     focus_is_on(tab, "Retry job 3")
@@ -63,7 +68,7 @@ def test_all_failed_jobs_are_retried_and_discarded_by_keyboard(tab, group):
 
     tab.page.evaluate(HOLD_SECOND_BATCH)
     tab.page.evaluate("document.querySelector('.jobs h2').focus()")
-    tab.press("Tab", "Tab", "Enter")
+    tab.press("Tab", "Tab", "Tab", "Enter")
     tab.see("Also retry 1 job with an expired claim", "dialog")
     tab.press("Tab", "Tab", "Enter")
     tab.see("Retried 100 of 350 jobs", "dialog")

@@ -263,8 +263,8 @@ def test_a_credential_for_queries_shows_what_it_may_and_why_not_more(tab, addres
             tab.see("credential", "[role=alert]")
         tab.go("jobs?queue=mails&state=failed")
         tab.see("credential cannot retry or discard", ".jobs")
-        assert tab.texts(".jobs button") == ["Refresh"] and tab.texts(".jobs td")
-        denied = console.call("change-jobs", queue="mails", command="retry_failed", ids=[3])
+        assert tab.texts(".jobs button") == ["Count failures", "Refresh"] and tab.texts(".jobs td")
+        denied = console.call("change-jobs", queue="mails", command="discard_item", ids=[3])
         assert "credential" in denied["message"]
         assert "credential" in console.call("command", method="shop.remind")["message"]
         assert console.call("query", method="shop.statistics")["status"] == "answered"

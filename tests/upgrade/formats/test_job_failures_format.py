@@ -3,12 +3,16 @@
 from consensus import Entry
 from statemachines import Queue
 from tests.statemachines.driver import snapshot_bytes
+from tests.statemachines.test_last_failure import attached
 from tests.upgrade.make_samples import STORED
 
 SNAPSHOT = (STORED / "job-failures-1.txt").read_bytes()
 LOGGED_RELEASE = (
     b'{"args":{"id":2,"receipt":6},"checked":true,"meta":{"raftyard-error":"OSError"},'
     b'"method":"release"}'
+)
+LOGGED_RETRY = (
+    b'{"args":{"id":2},"checked":true,"meta":{"raftyard-state":"delayed"},"method":"retry_failed"}'
 )
 
 
@@ -21,7 +25,7 @@ def failures(queue):
 
 
 def test_stored_failures_and_a_logged_one():
-    (queue := Queue()).restore(SNAPSHOT)
+    (queue := attached()).restore(SNAPSHOT)
     assert snapshot_bytes(queue) == SNAPSHOT
     assert failures(queue) == {
         1: ("delayed", "KeyError", 1000, True),
@@ -33,3 +37,4 @@ def test_stored_failures_and_a_logged_one():
     }
     assert queue.apply(Entry(1, 99, 2000, LOGGED_RELEASE)) == {"id": 2}
     assert failures(queue)[2] == ("failed", "OSError", 2000, True)
+    assert queue.apply(Entry(1, 100, 2000, LOGGED_RETRY)) == {"refused": "item 2 is failed by now"}
