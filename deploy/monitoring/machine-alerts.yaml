@@ -169,7 +169,8 @@ groups:
           description: Start the consumer, or read its log. `raftyard consumers` shows its lag.
 
       # Jobs wait for a worker, or keep failing, or a batch has failed and waits for its retries.
-      # A single job soon fails less than three times in five minutes.
+      # A single job soon fails less than three times in five minutes. A few jobs that are released
+      # without an error only poll, but many may have workers of 0.11, which report no errors.
       # A refused acknowledgement has not finished a job.
       - alert: RaftyardQueueStuck
         expr: |
@@ -178,6 +179,10 @@ groups:
             or (
               max by (job, machine) (raftyard_jobs{job=~"raftyard.*", state="delayed"}) > 0
               and max by (job, machine) (increase(raftyard_commands_total{command="release"}[5m])) > 2
+              unless (
+                max by (job, machine) (raftyard_jobs_failing) == 0
+                and max by (job, machine) (raftyard_jobs{state="delayed"}) < 10
+              )
             )
             or max by (job, machine) (raftyard_jobs_failing{job=~"raftyard.*"}) >= 10
           )

@@ -9,13 +9,15 @@ from tests.deploy.scrapes import Scrapes
 
 pytestmark = pytest.mark.slow
 
-STUCK = "stream", "batch", "refused_acks"
-QUIET = "scheduled", "one_bad_job", "one_bad_job_alone", "batch_among_good_jobs"
+STUCK = "stream", "batch", "refused_acks", "stream_of_old_workers"
+QUIET = "scheduled", "polling", "one_bad_job", "one_bad_job_alone", "batch_among_good_jobs"
 
 
 def work(job):
     if job.item == "bad":
         raise PermissionError
+    if job.item == "released":
+        job.release(delay_s=60)
 
 
 def test_an_alert_fires_within_30_minutes_only_if_jobs_fail_and_none_finishes(tmp_path, caplog):
@@ -29,18 +31,21 @@ def test_an_alert_fires_within_30_minutes_only_if_jobs_fail_and_none_finishes(tm
             queues["refused_acks"].push("slow")
             queues["scheduled"].push("good", delay_ms=86_400_000)
         queues["one_bad_job"].push("bad"), queues["one_bad_job_alone"].push("bad")
+        queues["polling"].push("released")
         slow = queues.pop("refused_acks")
         for minute in range(30):
+            if minute < 10:
+                queues["stream_of_old_workers"].push("released")
             if minute % 3 == 0:
                 queues["stream"].push("bad")
                 queues["one_bad_job"].push("good"), queues["batch_among_good_jobs"].push("good")
             claim = slow.claim("worker", 1000)
             # The steps are short at first, so that the retries come at their real times.
-            for step_s in (1, 2, 4, 8, 16, 29) if minute == 0 else (60,):
+            for step_s in (0, 1, 2, 4, 8, 16) if minute == 0 else (60,):
+                group.advance(step_s)
                 for queue in queues.values():
                     if queue.size()["free"]:
-                        consume(queue, idle_s=0, ttl_s=3600, deliveries_max=15).run(work)
-                group.advance(step_s)
+                        consume(queue, idle_s=0, ttl_s=3600, deliveries_max=100).run(work)
             with pytest.raises(Refused):
                 slow.ack(claim["id"], claim["receipt"])
             scrapes.add()
