@@ -28,7 +28,7 @@ JOBS = 2000
 EARLIER_DELIVERIES = 11
 PRIVATE = "key-0123456789"
 IMAGES = """
-import asyncio, os, pathlib, time
+import asyncio, os, pathlib, sys, time
 
 class Unreadable(Exception): pass
 class KeyExpired(Exception): pass
@@ -36,6 +36,8 @@ class KeyExpired(Exception): pass
 def resize(name):
     if name == "huge":
         os._exit(137)
+    if name == "exits":
+        sys.exit()
     if name == "unreadable":
         raise Unreadable
     if os.path.exists("expired"):
@@ -47,6 +49,8 @@ def resize(name):
         done.write(name + "\\n")
 
 async def resize_async(name):
+    if name == "exits":
+        sys.exit()
     await asyncio.to_thread(resize, name)
 """
 
@@ -158,14 +162,16 @@ def test_a_worker_gives_up_on_a_job_and_finishes_its_last_one_after_sigterm(sect
     options = {"size": 1, "ports": True, "secret": SECRET, "checking": False, "timeout_s": WAIT_S}
     with ReplicaGroup(Queue, **options) as group:
         jobs = group.proxy(Queue)
-        for name in "unreadable", "cat", "slow":
+        for name in "unreadable", "exits", "cat", "slow":
             jobs.push(name)
         with contextlib.closing(worker := Worker(group, tmp_path, section)):
             wait_until_sync((tmp_path / "began").exists, WAIT_S)
+            wait_until_sync(lambda: jobs.size()["claimed"] == 1, WAIT_S)
             worker.process.send_signal(signal.SIGTERM)
             (tmp_path / "answered").touch()
             assert worker.process.wait(WAIT_S) == 0
         assert sorted(worker.done()) == ["cat", "slow"]
         assert jobs.failed_items() == [{"id": 1, "item": "unreadable", "deliveries": 1}]
         assert jobs.size()["free"] == jobs.size()["claimed"] == 0
-    assert "Traceback" not in worker.log()
+        assert [job["item"] for job in jobs.list_items("delayed")] == ["exits"]
+    assert worker.log().count("a job has failed machine") == 1 and "SystemExit" in worker.log()
