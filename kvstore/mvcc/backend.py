@@ -318,10 +318,10 @@ def storage_error(path: Path, error: lmdb.Error) -> StorageError:
             f"{path} has reached its largest size, {map_size_bytes() >> 20} MiB. Compact the "
             "history, and lower --quota-backend-bytes so that the quota acts first"
         )
-    return StorageError(
-        f"{path} cannot be written or read: {error}. Check the disk's free space and the "
-        "system log, then restart"
-    )
+    message, number = f"{path} cannot be written or read: {error}", getattr(error, "code", None)
+    if number in (errno.EACCES, errno.EIO, errno.EROFS, errno.ENOMEM):
+        return StorageError(with_remedy(message, number))
+    return StorageError(f"{message}. Check the disk's free space and the system log, then restart")
 
 
 def _explain_open(path: Path, error: BaseException) -> str:

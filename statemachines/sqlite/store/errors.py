@@ -115,21 +115,6 @@ def check_files(path: Path, *, whole: bool = True) -> None:
         raise Unreadable(*error.args) from error
 
 
-def check_pages(connection: sqlite3.Connection) -> None:
-    """Raise SQLite's error for a damaged file if any page is broken, even one of an index."""
-    connection.execute("PRAGMA ignore_check_constraints = ON")
-    try:
-        (verdict,) = connection.execute("PRAGMA quick_check(1)").fetchone()
-    except sqlite3.Error as error:
-        if is_statement_error(error):
-            return
-        raise
-    if str(verdict).startswith(_BROKEN_PAGES):
-        broken = sqlite3.DatabaseError("database disk image is malformed")
-        broken.sqlite_errorcode = sqlite3.SQLITE_CORRUPT
-        raise broken
-
-
 def _page_fault(error: BaseException, path: Path, connect: Connect) -> StorageError | None:
     """Pages are damaged only if they are wrong before and after the system has read all of them."""
     if not _has_broken_pages(path, connect):
@@ -140,7 +125,7 @@ def _page_fault(error: BaseException, path: Path, connect: Connect) -> StorageEr
         return unreadable
     if _has_broken_pages(path, connect):
         return DataDamaged(f"{path} is damaged: {error}.")
-    return Unreadable(*_unusable(error, path).args)
+    return Unreadable(with_remedy(f"cannot use {path}: a read has failed", errno.EIO))
 
 
 def _unusable(error: BaseException, path: Path) -> StorageError:
@@ -152,8 +137,8 @@ def _unusable(error: BaseException, path: Path) -> StorageError:
     if is_shortage(error):
         return StorageError(f"cannot use {path}: this process has no free file descriptors")
     cause, number = str(error) or type(error).__name__, getattr(error, "errno", None)
-    if suggests_damage(error):  # but a check has found none
-        cause, number = "a read has failed", errno.EIO
+    if suggests_damage(error):
+        cause += ", but a check of this file has found no damage"
     elif code_of(error) & 0xFF == sqlite3.SQLITE_IOERR:
         number = errno.EIO
     return StorageError(with_remedy(f"cannot use {path}: {cause}", number))

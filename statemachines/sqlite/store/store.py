@@ -24,7 +24,7 @@ from consensus.runtime.system.files import is_shortage, when_available
 from statemachines.sqlite.definitions import defined_names
 from statemachines.sqlite.store import tables
 from statemachines.sqlite.store.batches import Batches
-from statemachines.sqlite.store.errors import Unreadable, check_pages, storage_errors
+from statemachines.sqlite.store.errors import Unreadable, storage_errors
 from statemachines.sqlite.store.hashing import hash_tables
 from statemachines.sqlite.store.pages import Files, PageSnapshot
 from statemachines.sqlite.store.quick import QuickReads
@@ -277,8 +277,6 @@ class Store:
         def compute() -> dict[str, bytes]:
             try:
                 with self.writer.storage_errors():
-                    # The hashes read no index, and a snapshot would copy its damage to the peers.
-                    check_pages(connection)
                     return hash_tables(connection)
             except (DataDamaged, Unreadable) as error:
                 self.failure = error

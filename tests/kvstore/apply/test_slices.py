@@ -162,7 +162,8 @@ def test_defragmentation_is_cancelled_when_the_state_is_replaced(driver: Driver)
     with pytest.raises(StorageError, match="replaced meanwhile"):
         run_to_end(steps)
     assert driver.machine.position() == Position()
-    wait_until_sync(lambda: {*os.listdir(driver.directory)} == {"state.mdb", "state.mdb-lock"}, 30)
+    files = {"state.mdb", "state.mdb-lock", "state.mdb.discarded"}
+    wait_until_sync(lambda: {*os.listdir(driver.directory)} == files, 30)
 
 
 def test_hash_kv_before_the_first_write_is_that_of_etcd(driver: Driver) -> None:

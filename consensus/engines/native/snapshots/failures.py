@@ -8,6 +8,7 @@ other error, including an unforeseen one in Raftyard, the member waits and the l
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from pickle import PicklingError
 from typing import Final, TypeVar
 
 from consensus.errors import ConsensusError, SnapshotFailed, StateUnavailable, StorageError
@@ -19,7 +20,7 @@ from consensus.types import NodeId
 T = TypeVar("T")
 
 _OF_THE_HOST: Final = (OSError, MemoryError, StorageError, StateUnavailable)
-_UNSUPPORTED: Final = (TypeError, RecursionError, NotImplementedError)
+_UNSUPPORTED: Final = (TypeError, RecursionError, PicklingError, NotImplementedError)
 """The state has a value that cannot be stored, or the machine has no snapshots."""
 
 
@@ -35,10 +36,10 @@ def of_machine(items: Callable[[], Iterator[T]]) -> Iterator[T]:
 
 def cannot_make_snapshots(error: Exception) -> bool:
     """Return whether the machine or its state is the cause, so that waiting would not help."""
-    causes = _causes(error)
-    if not isinstance(error, SnapshotFailed) or any(isinstance(it, _OF_THE_HOST) for it in causes):
+    of_host = any(isinstance(it, _OF_THE_HOST) for it in _causes(error, with_handled=True))
+    if of_host or not isinstance(error, SnapshotFailed):
         return False
-    return any(isinstance(it, _UNSUPPORTED) for it in causes)
+    return any(isinstance(it, _UNSUPPORTED) for it in _causes(error))
 
 
 def blocked_peer(leader: NodeId, peer: NodeId, error: Exception) -> Problem:
@@ -49,8 +50,11 @@ def blocked_peer(leader: NodeId, peer: NodeId, error: Exception) -> Problem:
     return advised(Code.TASK_FAILING, cause, [peer], remedy=remedy).as_warning()
 
 
-def _causes(error: BaseException) -> list[BaseException]:
+def _causes(error: BaseException, *, with_handled: bool = False) -> list[BaseException]:
+    """Return an error and its causes. An exception that was being handled may be unrelated."""
     causes = [error]
-    while (cause := error.__cause__ or error.__context__) and len(causes) < RELATED_DEPTH_MAX:
+    while len(causes) < RELATED_DEPTH_MAX:
+        if (cause := error.__cause__ or (error.__context__ if with_handled else None)) is None:
+            break
         causes.append(error := cause)
     return causes

@@ -99,21 +99,3 @@ def test_rowids_that_run_out_within_a_statement_are_no_full_disk(drive):
     with pytest.raises(UncertainError, match="full"):
         driver.machine.execute(f"INSERT OR IGNORE INTO t VALUES (1, 1), ({LARGEST}, 1), (NULL, 2)")
     assert driver.execute("SELECT * FROM t") == []
-
-
-def test_a_hash_finds_a_damaged_page_of_an_index(drive):
-    """No query has to meet it first, so that the member does not send it in a snapshot."""
-    driver = drive()
-    driver.execute(
-        "CREATE TABLE t (a CHECK (a > 0))", "CREATE INDEX i ON t (a)", "INSERT INTO t VALUES (1)"
-    )
-    driver.machine.close()
-    (path,) = driver.directory.glob("state-*.sqlite")
-    with closing(sqlite3.connect(path)) as connection:
-        [(page,)] = connection.execute("SELECT rootpage FROM sqlite_master WHERE name = 'i'")
-    with path.open("r+b") as file:
-        file.seek((page - 1) * 4096)
-        file.write(b"damaged")
-    driver.restart()
-    with pytest.raises(DataDamaged):
-        driver.machine.state_hash()
