@@ -36,18 +36,21 @@ def of_machine(items: Callable[[], Iterator[T]]) -> Iterator[T]:
 
 def cannot_make_snapshots(error: Exception) -> bool:
     """Return whether the machine or its state is the cause, so that waiting would not help."""
-    of_host = any(isinstance(it, _OF_THE_HOST) for it in _causes(error, with_handled=True))
-    if of_host or not isinstance(error, SnapshotFailed):
+    if _errors_of_host(error) or not isinstance(error, SnapshotFailed):
         return False
     return any(isinstance(it, _UNSUPPORTED) for it in _causes(error))
 
 
 def blocked_peer(leader: NodeId, peer: NodeId, error: Exception) -> Problem:
     """Return the leader's warning about an error that lasts."""
-    reason = loggable_summary(_causes(error)[-1])
+    reason = loggable_summary((_errors_of_host(error) or _causes(error))[-1])
     cause = f"{peer} cannot catch up, because {leader} cannot make a snapshot for it: {reason}"
     remedy = f"Remove the cause on {leader}, which keeps trying, or transfer the leadership"
     return advised(Code.TASK_FAILING, cause, [peer], remedy=remedy).as_warning()
+
+
+def _errors_of_host(error: BaseException) -> list[BaseException]:
+    return [it for it in _causes(error, with_handled=True) if isinstance(it, _OF_THE_HOST)]
 
 
 def _causes(error: BaseException, *, with_handled: bool = False) -> list[BaseException]:
