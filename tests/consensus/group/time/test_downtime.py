@@ -57,6 +57,7 @@ def test_a_due_periodic_timer_runs_once_after_a_reboot_or_a_restore(start, tmp_p
 @pytest.mark.slow
 def test_an_earlier_step_of_the_date_is_no_downtime(start):
     group = start(Archive, Calendar, ahead_s=-30.25 * DAY_S)
+    assert group.callers["a"][1].stamp()[0] < time.time() - DAY_S
     group.shift(group.names, 0)
     wait_until_sync(lambda: abs(group.callers["a"][1].stamp()[0] - time.time()) < DAY_S, 60)
     group.proxies["a"].start()
