@@ -40,7 +40,7 @@ from consensus.backup.times import LogTimes
 from consensus.backup.untagged import loads_untagged
 from consensus.codec.table.mapping import replaying
 from consensus.errors import ConfigError, DataDamaged, Stopped
-from consensus.group.durable import CHECKPOINT_FILE, MACHINES_DIRECTORY
+from consensus.group.durable import CHECKPOINT_FILE, MACHINES_DIRECTORY, read_checkpoint
 from consensus.group.failures import notes
 from consensus.group.failures.votes import NO_EFFECT, Outcome, Verdict
 from consensus.machines.adapter import adapter_of, require_machine
@@ -271,6 +271,9 @@ class Replay(Generic[M]):
                 self._copy_machines()
             elif bases:
                 base = _newest_intact(bases)
+            elif has_files and self._reruns_unsaved_commands(index):
+                log.warning("on-disk machines keep the effects of the commands in their files")
+                self._copy_machines()
             else:
                 raise self._unavailable(index)
         decided = {k: notes.Note(verdict=each) for k, each in self._describer.verdicts.items()}
@@ -292,6 +295,14 @@ class Replay(Generic[M]):
             raise ConfigError(f"index {index} is before the backup, which has index {self.index}")
         if self.index < history.base_index:
             raise self._unavailable(index)
+
+    def _reruns_unsaved_commands(self, after_index: int) -> bool:
+        """Return whether to rerun what a stopped member would replay, as its status advises."""
+        history = self._history
+        if self._skip or self._first_target < history.commit_index or history.is_in_use():
+            return False
+        checkpoint = read_checkpoint(history.directory)
+        return checkpoint is not None and checkpoint.position.index == after_index
 
     def _copy_machines(self) -> None:
         source = self._history.directory

@@ -4,7 +4,8 @@ import pytest
 
 from consensus import ConfigError, MethodMachine, Replay, command, context, migration, query
 from consensus.backup.history import read_history
-from consensus.testing import ReplicaGroup
+from consensus.group.durable import DurableGroupMachine, read_checkpoint
+from consensus.testing import ReplicaGroup, disks
 from statemachines import SqliteMachine
 
 OPTIONS = {"size": 1, "checking": False, "timeout_s": 30}
@@ -82,6 +83,37 @@ def test_pending_migrations_run_first(tmp_path, program, first):
             assert len({position for position, _ in events}) == 3
             group.advance(120)
             assert seats.reminded() == 4
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("loses_power", [False, True] if disks.IS_SUPPORTED else [False])
+def test_the_advised_rerun_needs_no_backup_of_a_machine_on_disk(
+    tmp_path, monkeypatch, caplog, loses_power
+):
+    """The log of an old group does not begin with its first command."""
+    monkeypatch.setattr(DurableGroupMachine, "is_checkpoint_due", lambda _: False)
+    with ReplicaGroup(on_disk(1), power_loss=loses_power, **OPTIONS) as group:
+        seats, directory = group.proxy(on_disk(1)), group.directory / "a"
+        seats.take()
+        group.replicas["a"].backup(tmp_path / "first")
+        group.restore(tmp_path / "first", size=1)
+        seats.take()
+        group.restart()
+        seats.take()
+        seats.take()
+        group.lose_power() if loses_power else group.stop(crash=True)
+        for snapshot in directory.glob("snap/*.snap"):
+            snapshot.unlink()
+        first = read_checkpoint(directory).position.index + 1
+        for other in {"rerun_from": first + 1}, {"rerun_from": first, "skip": [first]}:
+            with pytest.raises(ConfigError, match="Begin with a backup"):
+                Replay(on_disk(2)(), directory, uncommitted=True, **other).close()
+        with Replay(on_disk(2)(), directory, rerun_from=first, uncommitted=True) as replay:
+            replay.save(tmp_path / "backup")
+        assert "keep the effects" in caplog.text
+        group.restore(tmp_path / "backup", size=1, machines=[on_disk(2)])
+        seats.take()
+        assert seats.read() == 500
 
 
 @pytest.mark.slow_variants
