@@ -9,11 +9,13 @@ from __future__ import annotations
 import asyncio
 import ssl
 from collections.abc import Sequence
-from typing import Any
+from typing import Any, Final
 
-from consensus.remote.frames import DEAD_HOST_S
 from consensus.runtime.net.connections import open_socket
 from consensus.runtime.security.trust import StandardContext
+
+_TCP_TIMEOUT_S: Final = 60.0
+"""The caller's dial timeout usually ends the wait earlier."""
 
 
 async def fetch_certificate(
@@ -45,7 +47,7 @@ async def fetch_certificate(
 async def _certificate(
     host: str, addresses: Sequence[str], port: int, context: ssl.SSLContext, *, binary: bool
 ) -> Any:
-    connected = await open_socket(addresses, port, DEAD_HOST_S)
+    connected = await open_socket(addresses, port, _TCP_TIMEOUT_S)
     _, writer = await asyncio.open_connection(sock=connected, ssl=context, server_hostname=host)
     try:
         return writer.get_extra_info("ssl_object").getpeercert(binary)
