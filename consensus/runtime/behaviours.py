@@ -14,6 +14,11 @@ it, even where it is wrong; someone who reads the code for its current behaviour
 - ``codec/state/completion.py``: the step from before ``COMPLETED_MODELS`` to after it.
 - ``machines/state/escaped_names.py``: the defect ``BATCHED_INDEX_BUILDS``.
 
+An addition to a built-in state machine needs no entry here, but must be listed elsewhere. A new
+command goes into ``_ADDED_COMMANDS`` in ``group/program/recorder.py``, so that a program keeps its
+digests. Its arguments, and any new argument of an old command, go into ``_ADDED`` in
+``statemachines/timed.py``, so that a logged call which an old release has refused stays refused.
+
 These have no entry, because the data shows when they apply, whichever release is active:
 
 - ``codec/writing/deep.py``: values that nest as deeply as release 0.5 allowed.

@@ -1,4 +1,7 @@
-"""The reasons of errors whose class does not tell enough. Only this module reads a message."""
+"""The reasons of errors whose class does not tell enough.
+
+Only this module reads Raftyard's own messages. Some others read those of other libraries.
+"""
 
 from __future__ import annotations
 
