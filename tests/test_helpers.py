@@ -5,7 +5,12 @@ from pathlib import Path
 
 TESTS = Path(__file__).parent
 IMPORT = re.compile(r"^ *(?:from|import) (?:tests\b|\.)[^(\n]*(?:\([^)]*)?", re.MULTILINE)
-RUN_OTHER_TESTS = {"known_bugs.py", "sample.py", "test_distributions.py"}
+RUN_OTHER_TESTS = {
+    "known_bugs.py",
+    "sample.py",
+    "test_distributions.py",
+    "test_rare_checkpoints.py",
+}
 """These files run the tests of other files, with a planted bug or in another environment."""
 
 

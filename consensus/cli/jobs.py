@@ -15,7 +15,7 @@ from consensus.remote.queues import (
     EXPIRED,
     PAGE_JOBS,
     Cause,
-    Failure,
+    JobFailure,
     RemoteQueue,
     first_ids,
     is_refusal,
@@ -126,7 +126,7 @@ class _Queue:
     def causes(self) -> list[Cause]:
         return self._dispatcher.portal.run(self._remote.causes(), writes=False)
 
-    def failures(self, state: str, ids: Sequence[int], causes: Sequence[str]) -> list[Failure]:
+    def failures(self, state: str, ids: Sequence[int], causes: Sequence[str]) -> list[JobFailure]:
         """Return the jobs that ``--id`` and ``--cause`` select; without these options, all."""
         listing = self._remote.failures(state, min(ids, default=1) - 1, max(ids, default=math.inf))
         found = self._dispatcher.portal.run(listing, writes=False)
@@ -138,7 +138,7 @@ class _Queue:
             it for it in found if it.id in (ids or [it.id]) and it.cause in (causes or [it.cause])
         ]
 
-    def change(self, command: str, state: str, listed: Sequence[Failure], verb: str) -> None:
+    def change(self, command: str, state: str, listed: Sequence[JobFailure], verb: str) -> None:
         """Send a command for each listed job, so that a job that fails again gets no second one."""
         changed = refused = 0
         try:

@@ -27,7 +27,7 @@ UNKNOWN: Final = "not recorded"
 SHOWN_IDS_MAX: Final = 10
 
 
-class Failure(NamedTuple):
+class JobFailure(NamedTuple):
     """How a job's latest delivery has failed. ``time_ms`` is 0 if the cause is ``UNKNOWN``."""
 
     id: int
@@ -63,16 +63,18 @@ class RemoteQueue:
             raise BadRequest(f"the jobs cannot be listed: {jobs!s:.200}")
         return jobs
 
-    async def failures(self, state: str, after: int = 0, last: float = math.inf) -> list[Failure]:
+    async def failures(
+        self, state: str, after: int = 0, last: float = math.inf
+    ) -> list[JobFailure]:
         """Return the jobs in a state whose latest delivery has failed, within a range of IDs."""
         found = []
         while True:
             jobs = await self.page(state, after)
             for job in jobs:
                 if (failure := job.get("last_failure")) and failure["is_latest"]:
-                    found.append(Failure(job["id"], failure["cause"], failure["time_ms"]))
+                    found.append(JobFailure(job["id"], failure["cause"], failure["time_ms"]))
                 elif state == "failed":
-                    found.append(Failure(job["id"], UNKNOWN, 0))
+                    found.append(JobFailure(job["id"], UNKNOWN, 0))
             if len(jobs) < PAGE_JOBS or not after < jobs[-1]["id"] < last:
                 return found
             after = jobs[-1]["id"]
@@ -109,7 +111,7 @@ class RemoteQueue:
         return results
 
 
-def first_ids(found: Sequence[Failure]) -> str:
+def first_ids(found: Sequence[JobFailure]) -> str:
     """Return the IDs of the first few jobs, for display."""
     shown = ", ".join(str(each.id) for each in found[:SHOWN_IDS_MAX])
     return f"{shown}, ..." if len(found) > SHOWN_IDS_MAX else shown

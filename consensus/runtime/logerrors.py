@@ -16,9 +16,11 @@ from consensus.errors import (
     CommandTooLarge,
     ConfigError,
     PermissionDenied,
+    Refused,
     Stopped,
     StorageError,
 )
+from consensus.runtime.reasons import limit_of
 
 E = TypeVar("E", bound=BaseException)
 
@@ -58,6 +60,8 @@ def loggable_summary(error: BaseException) -> str:
         reason = str(error)
     elif getattr(error, "is_loggable", False) or (is_internal and is_of_host):
         reason = without_program_messages(error)
+    elif kind is Refused:
+        reason = limit_of(error)
     elif isinstance(error, OSError) and kind.__module__ == "builtins":  # ssl has its own numbers
         number = error.errno
         reason = os.strerror(number) if type(number) is int and number in errno.errorcode else ""

@@ -39,3 +39,18 @@ def reason_of(error: Exception, method: str = "") -> str:
         if re.search(pattern.format(method=re.escape(method)), str(error)):
             return reason
     return ""
+
+
+_LIMIT: Final = re.compile(
+    r"must (take at most \d+ bytes as JSON|have 1 to \d+ bytes|be text|be a whole number)"
+    r"|nests deeper than \d+ levels|JSON does not have|the (queue|map) is full"
+)
+
+
+def limit_of(error: BaseException) -> str:
+    """Return the words of a ``Refused`` that name a built-in state machine's limit, or "".
+
+    The rest may be user data. Refusals are stored as mere strings, so no field can say this.
+    """
+    found = _LIMIT.search(" ".join(each for each in error.args if isinstance(each, str)))
+    return found[0] if found else ""

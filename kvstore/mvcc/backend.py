@@ -319,6 +319,8 @@ def storage_error(path: Path, error: lmdb.Error) -> StorageError:
             "history, and lower --quota-backend-bytes so that the quota acts first"
         )
     message, number = f"{path} cannot be written or read: {error}", getattr(error, "code", None)
+    if number == errno.EIO:  # LMDB also reports a short write to a full disk with this number
+        message += ". Check the disk's free space"
     if number in (errno.EACCES, errno.EIO, errno.EROFS, errno.ENOMEM):
         return StorageError(with_remedy(message, number))
     return StorageError(f"{message}. Check the disk's free space and the system log, then restart")

@@ -145,6 +145,7 @@ MISTAKES = {
         {PRIVATE: datetime.date.min}
     ),
     "'delay_ms' must be int": lambda job, group: group.proxy(Queue).push(1, delay_ms=PRIVATE),
+    "must take at most 65536 bytes": lambda job, group: group.proxy(Queue).push(PRIVATE * 70_000),
     "missing a required argument": lambda job, group: group.proxy(Queue).push(),
     "has no command or query": lambda job, group: getattr(group.proxy(Queue), PRIVATE),
     "only a query can be watched": lambda job, group: group.proxy(Queue).pop.watch(),

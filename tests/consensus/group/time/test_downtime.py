@@ -12,8 +12,8 @@ from consensus.machines.timers.pending import change_text
 from consensus.runtime.clock import UNSET_BEFORE_MS
 from consensus.statemachine import GroupTime
 from tests.consensus.group.failures.conftest import members as members
-from tests.consensus.group.time.test_time import DAY_S, Calendar
-from tests.consensus.group.time.test_time import start as start
+from tests.consensus.group.time.calendars import DAY_S, Calendar
+from tests.consensus.group.time.calendars import start as start
 from tests.waiting import wait_until_sync
 
 

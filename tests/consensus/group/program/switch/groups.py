@@ -76,6 +76,8 @@ def assert_recovered(group, prices):
     """The next sale completes `prices`. No problem and no file of the trial remain."""
     shop_of(group).sell()
     for name, replica in group.replicas.items():
+        # Until a prepared member has received the state, its own proxies fail immediately.
+        wait_until_sync(lambda it=replica: it.health().serving, WAIT_S)
         assert shop_of(group, name).prices() == prices
         wait_until_sync(lambda it=replica: not it.health().problems, WAIT_S)
         for pattern in ("trial*", "before-switch*"):
