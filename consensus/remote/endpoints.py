@@ -35,7 +35,7 @@ from consensus.remote.history import EndpointHistory
 from consensus.remote.http import HttpLink, new_pool
 from consensus.remote.refusals import Refusals
 from consensus.runtime.net.connections import open_socket
-from consensus.runtime.net.resolver import resolve
+from consensus.runtime.net.resolver import known_addresses, resolve
 
 if TYPE_CHECKING:
     import httpx
@@ -62,6 +62,12 @@ class _Current:
         self.left_overloaded_s = -math.inf
         self.histories = [EndpointHistory(endpoint) for endpoint in endpoints]
         self.refusals = Refusals(endpoints)
+        self._unused_hosts = [urlsplit(endpoint).hostname or "" for endpoint in endpoints[1:]]
+
+    def look_up_early(self) -> None:
+        """Begin the lookups once, because the name server may fail together with a member."""
+        while self._unused_hosts:
+            known_addresses(self._unused_hosts.pop())
 
 
 class Endpoints(Route):
@@ -211,6 +217,7 @@ class Endpoints(Route):
         host = url.hostname or ""
         # TCP's handshake is one of four round trips, and a new one notices a repaired link sooner.
         tcp_timeout_s = max(DIAL_TIMEOUT_S / 2, timeout_s / 4)
+        self._current.look_up_early()
         addresses = history.sort(await resolve(host))
         connected = await open_socket(addresses, url.port or 0, tcp_timeout_s)
         with contextlib.suppress(OSError):  # the handshake reports a connection that was reset

@@ -19,6 +19,7 @@ from typing import Any, Final
 import httpx
 
 from consensus.remote.failures import Reason, classify
+from consensus.runtime.net.connections import open_socket
 from consensus.runtime.net.resolver import AddressOrder, resolve
 
 NEXT_ADDRESS_S: Final = 1.0
@@ -55,15 +56,13 @@ class _EndpointPool:
             if self._answering and request.headers.get("Connection") == "close":
                 self._order.avoid(self._answering)  # the caller asks for another member
             return await self._first_response(request, self._order.sort(addresses))
-        errors: list[BaseException] = []
-        for address in sorted(self._order.sort(addresses), key=lambda it: it != self._answering):
-            try:
-                return await self._send_to(address, request)
-            except (httpx.ConnectError, httpx.ConnectTimeout) as error:  # nothing was sent
-                self._answering = None
-                self._order.avoid(address)
-                errors.append(error)
-        raise _most_telling(errors)
+        if len(addresses) == 1:
+            return await self._send_to(addresses[0], request)
+        if self._answering and self._answering in addresses:
+            with contextlib.suppress(httpx.ConnectError, httpx.ConnectTimeout):  # nothing was sent
+                return await self._send_to(self._answering, request)
+        address = self._answering = await _first_to_accept(request, self._order.sort(addresses))
+        return await self._send_to(address, request)
 
     async def _first_response(self, request: httpx.Request, addresses: list[str]) -> httpx.Response:
         attempts: dict[asyncio.Task[httpx.Response], str] = {}
@@ -91,7 +90,8 @@ class _EndpointPool:
                 self._order.avoid(address)
                 attempt.cancel()
             await asyncio.gather(*attempts, return_exceptions=True)
-        raise _most_telling(errors)
+        # A refused certificate explains more than an address at which nothing listens.
+        raise min(errors, key=lambda error: classify(error).reason is Reason.UNREACHABLE)
 
     async def _read(self, address: str, request: httpx.Request) -> httpx.Response:
         """Read a whole response, so that a superfluous one holds no connection."""
@@ -126,9 +126,16 @@ class _EndpointPool:
             raise
 
 
-def _most_telling(errors: list[BaseException]) -> BaseException:
-    """A refused certificate explains more than an address at which nothing listens."""
-    return min(errors, key=lambda error: classify(error).reason is Reason.UNREACHABLE)
+async def _first_to_accept(request: httpx.Request, addresses: list[str]) -> str:
+    """Try the addresses side by side, so that a dead one does not use up the timeout."""
+    port = request.url.port or (443 if request.url.scheme == "https" else 80)
+    try:
+        with await open_socket(addresses, port, request.extensions["timeout"]["connect"]) as found:
+            return str(found.getpeername()[0])
+    except TimeoutError as error:
+        raise httpx.ConnectTimeout(str(error)) from error
+    except OSError as error:
+        raise httpx.ConnectError(str(error)) from error
 
 
 async def _addresses_of(request: httpx.Request) -> list[str]:

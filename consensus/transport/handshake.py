@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import ssl
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Final, NamedTuple, Protocol
 
 import attrs
@@ -24,6 +24,11 @@ from consensus.types import Member, NodeId
 HELLO_TIMEOUT_S: Final = 5.0
 HELLO_BYTES_MAX: Final = 64 * 1024
 """Length of the first frame on a connection, whose sender is not known yet."""
+LISTED_TWICE: Final = (
+    "Stop it, and move its directory away, which has no commands yet. List it once in {members}, "
+    "and spell its address the same way on all hosts"
+)
+"""The remedy for a founder that has reached itself at a peer's address, and never had a leader."""
 
 
 class PeerRefused(OSError):
@@ -109,16 +114,24 @@ class PeerRegistry(Protocol):
 
 
 def answer_hello(
-    config: TransportConfig, registry: PeerRegistry, envelope: wire.Envelope, oldest_release: str
+    config: TransportConfig,
+    registry: PeerRegistry,
+    envelope: wire.Envelope,
+    oldest_release: str,
+    aliases: Collection[NodeId] = (),
 ) -> wire.Welcome:
-    """Return the response to the first message on a connection."""
+    """Return the response to the first message on a connection.
+
+    Args:
+        aliases: the peers at whose addresses this member has reached itself.
+    """
     hello = envelope.hello
     if refusal := _protocol_refusal(envelope):
         return wire.Welcome(refusal=refusal, cluster=config.cluster)
     if refusal := _group_refusal(config, hello):
         return wire.Welcome(refusal=refusal, cluster=config.cluster, other_group=True)
     if hello.purpose != wire.Hello.DESCRIBE:
-        refusal = _address_refusal(config, registry, hello)
+        refusal = _address_refusal(config, registry, hello, aliases)
         refusal = refusal or release_refusal(hello.sender, hello.release, oldest_release)
     if refusal:
         return wire.Welcome(refusal=refusal, cluster=config.cluster)
@@ -199,7 +212,9 @@ def _group_refusal(config: TransportConfig, hello: wire.Hello) -> str:
     return ""
 
 
-def _address_refusal(config: TransportConfig, registry: PeerRegistry, hello: wire.Hello) -> str:
+def _address_refusal(
+    config: TransportConfig, registry: PeerRegistry, hello: wire.Hello, aliases: Collection[NodeId]
+) -> str:
     if hello.receiver == config.node_id:
         return ""
     mismatch = f"this is {config.node_id}, not {hello.receiver}"
@@ -209,11 +224,11 @@ def _address_refusal(config: TransportConfig, registry: PeerRegistry, hello: wir
             f"it replaces {hello.receiver} by itself. If it keeps waiting, its health check says "
             "why"
         )
-    if hello.sender == config.node_id:
+    if hello.receiver in aliases:
         return (
-            f"{mismatch}: the address of {hello.receiver} leads to this member itself. If the "
-            f"group lists this member twice, remove {hello.receiver} from it. Otherwise correct "
-            "that address"
+            f"{mismatch}: both addresses lead to the same member. If the group lists it twice, "
+            f"remove {hello.receiver} (`raftyard member remove`). Otherwise correct the address of "
+            f"{hello.receiver}"
         )
     return (
         f"{mismatch}. {hello.sender} has a wrong address for {hello.receiver}: compare the URLs "

@@ -19,7 +19,6 @@ from consensus.runtime.system.sockets import error_text
 log = get_logger(__name__)
 
 LISTEN_EVERYWHERE: Final = 'set listen="0.0.0.0:{port}" (--listen-peer-urls)'
-_MAPPED: Final = ". Behind a port mapping, listen= needs the inner port"
 
 
 async def listen_for_peers(address: str) -> list[socket.socket]:
@@ -70,11 +69,12 @@ def listen_error(address: str, error: Exception) -> ConfigError:
     number = getattr(error, "errno", None)
     if isinstance(error, socket.gaierror | TimeoutError | UnicodeError):
         detail = getattr(error, "strerror", None) or error
-        reason = f"the host name cannot be resolved ({detail}); correct it, or {remedy}{_MAPPED}"
+        reason = f"the host name cannot be resolved ({detail}); check it and DNS, or {remedy}"
     elif number == errno.EADDRNOTAVAIL:
         reason = (
             f"{host} is not an address of this machine. If its address has changed, pass the new "
-            f"one (address= of Replica.open). Behind NAT or a load balancer, {remedy}{_MAPPED}"
+            f"one (address= of Replica.open). Behind NAT or a load balancer, {remedy}. "
+            f"Behind a port mapping, listen= needs the inner port instead of {port}"
         )
     elif number == errno.EADDRINUSE:
         reason = (

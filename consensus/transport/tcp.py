@@ -302,12 +302,12 @@ class TcpTransport:
             envelope = await read_envelope(reader, HELLO_BYTES_MAX)
             welcome = wire.Welcome(refusal=await self._source_refusal(writer))
         hello = envelope.hello
-        if not welcome.refusal:
-            welcome = answer_hello(
-                self._config, self._receiver.peers, envelope, self.oldest_release
-            )
         if hello.sender == self._config.node_id and hello.receiver in self._peers:
             self.own_aliases.add(hello.receiver)
+        if not welcome.refusal:
+            welcome = answer_hello(
+                self._config, self._receiver.peers, envelope, self.oldest_release, self.own_aliases
+            )
         if hello.sender and hello.purpose == wire.Hello.MESSAGES:
             self.refused_peers.note(hello.sender, welcome.refusal, welcome.other_group)
         if not welcome.refusal and hello.purpose == wire.Hello.MESSAGES:

@@ -41,6 +41,7 @@ from kvstore.client.endpoints import (
     Endpoint,
     Tls,
     failure_of,
+    look_up_early,
 )
 from kvstore.client.errors import OutcomeUnknown
 from kvstore.client.failover import (
@@ -70,6 +71,8 @@ BACKOFF_S: Final = 0.05
 BACKOFF_MAX_S: Final = 0.5
 HEDGE_DELAY_S: Final = 1.0
 """A call that may be sent twice is also sent to the next endpoint after this time."""
+SLOW_LINK_BYTES_PER_S: Final = 100_000
+"""A large call is not sent again while it may still be crossing a link of this speed."""
 CONNECTIONS_PER_CALL: Final = 3
 """With one endpoint, such a call is sent on new connections, which may reach other members."""
 BALANCER_S: Final = 4.0
@@ -174,6 +177,7 @@ class Connection:
             self._loop = loop
             self._process_id = process_id
             self._dialer = Dialer(self._tls, self.dial_timeout_s, self._limits)
+            look_up_early(self.endpoints[1:])
         return self._dialer
 
     async def call(
@@ -248,6 +252,7 @@ class Connection:
             candidates = [*candidates] * CONNECTIONS_PER_CALL
         delay_s = min(HEDGE_DELAY_S, (deadline - _now()) / (2 * len(candidates)))
         used: dict[Endpoint, Link] = {}
+        began_s = _now()
 
         async def ask(candidate: Endpoint, is_first: bool) -> Response:
             connect_s = max(deadline - _now(), 0.0)
@@ -257,12 +262,18 @@ class Connection:
             )
 
         async def is_serving(candidate: Endpoint) -> bool:
+            if candidate not in used and len(set(candidates)) == 1:
+                return True  # a second attempt would only wait for the same dial
             link = self._dialer.current(candidate)
             # Another call may have replaced the connection on which this call waits.
             if link is None or link is not used.get(candidate, link):
                 return False
             token = (("token", self._token),) if self._token else ()
-            if request.ByteSize() > LARGE_REQUEST_BYTES:  # a question would wait behind the upload
+            # A question waits behind an upload, so it needs another connection. That says nothing
+            # about this connection, which may be dead, so the upload gets only a limited time.
+            size = request.ByteSize()
+            upload_s = min(size / SLOW_LINK_BYTES_PER_S, (deadline - began_s) / 3)
+            if size > LARGE_REQUEST_BYTES and _now() + delay_s < began_s + upload_s:
                 if await self._serves_new_connection(candidate, delay_s, token):
                     return True
             elif await link.serves(delay_s, token):
@@ -278,7 +289,7 @@ class Connection:
     ) -> bool:
         dialer = Dialer(self._tls, self.dial_timeout_s, self._limits)
         try:
-            link = await dialer.connect(endpoint, max(timeout_s, self.dial_timeout_s / 2))
+            link = await dialer.connect(endpoint, timeout_s)
             return await link.answers_read(timeout_s, metadata)
         except Unreachable:
             return False

@@ -25,7 +25,7 @@ import grpc
 from consensus.remote.failures import CLOSED, TIMEOUT, Failure, Reason, classify
 from consensus.runtime.net.addresses import split_address
 from consensus.runtime.net.connections import first_success
-from consensus.runtime.net.resolver import AddressOrder, is_unresolved, resolve
+from consensus.runtime.net.resolver import AddressOrder, is_unresolved, known_addresses, resolve
 from kvstore.client.addresses import DEFAULT_ENDPOINT, Endpoint, OptionalTls, Tls
 from kvstore.client.credentials import RenewedCredentials
 from kvstore.client.errors import TlsProblem
@@ -108,6 +108,12 @@ class ChannelLimits:
 def _host_of(endpoint: Endpoint) -> str:
     """Return the host name or IP address; "" for a Unix socket."""
     return "" if endpoint.target.startswith("unix:") else split_address(endpoint.target)[0]
+
+
+def look_up_early(endpoints: Sequence[Endpoint]) -> None:
+    """Begin the lookups now, because the name server may fail together with the first endpoint."""
+    for host in filter(None, map(_host_of, endpoints)):
+        known_addresses(host)
 
 
 async def _trust_server(endpoint: Endpoint, addresses: Sequence[str], tls: Tls) -> Tls | None:

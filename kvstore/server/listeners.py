@@ -56,7 +56,10 @@ def bind_urls(urls: Sequence[Url], flag: str) -> list[socket.socket]:
             bound.close()
         reasons = {
             errno.EADDRINUSE: "the address is already in use by another process",
-            errno.EADDRNOTAVAIL: "this machine does not have that address",
+            errno.EADDRNOTAVAIL: (
+                "this machine does not have that address. Behind NAT or a port mapping, listen on "
+                "0.0.0.0 and the inner port"
+            ),
             errno.EACCES: "permission denied (ports below 1024 need privileges)",
         }
         reason = reasons.get(error.errno or 0, error.strerror or str(error))

@@ -39,6 +39,26 @@ def test_founders_that_are_listed_twice(group):
     group.create("founded")
 
 
+@pytest.mark.drill("other-group")
+def test_the_status_explains_one_founder_with_another_spelling(group):
+    for name in "bc":
+        group.run(name, members=group.listed("abc"))
+    group["b"].wait_ready(TIMEOUT_S)
+    group.write("b")
+    with pytest.raises(ConfigError, match="under another spelling"):
+        group.run("d", members=group.listed("abc") | {"d": alias(group.at["a"])})
+    group.stop("b", "c")  # the mistake is not found at startup while they are down
+    group.run("d", members=group.listed("abc") | {"d": alias(group.at["a"])})
+    for name in "bc":
+        group.run(name)
+    wait_until_sync(lambda: "member itself" in group.command("status", "bcd")[1], TIMEOUT_S)
+    assert "Stop it, and move its directory away" in group.command("status", "bcd")[1]
+
+    group.lose("d")
+    group.run("a", members=group.listed("abc"))
+    group.assert_whole("abc")
+
+
 @pytest.mark.drill("member-refused")
 def test_a_working_group_with_a_member_that_is_listed_twice(group):
     members = group.listed("abc") | {"twin": alias(group.at["a"])}
@@ -46,12 +66,12 @@ def test_a_working_group_with_a_member_that_is_listed_twice(group):
         group.run(name, members=members)
     group["a"].wait_ready(TIMEOUT_S)
     group.write("a")
-    group.run("a", leader_priority=1)
+    group["a"].transfer_leadership("b")
 
     def advice():
-        return " ".join(group["a"].report().problems)
+        return " ".join(group["b"].report().problems)
 
-    wait_until_sync(lambda: "twin leads to this member itself" in advice(), TIMEOUT_S)
+    wait_until_sync(lambda: "both addresses lead to the same member" in advice(), TIMEOUT_S)
     assert "remove twin" in advice()
     group["a"].remove_member("twin")
     group.assert_whole("abc")

@@ -59,7 +59,7 @@ class Site(ExitStack):
             ports = [link.add(server) for _ in range(endpoints)]
             named = [f"host{next(self._numbers)}.site.test:{port}" for port in ports]
             with getattr(clients, row)(named, self._cacert, timeout_s) as send:
-                self._prepare(column, link, send)
+                self._prepare(column, link, ports, send)
                 began_s, before = time.monotonic(), link.uploaded_bytes
                 try:
                     send("x" * size)
@@ -71,7 +71,7 @@ class Site(ExitStack):
                     "seconds": time.monotonic() - began_s,
                 }
 
-    def _prepare(self, column, link, send):
+    def _prepare(self, column, link, ports, send):
         match column:
             case "distance":
                 link.round_trip_s = ROUND_TRIP_S
@@ -81,11 +81,19 @@ class Site(ExitStack):
                 link.uplink_bytes_per_s = UPLINK_BYTES_PER_S
             case "slow lookups":
                 self._names.delay_s = LOOKUP_S
+            case "uplink and slow lookups":
+                link.uplink_bytes_per_s, self._names.delay_s = UPLINK_BYTES_PER_S, LOOKUP_S
             case "no lookups":
                 self._names.delay_s = None
             case "lookups stop":
                 send("x")
                 self._names.delay_s = None
+                link.disconnect()
+            case "lookups and a member stop":
+                send("x")
+                time.sleep(0.5)  # for the lookups in the background, which no interface shows
+                self._names.delay_s = None
+                link.frozen.add(ports[0])
                 link.disconnect()
             case _:
                 assert column == "fast"

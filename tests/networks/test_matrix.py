@@ -84,6 +84,11 @@ def test_a_transaction_sends_a_write_with_its_statement_and_with_its_commit(cell
     assert_sent_once(cell("sql_transaction", "uplink", size=250_000), 2 * 250_000)
 
 
+def test_a_slow_dial_does_not_repeat_a_large_read(cell):
+    outcome = cell("kvstore_comparison", "uplink and slow lookups", size=LARGE_BYTES, endpoints=1)
+    assert_sent_once(outcome, LARGE_BYTES)
+
+
 def test_an_upload_outlasts_the_pings_of_grpc(cell):
     assert_sent_once(cell("kvstore_client", "uplink", size=1_500_000), 1_500_000)
 
@@ -96,6 +101,11 @@ def test_an_operation_works_on_a_slow_uplink(cell, row):
 @pytest.mark.parametrize("row", LIBRARIES)
 def test_a_client_connects_again_after_the_name_server_has_stopped(cell, row):
     assert cell(row, "lookups stop")["error"] == ""
+
+
+@pytest.mark.parametrize("row", ["async_client", "sync_client", "kvstore_client"])
+def test_a_client_fails_over_after_the_name_server_has_stopped(cell, row):
+    assert cell(row, "lookups and a member stop", timeout_s=20)["error"] == ""
 
 
 @pytest.mark.parametrize("row", [*LIBRARIES, *TOOLS])

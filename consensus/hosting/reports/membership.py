@@ -12,6 +12,7 @@ from consensus.engines.native.member import RunningMember
 from consensus.engines.native.membership.replacement import recent_replacements
 from consensus.errors import Stopped
 from consensus.problems import Code, Problem, advised
+from consensus.transport.handshake import LISTED_TWICE
 from consensus.types import EngineStatus, NodeId, NodeStatus
 
 
@@ -24,8 +25,14 @@ def problems(engine: Engine) -> Iterator[Problem]:
     members = running.peers.members
     refusals = running.transport.refusals()
     foreign = {name for name, refusal in refusals.items() if refusal.is_other_group}
+    twins = [it.address for it in members if it.id in running.transport.own_aliases]
     for member in members:
-        if member.id in foreign:
+        if member.id in foreign and twins and engine.status().log_index <= 1:
+            # The usual remedy could be read as emptying the directories of the working members.
+            text = f"{twins[0]} leads to this member itself, so {member.id} has other founders"
+            remedy = LISTED_TWICE.format(members="members=")
+            yield advised(Code.OTHER_GROUP, text, [member.id], remedy=remedy)
+        elif member.id in foreign:
             text = f"another group answers at {member.address}, the address of {member.id}"
             yield Problem(Code.OTHER_GROUP, text, [member.id])
     # Only a warning, because a stranger must not make a working group unhealthy.

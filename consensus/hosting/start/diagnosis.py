@@ -18,7 +18,7 @@ from consensus.hosting.start.wildcards import is_remote
 from consensus.runtime.net.addresses import split_address
 from consensus.runtime.net.resolver import known_addresses
 from consensus.runtime.net.sockets import UNSPECIFIED, is_wildcard
-from consensus.transport.handshake import Description
+from consensus.transport.handshake import LISTED_TWICE, Description
 
 
 class LinkFault(NamedTuple):
@@ -113,9 +113,7 @@ class Diagnosis:
                 return LinkFault(
                     f"{link.address} leads to this member itself, whose address is {self.address}, "
                     "so it counts as two members",
-                    f"Stop it, and move its directory away, which has no commands yet. List it "
-                    f"once in {self._argument('members=')}, and spell its address the same way "
-                    "on all hosts",
+                    LISTED_TWICE.format(members=self._argument("members=")),
                 )
         return None
 

@@ -218,7 +218,7 @@ def _status(given: list[str], api: str) -> int:
 def _failed_call(error: Exception) -> int:
     """Print an error of the client; raise any other error again."""
     from consensus.remote.failures import CLOSED
-    from kvstore.cli.kvctl.library_port import library_advice
+    from kvstore.cli.kvctl.library_port import has_no_address, library_advice
     from kvstore.client import EndpointsUnavailable, EtcdError, SnapshotDamaged
     from kvstore.client.errors import TlsProblem
     from kvstore.errors import AUTH_FAILED as WRONG_PASSWORD
@@ -229,6 +229,8 @@ def _failed_call(error: Exception) -> int:
             hint = "use a name or address of its certificate in --endpoints"
         elif TlsProblem.CERTIFICATE in error.tls_problems:
             hint = "set --cacert to its CA, and --cert and --key to your certificate"
+        elif all(map(has_no_address, error.failures)):
+            hint = "check the host names in --endpoints or ETCDCTL_ENDPOINTS, or use IP addresses"
         elif advice := library_advice(error.failures):
             hint = advice
         elif CLOSED.text in error.failures.values():

@@ -29,8 +29,13 @@ def library_advice(endpoints: Iterable[str]) -> str:
     return ""
 
 
+def has_no_address(endpoint: str) -> bool:
+    """Return whether the lookup of an endpoint's host name has not succeeded."""
+    return is_unresolved(endpoint.rpartition("//")[2].rpartition(":")[0])
+
+
 def _is_library(address: str) -> bool:
-    if is_unresolved(address.rpartition(":")[0]):  # the lookup would delay the error again
+    if has_no_address(address):  # the lookup would delay the error again
         return False
     with (
         suppress(OSError, ValueError, http.client.HTTPException),

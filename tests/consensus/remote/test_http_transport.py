@@ -1,10 +1,13 @@
 """The connections of HTTP requests that do not end."""
 
 import asyncio
+import contextlib
 
 import httpx
 
+from consensus.remote import http_transport
 from consensus.remote.http_transport import FailoverTransport
+from consensus.runtime.net import connections
 from consensus.runtime.security.secret import secret_contexts
 
 
@@ -24,3 +27,37 @@ async def test_a_request_that_is_cancelled_in_the_handshake_closes_its_connectio
             writer.close()
         await asyncio.wait([request])
     assert request.cancelled()
+
+
+async def test_a_post_does_not_wait_for_a_dead_address(monkeypatch):
+    async def answer(reader, writer):
+        with contextlib.closing(writer), contextlib.suppress(EOFError, OSError):
+            hosts.append((await reader.readuntil(b"\r\n\r\n")).splitlines()[1])
+            writer.write(b"HTTP/1.1 204 No Content\r\n\r\n")
+
+    async def resolve(_):
+        return ["127.0.0.2", "127.0.0.1"]
+
+    async def connect(ip, port):
+        return await (asyncio.Future() if ip == "127.0.0.2" else real_connect(ip, port))
+
+    hosts, real_connect = [], connections._connect_socket
+    monkeypatch.setattr(http_transport, "resolve", resolve)
+    monkeypatch.setattr(connections, "_connect_socket", connect)
+    monkeypatch.setattr(http_transport._EndpointPool, "_send_to", only_to("127.0.0.1"))
+    transport = FailoverTransport(secret_contexts("a secret of this test").client)
+    server = await asyncio.start_server(answer, "127.0.0.1", 0)
+    async with server, httpx.AsyncClient(transport=transport, timeout=600) as client:
+        endpoint = f"members.test:{server.sockets[0].getsockname()[1]}"
+        assert (await client.post(f"http://{endpoint}/snapshot")).status_code == 204
+    assert hosts == [f"Host: {endpoint}".encode()]
+
+
+def only_to(expected):
+    send_to = http_transport._EndpointPool._send_to
+
+    def send(pool, address, request):
+        assert address == expected
+        return send_to(pool, address, request)
+
+    return send

@@ -5,9 +5,9 @@ import contextlib
 
 import pytest
 
-from consensus import Client, proxy
+from consensus import Client, ReadFailed, proxy
 from consensus.remote import connection, server
-from consensus.remote.frames import RECEIPT_NUMBER, UPGRADE_REQUEST, encode_frame
+from consensus.remote.frames import RECEIPT_NUMBER, UPGRADE_REQUEST, UPGRADE_RESPONSE, encode_frame
 from consensus.runtime.net.addresses import split_address
 from tests.consensus.hosting.hosts import Hosts, addresses
 from tests.consensus.served import Notes
@@ -84,3 +84,23 @@ async def test_uploads_do_not_delay_leaving_a_member_that_freezes_in_the_next(
             link.frozen.add(ports[0])
             assert await third == 3
     assert limits[0] == ("does not answer", connection.FAILOVER_CHECKS)
+
+
+async def test_a_timeout_names_a_response_that_is_still_arriving():
+    async def drip(reader, writer):
+        description = {"machines": [], "has_leader": True}
+        with contextlib.closing(writer), contextlib.suppress(OSError):
+            await reader.readuntil(b"\r\n\r\n")
+            writer.write(UPGRADE_RESPONSE + encode_frame([0, None, description, None]))
+            for byte in encode_frame([1, None, "x" * 1000, None]):
+                writer.write(bytes([byte]))
+                await writer.drain()
+                await asyncio.sleep(0.05)
+        has_ended.set()
+
+    has_ended = asyncio.Event()
+    async with await asyncio.start_server(drip, "127.0.0.1", 0) as member:
+        async with Client([f"127.0.0.1:{member.sockets[0].getsockname()[1]}"]) as client:
+            with pytest.raises(ReadFailed, match=r"still sending a response.*raise timeout_s"):
+                await client.query(b"", timeout_s=2)
+        await has_ended.wait()

@@ -4,8 +4,10 @@ import contextlib
 
 import pytest
 
+from consensus.launcher.ports import free_addresses
 from kvstore.client import AsyncClient, value
 from kvstore.embed import EmbeddedMember
+from tests.balancers import Relays
 from tests.networks.links import SlowLink
 from tests.waiting import wait_until
 
@@ -40,9 +42,17 @@ async def test_a_watch_reaches_distant_endpoints_and_unused_attempts_are_closed(
         await wait_until(lambda: not (dialer._channels or dialer._retired), 30)
 
 
-async def test_a_large_read_leaves_a_member_that_freezes_during_the_upload(link, monkeypatch):
+@pytest.mark.parametrize("is_member_frozen", [True, False])
+async def test_a_large_read_leaves_a_silent_connection(link, monkeypatch, is_member_frozen):
     monkeypatch.setattr("kvstore.client.endpoints.KEEPALIVE_TIME_S", 600)
-    async with AsyncClient(link.endpoints, timeout_s=60) as client:
-        await client.get("a")
-        link.frozen.add(link.ports[0])
-        assert not (await client.txn(when=[value("a") == "x" * 100_000])).succeeded
+    with contextlib.closing(Relays()) as gateway:
+        (first,) = free_addresses(1)
+        gateway.add(first, link.endpoints[0])
+        endpoints = [first, link.endpoints[1]]
+        async with AsyncClient(endpoints, timeout_s=30, dial_timeout_s=600) as client:
+            await client.get("a")
+            if is_member_frozen:
+                link.frozen.add(link.ports[0])
+            else:
+                gateway.forget_connections()
+            assert not (await client.txn(when=[value("a") == "x" * 350_000])).succeeded
