@@ -23,7 +23,7 @@ def script_of(page):
 
 
 SCRIPTS = {
-    "deploy.sh": script_of("PRODUCTION.md"),
+    "deploy.sh": script_of("PRODUCTION.md").replace("$1:8001", "$(cat $HOSTS/$1/endpoint)"),
     "restart.sh": script_of("MANUAL_SWITCH.md"),
     # `timeout` passes the deploy script's signal on to the whole remote command.
     "ssh": """#!/bin/sh
@@ -35,6 +35,7 @@ SCRIPTS = {
     "journalctl": "#!/bin/sh",
     "systemctl": """#!/bin/sh
         if [ "$1" = status ]; then exec cat status; fi
+        if [ "$1" = is-active ]; then test -s active && kill -0 $(cat active) 2>/dev/null; exit; fi
         rm -f started; touch restart
         until test -s started; do sleep 0.1; done
         exit $(cat started)
@@ -66,6 +67,7 @@ class Units(Hosts):
         for host in self.names:
             (directory / host).mkdir()
             (directory / host / "probes").write_text(self.address(host, 9001))
+            (directory / host / "endpoint").write_text(self.address(host, 8001))
         self._threads = ThreadPoolExecutor()
         self._supervisors = [self._threads.submit(self._supervise, host) for host in self.names]
 
@@ -192,5 +194,6 @@ class Units(Hosts):
                     self.statuses[host] = status[1]
                     (self.directory / host / "status").write_text(status[1])
                 if "READY=1" in message:
+                    (self.directory / host / "active").write_text(str(process.pid))
                     return True
         return False

@@ -49,14 +49,16 @@ def test_a_rejected_release_restarts_no_member(units, release):
 def test_a_failed_probe_restarts_no_member(units, release, tmp_path):
     deploy(units, first := release(1))
     second = release(2)
-    probes = {host: (tmp_path / host / "probes").read_text() for host in units.names}
-    for host in units.names:  # on one host, on two, and on all
-        (tmp_path / host / "probes").write_text(units.address(host, 9002))
-        assert "did not answer curl on port 9001" in failure(units, second)
-    for host, address in probes.items():
-        (tmp_path / host / "probes").write_text(address)
     ssh = tmp_path / "ssh"
-    ssh.write_text(ssh.read_text().replace("s|/opt", "s|curl|absent|; s|/opt"))
+    working = ssh.read_text()
+    ssh.write_text(working.replace("s|/opt", "s|curl -s .*|exit 28|; s|/opt"))  # a timeout
+    assert "host-a runs a member that curl cannot reach" in failure(units, second)
+    ssh.write_text(working)
+    for host in reversed(units.names):  # on one host, on two, and on all
+        for file in "probes", "endpoint":  # `raftyard health` fails too
+            (tmp_path / host / file).write_text(units.address(host, 9002))
+        assert f"{host} runs a member that curl cannot reach" in failure(units, second)
+    ssh.write_text(working.replace("s|/opt", "s|curl|absent|; s|/opt"))
     assert "host-a does not have curl" in failure(units, second)
     assert {units.release_of(host) for host in units.names} == {first}
 
