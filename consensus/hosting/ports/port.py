@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import socket
 import ssl
 import time
@@ -41,6 +42,8 @@ class _HttpPort(Http1Server):
             except OSError as error:
                 self.close()
                 reason = error.strerror or error
+                if error.errno == errno.EADDRNOTAVAIL:
+                    reason = f"{reason}. Behind a port mapping, use 0.0.0.0 and the inner port"
                 raise ConfigError(
                     f"cannot listen for {self._purpose} on {address}: {reason}"
                 ) from None
