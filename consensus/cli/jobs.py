@@ -14,7 +14,7 @@ from consensus.remote.client import SyncClient
 from consensus.remote.queues import (
     EXPIRED,
     PAGE_JOBS,
-    Cause,
+    CauseCount,
     JobFailure,
     RemoteQueue,
     first_ids,
@@ -123,7 +123,7 @@ class _Queue:
         self._dispatcher = client._get_dispatcher()
         self._remote = RemoteQueue(self._dispatcher, self.name, timeout_s())
 
-    def causes(self) -> list[Cause]:
+    def causes(self) -> list[CauseCount]:
         return self._dispatcher.portal.run(self._remote.causes(), writes=False)
 
     def failures(self, state: str, ids: Sequence[int], causes: Sequence[str]) -> list[JobFailure]:

@@ -35,7 +35,7 @@ class JobFailure(NamedTuple):
     time_ms: int
 
 
-class Cause(NamedTuple):
+class CauseCount(NamedTuple):
     """The jobs in one state that have failed in the same way."""
 
     state: str
@@ -79,7 +79,7 @@ class RemoteQueue:
                 return found
             after = jobs[-1]["id"]
 
-    async def causes(self) -> list[Cause]:
+    async def causes(self) -> list[CauseCount]:
         """Group the failures of each state by their cause, the most frequent first.
 
         A job that keeps killing its workers is only ever free or claimed, so those count too.
@@ -91,7 +91,7 @@ class RemoteQueue:
                 by_cause[failure.cause].append(failure)
             for name, found in sorted(by_cause.items(), key=lambda pair: -len(pair[1])):
                 latest_ms = max(each.time_ms for each in found)
-                causes.append(Cause(state, name, len(found), latest_ms, first_ids(found)))
+                causes.append(CauseCount(state, name, len(found), latest_ms, first_ids(found)))
         return causes
 
     async def change(self, command: str, state: str, ids: Sequence[int]) -> list[Any]:

@@ -13,19 +13,14 @@ from consensus.machines.adapter import adapter_of
 from consensus.machines.calls.metadata import METADATA_BYTES_MAX, with_metadata
 from consensus.methods import encode_call
 from consensus.runtime.releases import RELEASE_0_11
-from consensus.statemachine import NodeContext
 from statemachines import Queue, Session, SessionMachine, consume
 from tests.statemachines.driver import STATEFUL, Driver, MachineRules, refused, snapshot_bytes
+from tests.statemachines.failed_jobs import attached
 from tests.statemachines.workers import PRIVATE
 from tests.statemachines.workers import group as group
 from tests.statemachines.workers import shared_group as shared_group
 
 STATES = "free", "claimed", "delayed", "failed"
-
-
-def attached():
-    adapter_of(queue := Queue()).attach(NodeContext())
-    return queue
 
 
 def do(driver, method, metadata=None, **arguments):

@@ -6,10 +6,10 @@ import re
 import pytest
 from click.testing import CliRunner
 
-from consensus import with_options
 from consensus.cli import main
 from consensus.remote.queues import PAGE_JOBS, RemoteQueue
 from statemachines import Counter, Queue
+from tests.statemachines.failed_jobs import add_failures
 
 pytestmark = pytest.mark.slow
 
@@ -24,21 +24,6 @@ def raftyard(group, *arguments, exit_code=0):
     result = CliRunner().invoke(main, words)
     assert result.exit_code == exit_code and "Traceback" not in result.output, result.output
     return result.output
-
-
-def add_failures(jobs, count, error="", deliveries_max=1, delay_ms=3_600_000):
-    """Push jobs, and fail each once."""
-    failing = with_options(jobs, metadata={"raftyard-error": error})
-
-    async def add():
-        await asyncio.gather(*(jobs.push.aio(each) for each in range(count)))
-        claiming = (jobs.claim.aio("w", 60_000, deliveries_max) for _ in range(count))
-        claims = await asyncio.gather(*claiming)
-        await asyncio.gather(
-            *(failing.release.aio(it["id"], it["receipt"], "w", delay_ms) for it in claims)
-        )
-
-    asyncio.run(add())
 
 
 @pytest.fixture

@@ -4,11 +4,11 @@ import pytest
 
 from consensus.testing import ReplicaGroup
 from statemachines import Queue
-from tests.consensus.cli.test_jobs import add_failures
 from tests.consensus.console.programs import raftyard
-from tests.consensus.console.test_pages import MARKUP
-from tests.consensus.console.test_pages import browser as browser
-from tests.consensus.console.test_pages import tab as tab
+from tests.consensus.console.tabs import MARKUP
+from tests.consensus.console.tabs import browser as browser
+from tests.consensus.console.tabs import tab as tab
+from tests.statemachines.failed_jobs import add_failures
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300), pytest.mark.xdist_group("console")]
 

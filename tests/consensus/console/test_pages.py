@@ -19,15 +19,15 @@ from consensus.launcher.ports import free_addresses
 from consensus.report import GroupReport, Histogram, MemberDetails, MemberView
 from consensus.runtime.security.credentials import create_credential
 from statemachines import Queue, subscribe
-from tests.chaos.report.browser import chromium
-from tests.consensus.console.programs import TIMEOUT_S, GroupTab, raftyard
-from tests.interop import require_program
+from tests.consensus.console.programs import TIMEOUT_S, raftyard
+from tests.consensus.console.tabs import MARKUP
+from tests.consensus.console.tabs import browser as browser
+from tests.consensus.console.tabs import tab as tab
 from tests.waiting import wait_until_sync
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300), pytest.mark.xdist_group("console")]
 
 SECRET = "a secret for this test only"
-MARKUP = "<img src=x onerror=alert(1)>"
 PAGES = {
     "overview": "Needs attention",
     "state?path=shop&path=orders": "Next page",
@@ -74,25 +74,6 @@ class Shop(MethodMachine):
     def statistics(self) -> int:
         time.sleep(0.6)
         return 2**70
-
-
-@pytest.fixture(scope="module")
-def browser(tmp_path_factory):
-    directory = tmp_path_factory.mktemp("browser")
-    with chromium(require_program("chromium"), directory) as page:
-        yield GroupTab(page, directory)
-
-
-@pytest.fixture
-def tab(browser):
-    """A tab that must neither raise exceptions nor load anything from another host."""
-    browser.page.events.clear()
-    browser.resize(1240, 900)
-    yield browser
-    browser.leave()
-    assert browser.errors() == []
-    requests = [url for url in browser.page.requests() if url.startswith("http")]
-    assert [url for url in requests if "://127.0.0.1:" not in url] == []
 
 
 @pytest.fixture(scope="module")

@@ -3,7 +3,7 @@
 from consensus import Entry
 from statemachines import Queue
 from tests.statemachines.driver import snapshot_bytes
-from tests.statemachines.test_last_failure import attached
+from tests.statemachines.failed_jobs import attached
 from tests.upgrade.make_samples import STORED
 
 SNAPSHOT = (STORED / "job-failures-1.txt").read_bytes()

@@ -17,7 +17,7 @@ from consensus.runtime.net.addresses import split_address
 from consensus.runtime.security.credentials import context_of_client
 from statemachines import Map
 from tests.certificates import Authority
-from tests.consensus.hosting.ports.test_administration_log import SECRET, protection
+from tests.consensus.hosting.ports.protections import SECRET, protection
 from tests.waiting import wait_until, wait_until_sync
 
 PRIVATE = "private-text"
