@@ -13,7 +13,7 @@ import attrs
 from consensus import Refused, command, context, query
 from consensus.calls.wakeups import IN_LINE
 from consensus.machines.adapter import adapter_of
-from consensus.machines.calls.encoding import call_endings
+from consensus.machines.calls.encoding import call_endings, decode_call
 from consensus.machines.calls.metadata import metadata_of
 from consensus.runtime.behaviours import JOB_FAILURES
 from statemachines.checks import DELAY_MS_MAX, check_integer, check_text, check_ttl_ms, check_value
@@ -107,9 +107,15 @@ class QueueItemFailure:
 
     @classmethod
     def check_listed_state(cls, queue: Queue, identity: int, item: Item) -> None:
-        """Refuse a retry if the item has left the state in which an operator has listed it."""
+        """Refuse a retry if the item has left the state in which an operator has listed it.
+
+        The state belongs only to the item that the entry names. A subclass may retry other items at
+        the same entry, even from ``lapse``, which must not raise.
+        """
         listed = metadata_of(queue.entry.command).get(STATE_METADATA)
-        if listed not in (None, _state(item)) and cls.active_group_time(queue):
+        if listed in (None, _state(item)) or not cls.active_group_time(queue):
+            return
+        if decode_call(queue.entry.command).arguments.get("id") == identity:
             raise Refused(f"item {identity} is {_state(item)} by now")
 
     @classmethod

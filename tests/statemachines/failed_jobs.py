@@ -23,6 +23,6 @@ def add_failures(jobs, count, error="", deliveries_max=1, delay_ms=3_600_000):
     asyncio.run(add())
 
 
-def attached():
-    adapter_of(queue := Queue()).attach(NodeContext())
+def attached(kind=Queue):
+    adapter_of(queue := kind()).attach(NodeContext())
     return queue

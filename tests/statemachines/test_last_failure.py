@@ -156,6 +156,24 @@ def test_without_the_activation_no_failure_is_stored_and_no_retry_runs_early(cre
     assert do(driver, "retry_failed", {"raftyard-state": "delayed"}, id=2) == {"id": 2}
 
 
+class RetriesForever(Queue):
+    def lapse(self, key, now_ms):
+        super().lapse(key, now_ms)
+        for item in self.failed_items():
+            self.retry_failed(item["id"])
+
+
+def test_the_listed_state_does_not_apply_to_a_retry_of_another_item():
+    driver = Driver(partial(attached, RetriesForever))
+    for number in 1, 2:
+        driver.do("push", item=number)
+        do(driver, "claim", worker="w", visibility_ms=1000, deliveries_max=3 - number)
+    release(driver, "KeyError", id=1, receipt=1, delay_ms=600_000)
+    driver.clock_ms += 1001  # the last claim of item 2 expires at the next entry
+    assert do(driver, "retry_failed", {"raftyard-state": "delayed"}, id=1) == {"id": 1}
+    assert [item["id"] for item in driver.machine.list_items("free")] == [1, 2]
+
+
 def test_the_name_of_an_error_is_shortened():
     driver = Driver(attached)
     driver.do("push", item=0)
