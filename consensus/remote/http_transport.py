@@ -60,9 +60,19 @@ class _EndpointPool:
             return await self._send_to(addresses[0], request)
         if self._answering and self._answering in addresses:
             with contextlib.suppress(httpx.ConnectError, httpx.ConnectTimeout):  # nothing was sent
-                return await self._send_to(self._answering, request)
-        address = self._answering = await _first_to_accept(request, self._order.sort(addresses))
-        return await self._send_to(address, request)
+                return await self._send_or_avoid(self._answering, request)
+        address = await _first_to_accept(request, self._order.sort(addresses))
+        return await self._send_or_avoid(address, request)
+
+    async def _send_or_avoid(self, address: str, request: httpx.Request) -> httpx.Response:
+        """The host of a frozen member accepts connections, but never finishes a TLS handshake."""
+        self._answering = address
+        try:
+            return await self._send_to(address, request)
+        except (httpx.ConnectError, httpx.ConnectTimeout):
+            self._answering = None
+            self._order.avoid(address)
+            raise
 
     async def _first_response(self, request: httpx.Request, addresses: list[str]) -> httpx.Response:
         attempts: dict[asyncio.Task[httpx.Response], str] = {}

@@ -2,8 +2,10 @@
 
 import asyncio
 import contextlib
+import socket
 
 import httpx
+import pytest
 
 from consensus.remote import http_transport
 from consensus.remote.http_transport import FailoverTransport
@@ -51,6 +53,27 @@ async def test_a_post_does_not_wait_for_a_dead_address(monkeypatch):
         endpoint = f"members.test:{server.sockets[0].getsockname()[1]}"
         assert (await client.post(f"http://{endpoint}/snapshot")).status_code == 204
     assert hosts == [f"Host: {endpoint}".encode()]
+
+
+async def test_a_post_leaves_an_address_that_never_finishes_the_handshake(monkeypatch):
+    async def answer(reader, writer):
+        with contextlib.closing(writer), contextlib.suppress(EOFError, OSError):
+            await reader.readuntil(b"\r\n\r\n")
+            writer.write(b"HTTP/1.1 204 No Content\r\n\r\n")
+
+    async def resolve(_):
+        return ["127.0.0.2", "127.0.0.1"]
+
+    monkeypatch.setattr(http_transport, "resolve", resolve)
+    tls = secret_contexts("a secret of this test")
+    server = await asyncio.start_server(answer, "127.0.0.1", 0, ssl=tls.server)
+    port = server.sockets[0].getsockname()[1]
+    async with server, httpx.AsyncClient(transport=FailoverTransport(tls.client)) as client:
+        with socket.create_server(("127.0.0.2", port)):
+            with pytest.raises(httpx.ConnectTimeout):
+                await client.post(f"https://members.test:{port}/snapshot", timeout=1)
+            response = await client.post(f"https://members.test:{port}/snapshot", timeout=30)
+    assert response.status_code == 204
 
 
 def only_to(expected):
