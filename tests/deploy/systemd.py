@@ -35,7 +35,7 @@ SCRIPTS = {
     "journalctl": "#!/bin/sh",
     "systemctl": """#!/bin/sh
         if [ "$1" = status ]; then exec cat status; fi
-        if [ "$1" = is-active ]; then test -s active && kill -0 $(cat active) 2>/dev/null; exit; fi
+        if [ "$1" = is-active ]; then kill -0 $(cat active) && exit; exit 3; fi 2>/dev/null
         rm -f started; touch restart
         until test -s started; do sleep 0.1; done
         exit $(cat started)

@@ -58,6 +58,10 @@ def test_a_failed_probe_restarts_no_member(units, release, tmp_path):
         for file in "probes", "endpoint":  # `raftyard health` fails too
             (tmp_path / host / file).write_text(units.address(host, 9002))
         assert f"{host} runs a member that curl cannot reach" in failure(units, second)
+    ssh.write_text(working.replace("s|/opt", "s|curl -s .*|exit 28|; s|/opt"))
+    assert "host-b runs a member that curl cannot reach" in failure(units, second)
+    ssh.write_text(working.replace("s|/opt", "s|systemctl is-active.*|exit 255|; s|/opt"))
+    assert "host-a runs a member that curl cannot reach" in failure(units, second)
     ssh.write_text(working.replace("s|/opt", "s|curl|absent|; s|/opt"))
     assert "host-a does not have curl" in failure(units, second)
     assert {units.release_of(host) for host in units.names} == {first}
