@@ -1,13 +1,14 @@
 """What a queue remembers of a job's failures, against a model and through workers."""
 
 from functools import partial
+from itertools import count
 
 import attrs
 import pytest
 from hypothesis import strategies as st
 from hypothesis.stateful import invariant, rule
 
-from consensus import Node, command, context, proxy, query, with_options
+from consensus import Entry, Node, command, context, proxy, query, with_options
 from consensus.engines.local import LocalEngine
 from consensus.machines.adapter import adapter_of
 from consensus.machines.calls.metadata import METADATA_BYTES_MAX, with_metadata
@@ -164,14 +165,18 @@ class RetriesForever(Queue):
 
 
 def test_the_listed_state_does_not_apply_to_a_retry_of_another_item():
-    driver = Driver(partial(attached, RetriesForever))
+    def apply(clock_ms, method, metadata=None, **arguments):
+        call = with_metadata(encode_call(method, arguments, checked=True), metadata or {})
+        return adapter_of(queue).apply_batch([Entry(1, next(indexes), clock_ms, call)])[0]
+
+    queue, indexes = attached(RetriesForever), count(1)
     for number in 1, 2:
-        driver.do("push", item=number)
-        do(driver, "claim", worker="w", visibility_ms=1000, deliveries_max=3 - number)
-    release(driver, "KeyError", id=1, receipt=1, delay_ms=600_000)
-    driver.clock_ms += 1001  # the last claim of item 2 expires at the next entry
-    assert do(driver, "retry_failed", {"raftyard-state": "delayed"}, id=1) == {"id": 1}
-    assert [item["id"] for item in driver.machine.list_items("free")] == [1, 2]
+        apply(0, "push", item=number)
+        apply(0, "claim", worker="w", visibility_ms=1000, deliveries_max=3 - number)
+    apply(0, "release", {"raftyard-error": "KeyError"}, id=1, receipt=1, delay_ms=600_000)
+    # The last claim of item 2 expires at this entry.
+    assert apply(1001, "retry_failed", {"raftyard-state": "delayed"}, id=1) == {"id": 1}
+    assert [item["id"] for item in queue.list_items("free")] == [1, 2]
 
 
 def test_the_name_of_an_error_is_shortened():
