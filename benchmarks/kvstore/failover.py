@@ -1,8 +1,7 @@
-"""How long writes stop when a leader dies, or hands over: kvstore beside a real etcd.
+"""How long writes stop when the leader fails or leaves: a Replica, kvstore and etcd.
 
-A prober begins a put at every member every 10 ms. Measured is the time from the leader's SIGKILL
-(or from the call of MoveLeader) to the first acknowledged put that was begun after it. The programs
-take turns, and each trial has a cluster of its own.
+A prober sends a write to every member every 10 ms. The programs take turns, and each trial has its
+own cluster. A trial measures each of ``EVENTS``.
 
     python -m benchmarks.failover --trials 50
 """
@@ -11,36 +10,26 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
+import signal
 import tempfile
 import time
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from pathlib import Path
 from statistics import median
-from types import TracebackType
 from typing import Final
 
 import attrs
 import click
-import grpc
 from rich.console import Console
 from rich.table import Table
 
 from benchmarks.common.interrupts import end_on_signals
-from consensus.launcher.cluster import Cluster, MemberProcess
+from benchmarks.common.machine import ROOT
+from benchmarks.kvstore.probers import EtcdProber, LibraryProber, Prober
+from consensus.launcher.cluster import Cluster
 from kvstore.launcher import Program
-from kvstore.pb import etcdserverpb_pb2 as pb
-
-PROBE_EVERY_S: Final = 0.01
-PROBE_TIMEOUT_S: Final = 1.0
-"""A try is not cancelled sooner: servers end connections on which many calls are. With a new try
-every 10 ms, giving up after 50 ms would find the same moment."""
-TRIAL_TIMEOUT_S: Final = 30.0
-SETTLED: Final = 20
-"""Puts acknowledged, for each member, before a trial begins."""
-
-PUT: Final = "/etcdserverpb.KV/Put"
-STATUS: Final = "/etcdserverpb.Maintenance/Status"
-MOVE_LEADER: Final = "/etcdserverpb.Maintenance/MoveLeader"
 
 
 @attrs.frozen
@@ -50,6 +39,7 @@ class Contender:
     name: str
     program: Program
     election_timeout_ms: int
+    prober: type[EtcdProber | LibraryProber] = EtcdProber
 
     @property
     def flags(self) -> tuple[str, ...]:
@@ -60,139 +50,74 @@ class Contender:
         )
 
 
-class Prober:
-    """Sends puts to every endpoint continuously, and records the acknowledged ones.
+async def fail(how: signal.Signals, cluster: Cluster, prober: Prober, leader: int) -> float:
+    """Return the seconds from a signal to the leader until a later write is acknowledged.
 
-    Args:
-        endpoints: "host:port" of every member.
+    After SIGSTOP, the leader's connections stay open, as they do when its host loses power.
     """
-
-    def __init__(self, endpoints: Sequence[str]) -> None:
-        options = [("grpc.max_reconnect_backoff_ms", 50), ("grpc.initial_reconnect_backoff_ms", 20)]
-        self.channels = [grpc.aio.insecure_channel(each, options=options) for each in endpoints]
-        self.acknowledged: list[tuple[float, float]] = []
-        """(when begun, when acknowledged) of each put."""
-        self._tasks: set[asyncio.Task[None]] = set()
-        self._running: asyncio.Task[None] | None = None
-
-    async def __aenter__(self) -> Prober:
-        self._running = asyncio.create_task(self._run())
-        return self
-
-    async def __aexit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
-        tasks = [*self._tasks, *([self._running] if self._running is not None else [])]
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
-        for channel in self.channels:
-            await channel.close()
-
-    async def first_since(self, began: float) -> float:
-        """Wait for a put begun after ``began``; return when it was acknowledged.
-
-        Raises:
-            TimeoutError: none was acknowledged in ``TRIAL_TIMEOUT_S`` seconds.
-        """
-        async with asyncio.timeout(TRIAL_TIMEOUT_S):
-            while True:
-                for asked, answered in reversed(self.acknowledged):
-                    if asked >= began:
-                        return answered
-                await asyncio.sleep(0.001)
-
-    async def settle(self) -> None:
-        """Wait until puts are acknowledged one after the other."""
-        self.acknowledged.clear()
-        async with asyncio.timeout(TRIAL_TIMEOUT_S):
-            while len(self.acknowledged) < SETTLED * len(self.channels):  # noqa: ASYNC110 - polls
-                await asyncio.sleep(PROBE_EVERY_S)
-
-    async def call(self, channel: grpc.aio.Channel, method: str, request: bytes) -> bytes:
-        """Make one call, bytes to bytes."""
-        answer: bytes = await channel.unary_unary(method)(request, timeout=TRIAL_TIMEOUT_S)
-        return answer
-
-    async def _run(self) -> None:
-        while True:
-            for channel in self.channels:
-                task = asyncio.create_task(self._probe(channel))
-                self._tasks.add(task)
-                task.add_done_callback(self._tasks.discard)
-            await asyncio.sleep(PROBE_EVERY_S)
-
-    async def _probe(self, channel: grpc.aio.Channel) -> None:
-        asked = time.monotonic()
-        request = pb.PutRequest(key=b"probe", value=b"x").SerializeToString()
-        try:
-            await channel.unary_unary(PUT)(request, timeout=PROBE_TIMEOUT_S)
-        except grpc.aio.AioRpcError:
-            return
-        self.acknowledged.append((asked, time.monotonic()))
+    process = cluster.members[leader].process
+    assert process is not None
+    os.killpg(process.pid, how)
+    began = time.monotonic()
+    try:
+        return await prober.first_since(began) - began
+    finally:
+        os.killpg(process.pid, signal.SIGKILL)
+        await asyncio.to_thread(process.wait)
 
 
-async def leader_of(cluster: Cluster, prober: Prober) -> tuple[MemberProcess, int]:
-    """Return the member that leads, and the id of one that does not."""
-    async with asyncio.timeout(TRIAL_TIMEOUT_S):
-        while True:
-            ids = {}
-            leaders = set()
-            for member, channel in zip(cluster.members, prober.channels, strict=True):
-                answer = await prober.call(channel, STATUS, b"")
-                status = pb.StatusResponse.FromString(answer)
-                ids[status.header.member_id] = member
-                leaders.add(status.leader)
-            if len(leaders) == 1 and (leader := leaders.pop()) in ids:
-                return ids[leader], next(each for each in ids if each != leader)
-            await asyncio.sleep(PROBE_EVERY_S)
+async def shut_down(cluster: Cluster, prober: Prober, leader: int) -> float:
+    """Return the longest pause after SIGTERM. The leader may still serve for a while after it."""
+    began = time.monotonic()
+    await asyncio.to_thread(cluster.kill, cluster.members[leader], signal.SIGTERM)
+    return prober.longest_gap(began, await prober.first_since(time.monotonic()))
 
 
-async def kill_trial(cluster: Cluster) -> float:
-    """Kill the leader; return the seconds until a put is acknowledged. All run again afterwards."""
-    async with Prober(cluster.endpoints) as prober:
-        await prober.settle()
-        leader, _ = await leader_of(cluster, prober)
-        began = time.monotonic()
-        cluster.kill(leader)
-        took_s = await prober.first_since(began) - began
-    cluster.launch(leader)
-    await asyncio.to_thread(cluster.wait_ready)
-    return took_s
+async def transfer(cluster: Cluster, prober: Prober, leader: int) -> float:
+    """Return the seconds until a transfer has finished and a later write is acknowledged."""
+    began = time.monotonic()
+    await prober.transfer(leader)
+    return await prober.first_since(time.monotonic()) - began
 
 
-async def transfer_trial(cluster: Cluster) -> float:
-    """Hand leadership over; return the seconds until it is done and a put is acknowledged."""
-    async with Prober(cluster.endpoints) as prober:
-        await prober.settle()
-        leader, other = await leader_of(cluster, prober)
-        channel = prober.channels[cluster.members.index(leader)]
-        request = pb.MoveLeaderRequest(targetID=other).SerializeToString()
-        began = time.monotonic()
-        await prober.call(channel, MOVE_LEADER, request)
-        return await prober.first_since(time.monotonic()) - began
+EVENTS: Final[dict[str, Callable[[Cluster, Prober, int], Awaitable[float]]]] = {
+    "kill": partial(fail, signal.SIGKILL),
+    "silent": partial(fail, signal.SIGSTOP),
+    "shutdown": shut_down,
+    "transfer": transfer,
+}
+
+
+async def run_trial(contender: Contender, directory: Path) -> dict[str, float]:
+    """Return the seconds for each event. All three members run before each of them."""
+    cluster = Cluster(contender.program, directory, flags=contender.flags)
+    seconds = {}
+    try:
+        for name, event in EVENTS.items():
+            for member in cluster.members:
+                if not member.running:
+                    cluster.launch(member)
+            await asyncio.to_thread(cluster.wait_ready)
+            async with contender.prober(cluster.endpoints) as prober:
+                seconds[name] = await event(cluster, prober, await prober.settle())
+    finally:
+        await asyncio.to_thread(cluster.stop)
+    return seconds
 
 
 async def run(
     contenders: Sequence[Contender], trials: int, directory: Path, console: Console
 ) -> dict[str, dict[str, list[float]]]:
-    """Run every trial, the contenders in turn; return seconds by contender and kind."""
+    """Run every trial, the contenders in turn; return seconds by contender and event."""
     found: dict[str, dict[str, list[float]]] = {
-        each.name: {"kill": [], "transfer": []} for each in contenders
+        each.name: {event: [] for event in EVENTS} for each in contenders
     }
     for trial in range(trials):
         for each in contenders if trial % 2 == 0 else reversed(contenders):
             # One cluster at a time: an idle one beside it would still use the machine.
-            cluster = Cluster(each.program, directory / f"{each.name}-{trial}", flags=each.flags)
-            try:
-                await asyncio.to_thread(cluster.start)
-                found[each.name]["kill"].append(await kill_trial(cluster))
-                found[each.name]["transfer"].append(await transfer_trial(cluster))
-            finally:
-                await asyncio.to_thread(cluster.stop)
+            measured = await run_trial(each, directory / f"{each.name}-{trial}")
+            for event, seconds in measured.items():
+                found[each.name][event].append(seconds)
         console.print(f"trial {trial + 1} of {trials}", end="\r")
     return found
 
@@ -218,10 +143,13 @@ def table_of(found: dict[str, dict[str, list[float]]]) -> Table:
 )
 @click.option("--etcd/--no-etcd", default=True, show_default=True, help="Run etcd beside kvstore.")
 def main(trials: int, json_path: Path | None, etcd: bool) -> None:
-    """Measure how long writes stop after a leader is killed or transfers leadership."""
+    """Measure how long writes stop after the leader fails or leaves."""
     end_on_signals()
     console = Console()
+    # ``fail`` signals a process group, so each member needs its own.
+    replica = attrs.evolve(Program.serve("statemachines:Counter", ROOT), own_session=True)
     contenders = [
+        Contender("Replica 1000 ms", replica, 1000, LibraryProber),
         Contender("kvstore 150 ms", Program.kvstore("native"), 150),
         Contender("kvstore 1000 ms", Program.kvstore("native"), 1000),
     ]

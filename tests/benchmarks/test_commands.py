@@ -109,6 +109,14 @@ def test_bulk_runs_every_task_on_kvstore_and_etcd(tmp_path: Path) -> None:
     assert "| delete 2,000 keys |" in report["stdout"]
 
 
+def test_failover_measures_each_event(tmp_path: Path) -> None:
+    report = run(tmp_path, "failover", "--trials", "1", "--no-etcd")
+    for name in "Replica 1000 ms", "kvstore 1000 ms":
+        assert list(report[name]) == ["kill", "silent", "shutdown", "transfer"]
+        assert all(seconds > 0 for (seconds,) in report[name].values())
+        assert report[name]["silent"][0] > 0.5  # only the election timeout ends a silence
+
+
 def test_slices_measures_each_operation() -> None:
     result = subprocess.run(
         command("slices", "--keys", "8000", "--markdown"),
