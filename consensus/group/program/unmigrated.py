@@ -40,27 +40,39 @@ def old_types_outside(
         SnapshotFailed: the program cannot encode these values.
     """
     machine, codec, found = adapter.machine, adapter.table.codec, Findings()
-    kind = type(machine)
-    oldest = {oldest_name(kind, each) for each in tables}
-    # Several attributes can refer to one table.
-    ids = {id(value) for each, value in state.items() if oldest_name(kind, each) in oldest}
-    migrated = {each for each, value in state.items() if type(value) is Table and id(value) in ids}
-    for change in changed_items(name, kind, state, previous, present, codec, migrated):
+    migrated = _migrated_attributes(type(machine), tables, state)
+    for change in changed_items(name, type(machine), state, previous, present, codec, migrated):
         found.add(change)
     found.settle(are_repeated=False)
 
-    described, shapes = previous.copy(), present["classes"]
-    described["classes"] = old_shapes = dict(previous["classes"])
-    for old_name in previous["classes"].keys() & shapes.keys():  # a class may have been renamed
-        old_shapes.setdefault(shapes[old_name].get("alias_of", old_name), old_shapes[old_name])
-    changed = [each for each, shape in old_shapes.items() if shape != shapes.get(each)]
+    described = _with_current_names(previous, present)
+    shapes = present["classes"]
+    changed = [each for each, shape in described["classes"].items() if shape != shapes.get(each)]
     inspector = Inspector(codec.classes, described, present, lambda change, _: found.add(change))
+
     writer = codec.for_state_of(machine)
     # Like the machine, a migrated table is then written as a mere reference wherever it occurs.
     writer.owner |= {id(state[each]): state[each] for each in migrated}
     rest = {each: value for each, value in state.items() if each not in migrated}
-    snapshot = JsonSnapshot(name, rest, writer)
-    chunks = replace_groups(snapshot.chunks(), changed, as_texts)
+    chunks = replace_groups(JsonSnapshot(name, rest, writer).chunks(), changed, as_texts)
     with no_garbage_collection():
         run_steps(CountingReader(chunks, inspector.for_state_of(machine), found.settle).read())
     return found.old_types_in("")
+
+
+def _migrated_attributes(kind: type, tables: Collection[str], state: dict[str, Any]) -> set[str]:
+    """Return every attribute that refers to one of the ``tables``, even under another name."""
+    oldest = {oldest_name(kind, each) for each in tables}
+    ids = {id(value) for each, value in state.items() if oldest_name(kind, each) in oldest}
+    return {each for each, value in state.items() if type(value) is Table and id(value) in ids}
+
+
+def _with_current_names(
+    previous: MachineDescription, present: MachineDescription
+) -> MachineDescription:
+    """Add the old shape of each renamed class under its new name, with which it is encoded now."""
+    described, shapes = previous.copy(), present["classes"]
+    described["classes"] = old_shapes = dict(previous["classes"])
+    for old_name in previous["classes"].keys() & shapes.keys():
+        old_shapes.setdefault(shapes[old_name].get("alias_of", old_name), old_shapes[old_name])
+    return described
