@@ -30,6 +30,7 @@ from consensus.runtime.system import forksafety
 from consensus.runtime.system.shortage import end_waiting
 from consensus.storage.directory import DataDirectory
 from consensus.transport import wire_pb2 as wire
+from consensus.transport.handshake import TransportConfig
 from consensus.transport.streams import SnapshotSink
 from consensus.types import Committed, EngineStatus, MemberChange, NodeId, Proposal, Role
 
@@ -333,3 +334,8 @@ class NativeEngine(Engine):
         if member.driver.closed:
             raise Stopped("the engine was stopped")
         return member
+
+
+def transport_config_of(engine: NativeEngine) -> TransportConfig:
+    """Return the settings of the peer port. A method would become part of the public API."""
+    return engine._config.transport

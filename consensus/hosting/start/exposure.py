@@ -7,7 +7,7 @@ import ssl
 from typing import Final
 
 from consensus.engine import Engine
-from consensus.engines.native import NativeEngine
+from consensus.engines.native.engine import NativeEngine, transport_config_of
 from consensus.errors import ConfigError
 from consensus.problems import Code, Problem, advised
 from consensus.runtime.logs import get_logger
@@ -22,7 +22,7 @@ def check_peer_port(engine: Engine) -> None:
     """Refuse TLS in only one direction, and warn if the peer port is not protected."""
     if not isinstance(engine, NativeEngine):
         return  # PySyncObj's engine refuses such a port itself
-    config = engine._config.transport
+    config = transport_config_of(engine)
     if config.network or config.shared_port or "://" in config.listen:
         return
     if (config.tls_server is None) != (config.tls_client is None):
