@@ -38,7 +38,10 @@ def test_the_guide_shows_the_files_without_their_headers():
     pages = GUIDE + (ROOT / "docs/library/BUILDS.md").read_text()
     listings = re.findall(r"(?s)as `(\w+\.\w+)`:\n\n```\w+\n(.*?)```", pages)
     files = {*EXAMPLE.glob("*.py"), EXAMPLE / "pyproject.toml"}
-    files -= {EXAMPLE / "shop_upgrade.py", EXAMPLE / "shop_server.py"}
+    linked = {"shop_server.py", "shop_admin.py", "shop_upgrade.py", "pyproject.toml"}
+    for name in linked:
+        assert f"[`{name}`](../../examples/product/{name})" in GUIDE
+        files.remove(EXAMPLE / name)
     assert dict(listings) == {path.name: path.read_text().partition("\n\n")[2] for path in files}
     for excerpt in re.search(r"(?s)```python\n(.*?)```", GUIDE)[1].split("\n\n\n"):
         assert excerpt in (EXAMPLE / "shop_server.py").read_text()
