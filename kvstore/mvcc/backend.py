@@ -340,7 +340,8 @@ def _explain_open(path: Path, error: BaseException) -> str:
             "that is larger. Free memory, or raise `ulimit -v` or systemd's LimitAS"
         )
     number = getattr(error, "code", None) or getattr(error, "errno", None)
-    return with_remedy(f"{path} or its lock file cannot be opened: {error}", number)
+    default = f"Check that it and {path}-lock are files of this user, and check the disk"
+    return with_remedy(f"{path} or its lock file cannot be opened: {error}", number, default)
 
 
 def _wrong_format(path: Path, found: bytes | None) -> StorageError:

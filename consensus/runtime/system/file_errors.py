@@ -35,9 +35,10 @@ _REMEDIES: Final[dict[int | None, str]] = {
 }
 
 
-def with_remedy(message: str, number: int | None) -> str:
-    """Add the remedy for an error number to a message, if there is one."""
-    return f"{message}. {_REMEDIES[number]}" if number in _REMEDIES else message
+def with_remedy(message: str, number: int | None, default: str = "") -> str:
+    """Add the remedy for an error number to a message, or else ``default``."""
+    remedy = _REMEDIES.get(number, default)
+    return f"{message}. {remedy}" if remedy else message
 
 
 def file_error(failed: str, error: OSError) -> StorageError:
