@@ -17,9 +17,23 @@ pytestmark = [
 
 SAMPLE = 8
 KNOWN = {
-    "memory": r"all snap/N-N.snap#1 EACCES lasting|(alone|one) snap/N-N.snap#1 bytes start",
-    "sqlite": r"alone (wal/N.wal#1 bytes row|.*sqlite#1 EIO lasting)|one .*sqlite#1 bytes row",
-    "kvstore": r"alone .*/N.wal#1 (EIO call 3|bytes row)$|one .*state.mdb#1 bytes start",
+    "memory": [
+        "all snap/N-N.snap#1 EACCES lasting",
+        "alone snap/N-N.snap#1 bytes start",
+        "one snap/N-N.snap#1 bytes start",
+    ],
+    "sqlite": [
+        "alone wal/N.wal#1 bytes row",
+        "alone .*sqlite#1 EIO lasting",
+        "alone .*sqlite#1 bytes row",
+        "one .*sqlite#1 bytes row",
+    ],
+    "kvstore": [
+        "alone .*/N.wal#1 EIO call 3",
+        "alone .*/N.wal#1 bytes row",
+        "alone .*state.mdb#1 bytes start",
+        "one .*state.mdb#1 bytes start",
+    ],
 }
 
 
@@ -33,7 +47,8 @@ def run(*arguments):
 
 @pytest.mark.parametrize("kind", KNOWN)
 def test_no_intact_file_is_deleted_and_changed_bytes_are_repaired(kind):
-    assert ": 3 cells hold" in run(kind, f"--only={KNOWN[kind]}")
+    cells = KNOWN[kind]
+    assert f": {len(cells)} cells hold" in run(kind, f"--only=^{kind} ({'|'.join(cells)})$")
 
 
 @pytest.mark.parametrize("kind", KNOWN)
