@@ -7,9 +7,11 @@ import contextlib
 import inspect
 import math
 import os
+import signal
 import sys
 import threading
 import time
+import traceback
 from collections.abc import AsyncGenerator, Callable, Coroutine, Generator, Hashable, Iterator
 from typing import Any, Final
 
@@ -151,10 +153,16 @@ def _surviving(subject: dict[str, Any]) -> Iterator[None]:
         raise
     except BaseException as error:
         if is_shutdown(error) or threading.current_thread() is threading.main_thread():
-            if isinstance(error, SystemExit):  # the function may have called it
+            if isinstance(error, SystemExit) and not _is_from_signal_handler(error):
                 log.warning("sys.exit() ends a worker during its work", **subject)
             raise
         raise FunctionInterrupted(f"the function raised {type(error).__name__}") from error
+
+
+def _is_from_signal_handler(error: BaseException) -> bool:
+    """Return whether the traceback includes a function that is installed as a signal handler."""
+    handlers = {getattr(signal.getsignal(it), "__code__", None) for it in signal.valid_signals()}
+    return any(frame.f_code in handlers for frame, _ in traceback.walk_tb(error.__traceback__))
 
 
 def _check_result(result: object) -> None:

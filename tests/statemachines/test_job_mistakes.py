@@ -4,6 +4,7 @@ import asyncio
 import collections.abc
 import contextlib
 import datetime
+import signal
 import subprocess
 import sys
 import threading
@@ -62,6 +63,17 @@ class TestBaseExceptions:
         assert bool(job["last_failure"]) == caplog.text.count("a job has failed") == is_failure
         warning = f"sys.exit() ends a worker during its work machine='Queue' id={job['id']}"
         assert (warning in caplog.text) == (kind is SystemExit)
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_shutdown_by_a_signal_handler_logs_no_warning(jobs, caplog, is_async):
+    before = signal.signal(signal.SIGINT, lambda *_: sys.exit())
+    try:
+        with pytest.raises(SystemExit):
+            run(consume(jobs, idle_s=0), lambda _: signal.raise_signal(signal.SIGINT), is_async)
+    finally:
+        signal.signal(signal.SIGINT, before)
+    assert "sys.exit()" not in caplog.text
 
 
 @pytest.mark.parametrize("is_async", [False, True])
