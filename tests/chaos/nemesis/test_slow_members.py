@@ -61,7 +61,7 @@ async def use_up_descriptors(group, member):
 FAULTS = {
     "hung disk": (injected("disk.stall"), "disk"),
     "slow disk": (injected("disk.slow", delay_ms=4000), "disk"),
-    "full disk": (injected("disk.full"), "does not answer"),
+    "full disk": (injected("disk.full"), "has halted: its disk is full"),
     "slow link": (injected("net.bandwidth", links="peers", rate_kb=10), "network"),
     "lost large packets": (lose_large_packets, "network"),
     "blocked input": (injected("net.partition", direction="in", mode="stall"), "network"),
