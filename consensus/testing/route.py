@@ -79,4 +79,10 @@ class _MemberLink(Link):
             await asyncio.gather(running, changed, return_exceptions=True)
         if self._changed.is_set():
             raise error("the test has stopped, started or separated members")
-        return running.result()
+        try:
+            return running.result()
+        except ConsensusError as refusal:
+            # The group may choose a prepared member before that has learned of the switch.
+            # Only the member's own proxies give up then.
+            vars(refusal).pop("is_final", None)
+            raise

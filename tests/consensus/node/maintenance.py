@@ -8,7 +8,6 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 from consensus import ConsensusError, MethodMachine, command, query, with_options
-from consensus.errors import SwitchUnderWay
 from statemachines import SqliteMachine
 from tests.consensus.group.program.rollout.groups import wait_for_label
 from tests.waiting import wait_until_sync
@@ -59,7 +58,6 @@ class Maintenance:
         self.price_file = folder / "price"
         self.price_file.write_text("7")
         self.release, self.acknowledged, self.hashes, self.backups = 1, 0, {}, []
-        self.is_switching = False
         self.group = replica_group(
             *self.machines(), size=2, ports=True, checking=False, timeout_s=60
         )
@@ -97,15 +95,10 @@ class Maintenance:
             ledger = with_options(self.ledger, timeout_s=timeout_s)
             while not done.is_set():
                 await asyncio.sleep(rng.uniform(0, 0.1))
-                may_be_refused = self.is_switching
-                try:
-                    if rows is not None and rng.random() < 0.2:
-                        await rows.add.aio(rng.randrange(100))
-                    await ledger.work.aio(rng.choice(COSTS_S), True)
-                    self.acknowledged += 1
-                except SwitchUnderWay:  # a prepared member's own proxies do not wait for the others
-                    if not (may_be_refused or self.is_switching):
-                        raise
+                if rows is not None and rng.random() < 0.2:
+                    await rows.add.aio(rng.randrange(100))
+                await ledger.work.aio(rng.choice(COSTS_S), True)
+                self.acknowledged += 1
 
         async def impatient(timeout_s):
             while not done.is_set():
@@ -142,7 +135,7 @@ class Maintenance:
         assert self.group.callers[name][0].read()[0] == 7, "the new member has replayed the log"
 
     def switch(self):
-        self.release, self.is_switching = self.release + 1, True
+        self.release += 1
         for name in self.group.names:
             self.group.stop(name)
             self.group.start(name, machines=self.machines(), wait=False)
@@ -150,7 +143,6 @@ class Maintenance:
         for name in self.group.names:
             wait_for_label(self.group, name, f"v{self.release}")
         self.group.settle()
-        self.is_switching = False
 
     def check(self):
         """Compare the members with the acknowledged calls, and restore one of the backups."""
