@@ -402,6 +402,9 @@ class GroupReport:
             if not self.members:  # the group may well have a leader
                 remedy = "Run this member's health check, which says why it has not joined"
                 problem = advised(Code.NO_LEADER, text, remedy=remedy)
+            elif own is not None and own.halted:  # here too
+                remedy = "Ask another member about the group, because this one has halted"
+                problem = advised(Code.NO_LEADER, text, remedy=remedy)
             found[problem] = []
         for name, details in self._current().items():
             problems = details.problems

@@ -39,8 +39,19 @@ def test_a_missing_member_has_its_address_and_a_removed_one_is_not_told_to_resta
 
     a.remove_member(name)
     product.start("c")
-    removed = product["c"]
+    assert_told_to_stop(product["c"])
+
+
+@pytest.mark.slow
+def test_a_member_that_has_applied_its_own_removal_reports_that(product):
+    product.install("abc")
+    product["a"].remove_member(product["c"].name)
+    assert_told_to_stop(product["c"])
+
+
+def assert_told_to_stop(removed):
     wait_until_sync(lambda: removed.status().removed, TIMEOUT_S)
     for problems in removed.health().problems, removed.report().problems:
         (halted,) = (each for each in problems if each.code is Code.MEMBER_HALTED)
         assert "join with a new name" in halted.remedy and "restart" not in halted.remedy
+        assert not any("quorum loss" in each.remedy for each in problems)
