@@ -15,6 +15,7 @@ from consensus.calls.wakeups import IN_LINE
 from consensus.machines.adapter import adapter_of
 from consensus.machines.calls.encoding import call_endings, decode_call
 from consensus.machines.calls.metadata import metadata_of
+from consensus.machines.running import running_command
 from consensus.runtime.behaviours import JOB_FAILURES
 from statemachines.checks import DELAY_MS_MAX, check_integer, check_text, check_ttl_ms, check_value
 from statemachines.rows import Rows
@@ -110,12 +111,13 @@ class QueueItemFailure:
         """Refuse a retry if the item has left the state in which an operator has listed it.
 
         The state belongs only to the item that the entry names. A subclass may retry other items at
-        the same entry, even from ``lapse``, which must not raise.
+        the same entry, and any item from ``lapse`` or ``apply``, which must not raise.
         """
         listed = metadata_of(queue.entry.command).get(STATE_METADATA)
         if listed in (None, _state(item)) or not cls.active_group_time(queue):
             return
-        if decode_call(queue.entry.command).arguments.get("id") == identity:
+        running = running_command("retry_failed")
+        if running.can_refuse and decode_call(queue.entry.command).arguments.get("id") == identity:
             raise Refused(f"item {identity} is {_state(item)} by now")
 
     @classmethod

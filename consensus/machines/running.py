@@ -102,6 +102,8 @@ class RunningCommand(RunningCall):
 
     may_change = True
     runs_on_all_members = True
+    can_refuse = False
+    """True in the entry's method. Before and after it, as in ``lapse``, ``Refused`` halts."""
     _random: Random | None = None
     _event_bytes = 0
     _uuids = 0

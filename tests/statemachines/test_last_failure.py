@@ -164,12 +164,27 @@ class RetriesForever(Queue):
             self.retry_failed(item["id"])
 
 
-def test_the_listed_state_does_not_apply_to_a_retry_of_another_item():
+class RetriesAfterEachEntry(Queue):
+    def apply(self, entry):
+        result = super().apply(entry)
+        for item in self.failed_items():
+            self.retry_failed(item["id"])
+        return result
+
+
+def applier(queue):
+    """Return a function that applies calls through the adapter, which lets hooks call commands."""
+    indexes = count(1)
+
     def apply(clock_ms, method, metadata=None, **arguments):
         call = with_metadata(encode_call(method, arguments, checked=True), metadata or {})
         return adapter_of(queue).apply_batch([Entry(1, next(indexes), clock_ms, call)])[0]
 
-    queue, indexes = attached(RetriesForever), count(1)
+    return apply
+
+
+def test_the_listed_state_does_not_apply_to_a_retry_of_another_item():
+    apply = applier(queue := attached(RetriesForever))
     for number in 1, 2:
         apply(0, "push", item=number)
         apply(0, "claim", worker="w", visibility_ms=1000, deliveries_max=3 - number)
@@ -177,6 +192,18 @@ def test_the_listed_state_does_not_apply_to_a_retry_of_another_item():
     # The last claim of item 2 expires at this entry.
     assert apply(1001, "retry_failed", {"raftyard-state": "delayed"}, id=1) == {"id": 1}
     assert [item["id"] for item in queue.list_items("free")] == [1, 2]
+
+
+@pytest.mark.parametrize(
+    ("kind", "state"), [(RetriesForever, "free"), (RetriesAfterEachEntry, "failed")]
+)
+def test_the_listed_state_does_not_apply_to_a_retry_outside_the_command(kind, state):
+    apply = applier(queue := attached(kind))
+    apply(0, "push", item=0)
+    apply(0, "claim", worker="w", visibility_ms=1000, deliveries_max=1)
+    result = apply(1001, "retry_failed", {"raftyard-state": "delayed"}, id=1)
+    assert result == {"refused": f"item 1 is {state} by now"}
+    assert [item["id"] for item in queue.list_items("free")] == [1]
 
 
 def test_the_name_of_an_error_is_shortened():

@@ -238,6 +238,7 @@ class CommandRunner:
         """
         RUNNING.set(running)
         events, running.is_atomic = len(running.events), method.atomic
+        running.can_refuse = True
         try:
             try:
                 if call.atomic or self._adapter.always_atomic:
@@ -250,6 +251,7 @@ class CommandRunner:
                     return self._large.command_result(result, self._table.codec, call.encode_result)
                 return encoded_result(result, self._table.codec) if call.encode_result else result
             finally:
+                running.can_refuse = False
                 if running.tables:
                     running.tables.finish()
         except KeyboardInterrupt:
