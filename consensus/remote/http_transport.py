@@ -65,11 +65,11 @@ class _EndpointPool:
         return await self._send_or_avoid(address, request)
 
     async def _send_or_avoid(self, address: str, request: httpx.Request) -> httpx.Response:
-        """The host of a frozen member accepts connections, but never finishes a TLS handshake."""
+        """The host of a frozen member accepts connections, but neither TLS nor HTTP answers."""
         self._answering = address
         try:
             return await self._send_to(address, request)
-        except (httpx.ConnectError, httpx.ConnectTimeout):
+        except (httpx.ConnectError, httpx.ConnectTimeout, httpx.ReadTimeout):
             self._answering = None
             self._order.avoid(address)
             raise

@@ -55,7 +55,10 @@ async def test_a_post_does_not_wait_for_a_dead_address(monkeypatch):
     assert hosts == [f"Host: {endpoint}".encode()]
 
 
-async def test_a_post_leaves_an_address_that_never_finishes_the_handshake(monkeypatch):
+@pytest.mark.parametrize(
+    ("scheme", "error"), [("https", httpx.ConnectTimeout), ("http", httpx.ReadTimeout)]
+)
+async def test_a_post_leaves_the_address_of_a_frozen_member(monkeypatch, scheme, error):
     async def answer(reader, writer):
         with contextlib.closing(writer), contextlib.suppress(EOFError, OSError):
             await reader.readuntil(b"\r\n\r\n")
@@ -66,13 +69,14 @@ async def test_a_post_leaves_an_address_that_never_finishes_the_handshake(monkey
 
     monkeypatch.setattr(http_transport, "resolve", resolve)
     tls = secret_contexts("a secret of this test")
-    server = await asyncio.start_server(answer, "127.0.0.1", 0, ssl=tls.server)
+    context = tls.server if scheme == "https" else None
+    server = await asyncio.start_server(answer, "127.0.0.1", 0, ssl=context)
     port = server.sockets[0].getsockname()[1]
     async with server, httpx.AsyncClient(transport=FailoverTransport(tls.client)) as client:
         with socket.create_server(("127.0.0.2", port)):
-            with pytest.raises(httpx.ConnectTimeout):
-                await client.post(f"https://members.test:{port}/snapshot", timeout=1)
-            response = await client.post(f"https://members.test:{port}/snapshot", timeout=30)
+            with pytest.raises(error):
+                await client.post(f"{scheme}://members.test:{port}/snapshot", timeout=1)
+            response = await client.post(f"{scheme}://members.test:{port}/snapshot", timeout=30)
     assert response.status_code == 204
 
 
