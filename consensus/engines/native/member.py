@@ -17,7 +17,7 @@ from typing import Final
 
 import attrs
 
-from consensus.engine import EngineHost
+from consensus.engine import REBUILD_REQUESTED, EngineHost
 from consensus.engines.native.background import BackgroundTasks
 from consensus.engines.native.capabilities import STATE_REQUEST_RELEASE
 from consensus.engines.native.config import EngineConfig, Services, Storage
@@ -249,7 +249,7 @@ class RunningMember:
             self.driver.flush_commit_updates()
             self.driver.log_writer.store_commit_index()
             if self._host.is_halted():
-                self.transport.announce_halt(_MACHINE_FAILED)
+                self._announce_machine_halt()
         self._snapshot_thread.submit(self.deleted_files.check)
         self._close(Stopped("the engine was stopped"))
         for task in self._tasks:
@@ -408,7 +408,7 @@ class RunningMember:
             self.changes.resolve_waiting()
             if self._host.is_halted():
                 driver.log_writer.store_commit_index()  # for a start with ``pause_at``
-                self.transport.announce_halt(_MACHINE_FAILED)
+                self._announce_machine_halt()
                 self.leave()
                 return
             self.background.start_due()
@@ -477,6 +477,10 @@ class RunningMember:
         self._tasks.discard(task)
         if not task.cancelled() and (error := task.exception()) is not None:
             log.error("a task of the engine failed", exc_info=error)
+
+    def _announce_machine_halt(self) -> None:
+        if self._data.rebuild_reason != REBUILD_REQUESTED:  # a requested rebuild is no failure
+            self.transport.announce_halt(_MACHINE_FAILED)
 
     def _halt(self, reason: str, notice: str = "it cannot continue to replicate") -> None:
         """Halt. The peers get only the ``notice``, because ``reason`` may quote user data."""

@@ -63,6 +63,16 @@ def test_the_peers_quote_the_notice_until_the_member_returns(group, leader):
     assert problem.remedy.startswith("First read that member's log")
 
 
+def test_a_requested_rebuild_is_no_halt_but_a_later_halt_is(group, caplog):
+    group.create("founded")
+    group["c"].rebuild()
+    group.assert_whole("abc")
+    assert "a peer has halted" not in caplog.text
+    halt(group["c"])
+    group.problem("a", "member-unreachable", "has halted")
+    assert "a peer has halted" in caplog.text
+
+
 def test_a_halted_member_does_not_cancel_its_notice(group):
     """Until it is stopped, its peers can connect to it again."""
     group.create("founded")
