@@ -38,7 +38,7 @@ ROTATING = (
     "tests/systems/",
     "tests/test_distributions.py",
     # Further cells of a matrix
-    "tests/networks/",
+    "tests/networks/test_matrix.py",
     "tests/refactorings/",
     # Command lines, consoles and the manual's site
     "tests/consensus/cli/",
@@ -61,8 +61,6 @@ NOT_ROTATING = (
     "tests/drills/",
     "tests/examples/test_readme.py",
     "tests/examples/test_tutorial.py",
-    "tests/networks/test_matrix.py::test_a_new_client_works_with_an_old_member",
-    "tests/networks/test_matrix.py::test_an_old_client_uploads_to_a_new_member",
     "tests/upgrade/",
 )
 """A rollout under faults, the drills, the guides and the upgrade from the previous release."""

@@ -1,65 +1,21 @@
 """Each client and tool on each kind of network. All connections use TLS and host names."""
 
-import contextlib
-import json
-import os
-import subprocess
-import sys
-
 import pytest
 
-from chaos.cluster.namespaces import unavailable_reason
-from tests.interop import unavailable
-from tests.networks.names import in_namespaces
-from tests.upgrade.releases import PRESENT, ROOT, previous_release
+from tests.networks.cells import CALLS, LARGE_BYTES, LIBRARIES, assert_sent_once, running_site
+from tests.upgrade.releases import PRESENT
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300), pytest.mark.xdist_group("networks")]
 
-CALLS = ["async_client", "sync_client", "sql_driver"]
-LIBRARIES = [*CALLS, "client_operations", "kvstore_client"]
 TOOLS = ["raftyard_call", "raftyard_operation", "kvctl"]
 SETTINGS = {"kvctl": "--command-timeout", "raftyard_call": "--timeout"}
 SETTINGS |= {"raftyard_operation": "--timeout"}
-ENOUGH_S = 60
-LARGE_BYTES = 400_000
-
-
-@contextlib.contextmanager
-def running_site(directory, clients, servers):
-    """Yield a function that calls ``Site.cell``."""
-    if reason := unavailable_reason():
-        unavailable(f"network namespaces: {reason}")
-
-    def cell(row, column, timeout_s=ENOUGH_S, size=1, **more):
-        arguments = {"row": row, "column": column, "timeout_s": timeout_s, "size": size, **more}
-        print(json.dumps(arguments), file=process.stdin, flush=True)
-        outcome = json.loads(process.stdout.readline())
-        print(outcome)
-        return outcome
-
-    # An old release has its own package ``tests``, so only the product is taken from its tree.
-    for package in "consensus", "kvstore", "statemachines":
-        (directory / package).symlink_to(clients.tree / package)
-    with subprocess.Popen(
-        in_namespaces(sys.executable, "-m", "tests.networks.site", directory, servers.tree),
-        cwd=directory,
-        env=os.environ | {"PYTHONPATH": str(ROOT)},
-        stdin=subprocess.PIPE,
-        stdout=subprocess.PIPE,
-        text=True,
-    ) as process:
-        yield cell
 
 
 @pytest.fixture(scope="module")
 def cell(tmp_path_factory):
     with running_site(tmp_path_factory.mktemp("site"), PRESENT, PRESENT) as cell:
         yield cell
-
-
-def assert_sent_once(outcome, size):
-    assert outcome["error"] == ""
-    assert size < outcome["uploaded_bytes"] < 1.4 * size  # HTTP adds a third for base64
 
 
 @pytest.mark.parametrize("row", [*LIBRARIES, *TOOLS, "sql_transaction", "kvctl_unverified"])
@@ -126,15 +82,3 @@ def test_an_error_names_an_upload_that_needs_more_time(cell, row):
 @pytest.mark.parametrize("endpoints", [1, 3])
 def test_an_error_names_a_dial_timeout_that_is_too_short(cell, endpoints):
     assert "--dial-timeout" in cell("kvctl", "moon", timeout_s=5, endpoints=endpoints)["error"]
-
-
-def test_an_old_client_uploads_to_a_new_member(tmp_path):
-    with running_site(tmp_path, previous_release(), PRESENT) as cell:
-        for row in "async_client", "sync_client":
-            assert_sent_once(cell(row, "uplink", size=LARGE_BYTES), LARGE_BYTES)
-
-
-def test_a_new_client_works_with_an_old_member(tmp_path):
-    with running_site(tmp_path, PRESENT, previous_release()) as cell:
-        for row in LIBRARIES:
-            assert cell(row, "fast", size=LARGE_BYTES)["error"] == ""
