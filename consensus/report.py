@@ -396,11 +396,13 @@ class GroupReport:
         found: dict[Problem, list[str]] = defaultdict(list)
         own = self.details.get(self.reporter)
         knows_cause = own is not None and any(it.code is Code.NO_LEADER for it in own.problems)
+        is_outside = self.leader is None and all(it.name != self.reporter for it in self.members)
         if self.leader is None and not knows_cause:
             text = f"there is no leader, so this is only what {self.reporter} knows"
             problem = Problem(Code.NO_LEADER, text)
-            if not self.members:  # the group may well have a leader
-                remedy = "Run this member's health check, which says why it has not joined"
+            if is_outside:  # the group may well have a leader
+                why = "is not in the group" if self.members else "has not joined"
+                remedy = f"Run this member's health check, which says why it {why}"
                 problem = advised(Code.NO_LEADER, text, remedy=remedy)
             elif own is not None and own.halted:  # here too
                 remedy = "Ask another member about the group, because this one has halted"
@@ -412,7 +414,8 @@ class GroupReport:
                 problems = Problem(Code.MEMBER_HALTED, details.halted), *problems
             for problem in problems:
                 found[problem].append(name)
-        found |= {problem: [] for problem in self.group_warnings()}
+        if not is_outside:  # no member answers one that was removed
+            found |= {problem: [] for problem in self.group_warnings()}
         if self._has_migration_failed_everywhere():
             found = {it: names for it, names in found.items() if not _advises_finishing(it)}
         addresses = {member.name: member.address for member in self.members}

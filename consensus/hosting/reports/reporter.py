@@ -189,8 +189,6 @@ class Reporter:
             members = self._own_view(status)
         else:
             members = tuple(map(self._with_own_knowledge, members))
-        if node.status().removed and all(member.name != status.node_id for member in members):
-            members += (self._member(Member(status.node_id, ""), status),)  # for its problems
         progress = node.group.switch_reports.members()
         switch = latest_state(progress)
         answering = {member.name for member in members if member.reachable is not False}

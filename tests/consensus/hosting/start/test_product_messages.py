@@ -43,15 +43,27 @@ def test_a_missing_member_has_its_address_and_a_removed_one_is_not_told_to_resta
 
 
 @pytest.mark.slow
-def test_a_member_that_has_applied_its_own_removal_reports_that(product):
+def test_a_member_that_has_applied_its_own_removal_blames_no_other_member(product):
     product.install("abc")
-    product["a"].remove_member(product["c"].name)
-    assert_told_to_stop(product["c"])
+    removed = product["c"]
+    product["a"].remove_member(removed.name)
+    wait_until_sync(lambda: not any(it.reachable for it in removed.report().members), TIMEOUT_S)
+    assert_told_to_stop(removed)
 
 
 def assert_told_to_stop(removed):
-    wait_until_sync(lambda: removed.status().removed, TIMEOUT_S)
-    for problems in removed.health().problems, removed.report().problems:
+    """A member learns of its removal from the log, or from a peer that refuses it."""
+
+    def check(problems):
         (halted,) = (each for each in problems if each.code is Code.MEMBER_HALTED)
         assert "join with a new name" in halted.remedy and "restart" not in halted.remedy
         assert not any("quorum loss" in each.remedy for each in problems)
+
+    wait_until_sync(lambda: removed.status().removed, TIMEOUT_S)
+    check(removed.health().problems)
+    report = removed.report()
+    if removed.name in report.details:
+        check(report.problems)
+    else:
+        (problem,) = report.problems
+        assert "health check, which says why it is not in the group" in problem.remedy
