@@ -27,6 +27,7 @@ from rich.table import Table
 
 from benchmarks.common.interrupts import end_on_signals
 from benchmarks.common.machine import ROOT
+from benchmarks.common.peers import etcd_programs
 from benchmarks.kvstore.probers import EtcdProber, LibraryProber, Prober
 from consensus.launcher.cluster import Cluster
 from kvstore.launcher import Program
@@ -74,10 +75,10 @@ async def shut_down(cluster: Cluster, prober: Prober, leader: int) -> float:
 
 
 async def transfer(cluster: Cluster, prober: Prober, leader: int) -> float:
-    """Return the seconds until a transfer has finished and a later write is acknowledged."""
+    """Return the longest pause in a transfer. etcd responds long after writes have resumed."""
     began = time.monotonic()
     await prober.transfer(leader)
-    return await prober.first_since(time.monotonic()) - began
+    return prober.longest_gap(began, await prober.first_since(time.monotonic()))
 
 
 EVENTS: Final[dict[str, Callable[[Cluster, Prober, int], Awaitable[float]]]] = {
@@ -154,7 +155,9 @@ def main(trials: int, json_path: Path | None, etcd: bool) -> None:
         Contender("kvstore 1000 ms", Program.kvstore("native"), 1000),
     ]
     if etcd:
-        contenders.append(Contender("etcd 1000 ms", Program.etcd(), 1000))
+        contenders += [
+            Contender("etcd 1000 ms", it, 1000) for it in etcd_programs(["3.7"], console)
+        ]
     with tempfile.TemporaryDirectory(prefix="failover-") as directory:
         found = asyncio.run(run(contenders, trials, Path(directory), console))
     console.print(table_of(found))

@@ -361,10 +361,11 @@ def loop_gap(endpoint: str) -> float | None:
     return read_metric(endpoint, GAP_METRIC)
 
 
-def read_metric(endpoint: str, metric: str) -> float | None:
+def read_metric(endpoint: str, metric: str, tls: ssl.SSLContext | None = None) -> float | None:
     """Return the value of a member's metric without labels; None if it has no such metric."""
+    url = f"{'http' if tls is None else 'https'}://{endpoint}/metrics"
     try:
-        with urllib.request.urlopen(f"http://{endpoint}/metrics", timeout=HTTP_TIMEOUT_S) as answer:
+        with urllib.request.urlopen(url, timeout=HTTP_TIMEOUT_S, context=tls) as answer:
             page = answer.read().decode()
     except (urllib.error.URLError, OSError) as error:
         raise BenchmarkFailed(f"reading {endpoint}/metrics failed: {error}") from None

@@ -65,7 +65,14 @@ GETS: Final = Load("get, 64 callers", "get", 64, uses_disk=False)
 PACED_PUTS: Final = Load("put at 300/s", "put", 0, rate=300)
 LOCKS: Final = Load("lock and unlock, 64 callers of 32 locks", "lock", 64)
 UPDATES: Final = Load("update of 2 KiB with 3 watchers, 64 callers", "update", 64, 2048)
-SECURE_LOADS: Final = (GETS, PACED_PUTS, PUTS, LOCKS, UPDATES)
+FEW_LOCKS: Final = Load(
+    "lock and unlock, 8 callers of 4 locks at the leader", "lock", 8, members=LEADER
+)
+"""etcd's client closes its watch stream when no caller waits, and logs in for the next one.
+
+That is rare with ``LOCKS``. A member of etcd can reject a token that another has just issued.
+"""
+SECURE_LOADS: Final = (GETS, PACED_PUTS, PUTS, LOCKS, FEW_LOCKS, UPDATES)
 LOADS: Final = (
     GETS,
     Load("keepalive on a new stream, 64 callers", "keepalive", 64, uses_disk=False),
@@ -193,7 +200,9 @@ class Run:
     def _measure(self, group: str, load: Load, cluster: Cluster, keys: int) -> Sample:
         endpoints, system = cluster.endpoints, cluster.program.name
         if load.members != ALL:
-            endpoints.sort(key=lambda each: not read_metric(each, "etcd_server_is_leader"))
+            endpoints.sort(
+                key=lambda each: not read_metric(each, "etcd_server_is_leader", cluster.tls)
+            )
         options = {
             "endpoints": ",".join(endpoints[load.members]),
             "operation": load.operation,
