@@ -14,7 +14,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-import secrets
 from typing import Final, Self
 
 from consensus.runtime.concurrency.tasks import cancel_and_wait, run_to_end
@@ -24,6 +23,7 @@ from kvstore.client.connection import Connection
 from kvstore.client.errors import LeaseLost
 from kvstore.client.records import LeaseInfo
 from kvstore.errors import LEASE_EXISTS, EtcdError
+from kvstore.lease_ids import new_lease_id
 from kvstore.pb import etcdserverpb_pb2 as pb
 
 RENEWALS_PER_TTL = 3
@@ -162,7 +162,7 @@ class Lease:
     async def _grant(self) -> None:
         sent_at = now()
         # With an ID of its own the request can be repeated at another member.
-        lease_id = secrets.randbits(62) + 1
+        lease_id = new_lease_id()
         request = pb.LeaseGrantRequest(TTL=self.ttl_s, ID=lease_id)
         try:
             granted = await self._calls.connection.call(rpcs.LEASE_GRANT, request, repeatable=True)

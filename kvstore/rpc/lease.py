@@ -7,7 +7,6 @@ Grants and revocations are replicated. Renewals and remaining times are requests
 from __future__ import annotations
 
 import asyncio
-import secrets
 from itertools import zip_longest
 from typing import Final
 
@@ -17,6 +16,7 @@ from consensus.types import Consistency
 from kvstore.apply.quota import LEASE_BYTES
 from kvstore.auth.authenticator import token_of
 from kvstore.errors import RPC_NOT_SUPPORTED_FOR_LEARNER, TIMEOUT, EtcdError
+from kvstore.lease_ids import new_lease_id
 from kvstore.mvcc.steps import run_in_loop
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.pb.command_pb2 import Command, LeaderRequest, LeaderResponse, LeaseRemaining
@@ -45,7 +45,7 @@ class LeaseService(Service):
 
     async def lease_grant(self, request: pb.LeaseGrantRequest, call: Call) -> pb.LeaseGrantResponse:
         """Create a lease, with a random ID unless the request has one."""
-        lease_id = request.ID or secrets.randbelow(2**63 - 1) + 1
+        lease_id = request.ID or new_lease_id()
         command = Command(lease_grant=pb.LeaseGrantRequest(TTL=request.TTL, ID=lease_id))
         await ensure_space(self._context, LEASE_BYTES, command, call)
         response: pb.LeaseGrantResponse = await self._context.replicate(command, call)

@@ -1,8 +1,8 @@
 """The IDs of the leases that are the time to live of a directory.
 
 The expiry of such a lease removes the directory's keys. A v3 client may also attach a key such as
-``/a/`` to a lease, which must not remove ``/a/b``. So the IDs begin with bits that a random ID has
-once in eight million times.
+``/a/`` to a lease, which must not remove ``/a/b``. So the IDs begin with bits that ``new_lease_id``
+never chooses, and that another client's random ID has once in eight million times.
 """
 
 from __future__ import annotations

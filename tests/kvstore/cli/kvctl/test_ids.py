@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import secrets
 from collections.abc import Iterator
 
 import pytest
@@ -10,6 +11,8 @@ import pytest
 from kvstore.cli.kvctl.failures import Failure
 from kvstore.cli.kvctl.golang import parse_id
 from kvstore.cli.kvctl.txn import parse_compare
+from kvstore.lease_ids import new_lease_id
+from kvstore.v2.leases import DIRECTORY_LEASES
 from tests.kvstore.cli.kvctl.running import kvctl
 from tests.kvstore.processes import Process, cluster
 
@@ -31,6 +34,14 @@ LEASE = 0x694D77AA9E38260F
 def test_a_lease_in_either_form(text: str, found: int) -> None:
     assert parse_id(text) == found
     assert parse_compare(f'lease("k") = "{text}"').lease == found
+
+
+@pytest.mark.parametrize("choose", [lambda _: 0, lambda limit: limit - 1], ids=["low", "high"])
+def test_a_chosen_lease_id_is_unambiguous(choose, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(secrets, "randbelow", choose)
+    lease = new_lease_id()
+    assert parse_id(str(lease)) == parse_id(f"{lease:016x}") == lease
+    assert lease < DIRECTORY_LEASES.start
 
 
 @pytest.mark.parametrize("text", ["nothing", "", "-", "f" * 17, "9" * 20, "ß"])
