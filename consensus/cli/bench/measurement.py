@@ -99,9 +99,9 @@ def measure(
             _show_progress(progress, end_s)
         except KeyboardInterrupt:
             end_s = min(end_s, time.monotonic())
-            load = load._replace(seconds=round(end_s - begin_s, 3))
-            if load.seconds <= 0:
+            if end_s <= begin_s:
                 raise
+            load = load._replace(seconds=max(0.001, round(end_s - begin_s, 3)))
             for client in progress:
                 client.end_s = end_s
             click.echo("\nWaiting for the pending calls. Ctrl-C again drops the figures.", err=True)

@@ -11,6 +11,7 @@ import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from decimal import Decimal
+from functools import partial
 from pathlib import Path
 from typing import Any
 from uuid import UUID
@@ -18,8 +19,10 @@ from uuid import UUID
 import pytest
 
 from consensus import MachineSet, MethodMachine, Refused, SyncClient, command, proxy, query
-from consensus.cli.bench import driver
+from consensus.calls.options import CallOptions
+from consensus.cli.bench import driver, measurement
 from consensus.cli.bench.placeholders import expand
+from consensus.cli.bench.workload import Workload, find_method
 from consensus.launcher.cluster import Cluster, Program
 from consensus.machines.calls.arguments import standard_annotation, type_text
 
@@ -251,6 +254,28 @@ def test_ctrl_c_prints_the_figures_of_a_group_with_another_engine(engine):
     assert (process.returncode, summary["failed"]) == (130, 0)
     assert 0 < summary["seconds"] < 300
     assert summary["latency_ms"]["p50"] > 0
+
+
+@pytest.mark.slow
+def test_ctrl_c_in_the_first_millisecond_keeps_the_figures(endpoint, monkeypatch):
+    load = measurement.Load(clients=1, warmup_s=0, seconds=300, rate=1)
+
+    def interrupt(progress, end_s):
+        clock = Clock([])
+        clock.now = end_s - load.seconds + 0.0002
+        monkeypatch.setattr(measurement, "time", clock)
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(measurement, "_show_progress", interrupt)
+    connect = partial(SyncClient, [endpoint])
+    with connect() as client:
+        description = find_method(client, "count", 60)
+    workload = Workload(description, {}, CallOptions("linearizable", 60), False)
+    try:
+        measured, calls = measurement.measure(connect, workload, load)
+    except KeyboardInterrupt:
+        pytest.fail("the figures were dropped")
+    assert (measured.seconds, calls.total, calls.failures) == (0.001, 1, {})
 
 
 @pytest.mark.slow
