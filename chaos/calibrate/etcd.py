@@ -169,6 +169,10 @@ async def _restore_from_snapshot(run: ScenarioRun) -> RecordedWatch:
     store = Store(run, await cluster.leader())
     newest = await _put_five(store)
     await run.wait_until(lambda: watch.newest >= newest, "the events after the partition")
+    # etcd updates the watches of a restored member up to 100 ms later, and only then forgets where
+    # the second one begins. The events above show that this has happened, but may have preceded it.
+    newest = await _put_five(store)
+    await run.wait_until(lambda: watch.newest >= newest, "the events after the restore")
     await store.record_reference()
     return ahead
 
