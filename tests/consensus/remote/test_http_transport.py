@@ -56,9 +56,14 @@ async def test_a_post_does_not_wait_for_a_dead_address(monkeypatch):
 
 
 @pytest.mark.parametrize(
-    ("scheme", "error"), [("https", httpx.ConnectTimeout), ("http", httpx.ReadTimeout)]
+    ("scheme", "size", "error"),
+    [
+        ("https", 0, httpx.ConnectTimeout),
+        ("http", 0, httpx.ReadTimeout),
+        ("http", 64 << 20, httpx.WriteTimeout),  # more than the sockets' buffers hold
+    ],
 )
-async def test_a_post_leaves_the_address_of_a_frozen_member(monkeypatch, scheme, error):
+async def test_a_post_leaves_the_address_of_a_frozen_member(monkeypatch, scheme, size, error):
     async def answer(reader, writer):
         with contextlib.closing(writer), contextlib.suppress(EOFError, OSError):
             await reader.readuntil(b"\r\n\r\n")
@@ -72,11 +77,12 @@ async def test_a_post_leaves_the_address_of_a_frozen_member(monkeypatch, scheme,
     context = tls.server if scheme == "https" else None
     server = await asyncio.start_server(answer, "127.0.0.1", 0, ssl=context)
     port = server.sockets[0].getsockname()[1]
+    url = f"{scheme}://members.test:{port}/snapshot"
     async with server, httpx.AsyncClient(transport=FailoverTransport(tls.client)) as client:
         with socket.create_server(("127.0.0.2", port)):
             with pytest.raises(error):
-                await client.post(f"{scheme}://members.test:{port}/snapshot", timeout=1)
-            response = await client.post(f"{scheme}://members.test:{port}/snapshot", timeout=30)
+                await client.post(url, content=bytes(size), timeout=1)
+            response = await client.post(url, timeout=30)
     assert response.status_code == 204
 
 
