@@ -53,6 +53,7 @@ async def _certificate(
         return writer.get_extra_info("ssl_object").getpeercert(binary)
     finally:
         writer.close()
+        writer.transport.abort()  # the event loop may end before the server confirms the close
 
 
 def _name_in(certificate: dict[str, Any]) -> str:

@@ -6,10 +6,12 @@ import asyncio
 import contextlib
 import socket
 import socketserver
+import ssl
 import subprocess
 import sys
 import threading
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import attrs
@@ -19,6 +21,7 @@ from consensus.remote.failures import CLOSED
 from consensus.runtime.security.tls import TlsFiles, client_context, server_context
 from kvstore.client import AsyncClient, Client, EndpointsUnavailable, Tls
 from kvstore.client.errors import TlsProblem
+from kvstore.client.unverified import fetch_certificate
 from tests.certificates import Authority
 from tests.interop import free_ports
 from tests.kvstore.cli.kvctl.running import etcdctl, kvctl
@@ -228,6 +231,28 @@ def test_skip_verify_tries_tls_for_an_endpoint_without_a_scheme(authority: Autho
             server.shutdown()
     assert b"\x16" in first_bytes, "a TLS handshake"
     assert b"P" not in first_bytes, "HTTP/2's preface in clear text"
+
+
+def test_fetching_a_certificate_leaves_no_connection_open(authority: Authority) -> None:
+    """This server never confirms the end of TLS, as if it were distant."""
+    cert, key = authority.sign("server")
+    context = server_context(TlsFiles(cert=cert, key=key))
+    with socket.create_server(("127.0.0.1", 0)) as listener, contextlib.ExitStack() as accepted:
+        listener.settimeout(30)
+
+        def accept() -> ssl.SSLSocket:
+            connection = context.wrap_socket(listener.accept()[0], server_side=True)
+            return accepted.enter_context(connection)
+
+        with ThreadPoolExecutor(2) as threads:
+            connections = [threads.submit(accept) for _ in range(2)]
+            port = listener.getsockname()[1]
+            asyncio.run(fetch_certificate("127.0.0.1", ["127.0.0.1"], port, None, None))
+        for connection in connections:
+            connection.result().settimeout(5)
+            with contextlib.suppress(ConnectionResetError):
+                while socket.socket.recv(connection.result(), 4096):  # times out if it is open
+                    pass
 
 
 def test_skip_verify_falls_back_to_clear_text_only_without_a_scheme(server: Process) -> None:
