@@ -406,6 +406,8 @@ class GroupReport:
                 problem = advised(Code.NO_LEADER, text, remedy=remedy)
             elif own is not None and own.halted:  # here too
                 remedy = "Ask another member about the group, because this one has halted"
+                if len(self.members) == 1:
+                    remedy = "Resolve the halt first, because this is the only member"
                 problem = advised(Code.NO_LEADER, text, remedy=remedy)
             found[problem] = []
         for name, details in self._current().items():

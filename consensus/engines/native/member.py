@@ -250,6 +250,7 @@ class RunningMember:
             self.driver.log_writer.store_commit_index()
             if self._host.is_halted():
                 self._announce_machine_halt()
+                self._keep_final_status()
         self._snapshot_thread.submit(self.deleted_files.check)
         self._close(Stopped("the engine was stopped"))
         for task in self._tasks:
@@ -479,7 +480,8 @@ class RunningMember:
             log.error("a task of the engine failed", exc_info=error)
 
     def _announce_machine_halt(self) -> None:
-        if self._data.rebuild_reason != REBUILD_REQUESTED:  # a requested rebuild is no failure
+        """A request to rebuild is no failure, but a halt before the new state has arrived is."""
+        if self._data.rebuild_reason != REBUILD_REQUESTED or not self.driver.has_state:
             self.transport.announce_halt(_MACHINE_FAILED)
 
     def _halt(self, reason: str, notice: str = "it cannot continue to replicate") -> None:
@@ -521,10 +523,13 @@ class RunningMember:
 
     def leave(self) -> None:
         """Stop taking part, so that the other members can elect a leader."""
+        self._keep_final_status()
+        self._close(Stopped("this member stopped replicating"))
+
+    def _keep_final_status(self) -> None:
         self._final_status = attrs.evolve(
             self.status(), role=Role.FOLLOWER, leader=None, has_quorum=False
         )
-        self._close(Stopped("this member stopped replicating"))
 
     def _close(self, error: ConsensusError) -> None:
         for handle in (self._tick_handle, self._process_handle, self._release_handle):

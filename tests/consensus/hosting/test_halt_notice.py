@@ -8,10 +8,12 @@ import sys
 import pytest
 
 from consensus import Replica, SyncClient, proxy
+from consensus.errors import ConsensusError
 from consensus.launcher.ports import free_addresses
 from consensus.problems import Code
 from statemachines import Counter
 from tests.consensus.hosting.reports.waiting import wait_for
+from tests.consensus.served import Notes
 from tests.drills.members import group  # noqa: F401
 from tests.upgrade.releases import previous_release
 
@@ -71,6 +73,34 @@ def test_a_requested_rebuild_is_no_halt_but_a_later_halt_is(group, caplog):
     halt(group["c"])
     group.problem("a", "member-unreachable", "has halted")
     assert "a peer has halted" in caplog.text
+
+
+def test_a_failure_during_a_requested_rebuild_is_a_halt(group):
+    class Unrestorable(Notes):
+        def restore_steps(self, chunks, position):
+            yield from super().restore_steps(chunks, position)
+            if self.notes:
+                raise RuntimeError("cannot restore")
+
+    group.create("founded", machine=Unrestorable)
+    with pytest.raises(ConsensusError):
+        group["c"].rebuild()
+    group.problem("a", "member-unreachable", "has halted")
+
+
+@pytest.mark.parametrize(
+    ("names", "remedy"), [("abc", "Ask another member"), ("a", "Resolve the halt first")]
+)
+def test_a_member_reports_its_halt_after_its_engine_has_stopped(group, names, remedy):
+    async def halt_and_stop(node):
+        node.halt("a test")
+        await node.engine.stop()
+
+    group.create("founded", names)
+    group["a"]._run(halt_and_stop)
+    remedies = {problem.code: problem.remedy for problem in group["a"].report().problems}
+    assert Code.MEMBER_HALTED in remedies
+    assert remedies[Code.NO_LEADER].startswith(remedy)
 
 
 def test_a_halted_member_does_not_cancel_its_notice(group):
