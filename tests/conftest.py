@@ -17,6 +17,7 @@ from functools import partialmethod
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+import hypothesis
 import pytest
 import structlog
 from click.testing import CliRunner, Result
@@ -41,6 +42,12 @@ SLOW_CONTRACT_TESTS = {
 collect_ignore = [] if IS_LINUX else ["chaos"]
 SLOW_MODULE = re.compile(rb"^pytestmark = \[?pytest\.mark\.(slow|interop)\b", re.MULTILINE)
 _FORKING = pytest.StashKey["Forking"]()
+
+# The oldest supported Hypothesis has no profile for CI, and fails an example that takes 200 ms.
+hypothesis.settings.register_profile(
+    "no deadline", deadline=None, suppress_health_check=[hypothesis.HealthCheck.too_slow]
+)
+hypothesis.settings.load_profile("no deadline")
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

@@ -5,11 +5,7 @@
 
 from __future__ import annotations
 
-import hypothesis
 import pytest
-
-hypothesis.settings.register_profile("no deadline", deadline=None)
-hypothesis.settings.load_profile("no deadline")
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
