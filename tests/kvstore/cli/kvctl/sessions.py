@@ -46,7 +46,8 @@ class Session:
         found = re.search(rb'"ID"(?: :|:) ?(\d+)', output.stdout)
         if filled[:2] == ("lease", "grant") and found is not None:
             self._names.learn_lease(f"{int(found[1]):016x}")
-        shown = self._names.replace(output.stdout.replace(self._peer, b"PEER"))
+        without_peer = output.stdout.replace(b"127.0.0.1:" + self._peer, b"127.0.0.1:PEER")
+        shown = self._names.replace(without_peer)
         if filled[:2] == ("lease", "timetolive"):
             shown = re.sub(rb"\b9\d\b", b"99", shown)  # of 100 s some may have gone by
         return shown, last_error(output.stderr), output.status
