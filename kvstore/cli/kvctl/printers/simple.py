@@ -168,7 +168,7 @@ class SimplePrinter(Printer):
         self.write(f"Member {member_id:16x} promoted in cluster {answer.header.cluster_id:16x}")
 
     def move_leader(self, leader: int, target: int, answer: pb.MoveLeaderResponse) -> None:
-        self.write(f"Leadership transferred from {leader:16x} to {target:16x}")
+        self.write(f"Leadership transferred from {leader:x} to {target:x}")
 
     def downgrade(self, action: str, answer: pb.DowngradeResponse) -> None:
         self.write(f"Downgrade {action} success, cluster version {answer.version}")
