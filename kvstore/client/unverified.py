@@ -52,7 +52,8 @@ async def _certificate(
     try:
         return writer.get_extra_info("ssl_object").getpeercert(binary)
     finally:
-        writer.close()
+        if not writer.is_closing():  # Python 3.11 cannot abort after a second close
+            writer.close()
         writer.transport.abort()  # the event loop may end before the server confirms the close
 
 

@@ -255,6 +255,20 @@ def test_fetching_a_certificate_leaves_no_connection_open(authority: Authority) 
                     pass
 
 
+async def test_a_certificate_is_fetched_from_a_server_that_closes_at_once(
+    authority: Authority,
+) -> None:
+    """With TLS 1.2, the server's close arrives together with the end of the handshake."""
+    cert, key = authority.sign("server")
+    context = server_context(TlsFiles(cert=cert, key=key))
+    context.maximum_version = ssl.TLSVersion.TLSv1_2
+    server = await asyncio.start_server(lambda _, writer: writer.close(), "127.0.0.1", ssl=context)
+    async with server:
+        port = server.sockets[0].getsockname()[1]
+        pem, _ = await fetch_certificate("127.0.0.1", ["127.0.0.1"], port, None, None)
+    assert pem.startswith(b"-----BEGIN CERTIFICATE-----")
+
+
 def test_skip_verify_falls_back_to_clear_text_only_without_a_scheme(server: Process) -> None:
     words = ("put", "/a", "1", "--insecure-skip-tls-verify")
     assert kvctl((*words, f"--endpoints={server.endpoint}"), {}).stdout == b"OK\n"
