@@ -146,6 +146,8 @@ async def transfer_leadership(node: Node, target: str | None, timeout_s: float) 
         first = first or leader
         if leader is not None and (leader == target if target else leader != first):
             return leader
+        if node.is_halted():
+            raise errors.Halted(node.status().halted)
         if time.monotonic() >= ends_s:
             reason = reason or f"no election ended in {timeout_s:g} s"
             raise errors.ProposalDropped(f"the leadership was not transferred: {reason}")

@@ -158,6 +158,7 @@ class NativeEngine(Engine):
             raise Unsupported(repair_instructions(self._config.member_directory, alone=True))
         if self._data is not None:
             self._data.set_rebuild_reason(reason)
+        self.member.is_rebuild_requested = reason == REBUILD_REQUESTED
 
     @property
     def has_state(self) -> bool:

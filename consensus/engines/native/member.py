@@ -17,7 +17,7 @@ from typing import Final
 
 import attrs
 
-from consensus.engine import REBUILD_REQUESTED, EngineHost
+from consensus.engine import EngineHost
 from consensus.engines.native.background import BackgroundTasks
 from consensus.engines.native.capabilities import STATE_REQUEST_RELEASE
 from consensus.engines.native.config import EngineConfig, Services, Storage
@@ -105,6 +105,8 @@ class RunningMember:
         self._tick_handle: asyncio.TimerHandle | None = None
         self._tick_due = 0.0
         self._final_status: EngineStatus | None = None
+        self.is_rebuild_requested = False
+        """Whether an operator's request for a rebuild ends this run, which is no failure."""
 
         self.origin = origin = check_directory(config, data)
         self.transport = TcpTransport(attrs.evolve(config.transport, origin=origin), self)
@@ -480,8 +482,7 @@ class RunningMember:
             log.error("a task of the engine failed", exc_info=error)
 
     def _announce_machine_halt(self) -> None:
-        """A request to rebuild is no failure, but a halt before the new state has arrived is."""
-        if self._data.rebuild_reason != REBUILD_REQUESTED or not self.driver.has_state:
+        if not self.is_rebuild_requested:
             self.transport.announce_halt(_MACHINE_FAILED)
 
     def _halt(self, reason: str, notice: str = "it cannot continue to replicate") -> None:

@@ -8,7 +8,9 @@ import sys
 import pytest
 
 from consensus import Replica, SyncClient, proxy
-from consensus.errors import ConsensusError
+from consensus.engines.native.driver import Driver
+from consensus.errors import ConsensusError, Halted
+from consensus.hosting import leader as operations
 from consensus.launcher.ports import free_addresses
 from consensus.problems import Code
 from statemachines import Counter
@@ -16,6 +18,7 @@ from tests.consensus.hosting.reports.waiting import wait_for
 from tests.consensus.served import Notes
 from tests.drills.members import group  # noqa: F401
 from tests.upgrade.releases import previous_release
+from tests.waiting import wait_until_sync
 
 # ruff: noqa: F811
 
@@ -73,6 +76,29 @@ def test_a_requested_rebuild_is_no_halt_but_a_later_halt_is(group, caplog):
     halt(group["c"])
     group.problem("a", "member-unreachable", "has halted")
     assert "a peer has halted" in caplog.text
+
+
+def test_a_repeated_rebuild_is_no_halt(group, caplog, monkeypatch):
+    group.create("founded")
+    with monkeypatch.context() as withholding:
+        withholding.setattr(Driver, "_send_state", lambda driver, request: None)
+        for _ in range(2):
+            wait_until_sync(lambda: group["c"].status().engine.leader, 60)
+            with pytest.raises(ConsensusError, match="has not ended"):
+                group["c"].rebuild(timeout_s=3)
+    group.assert_whole("abc")
+    assert "a peer has halted" not in caplog.text
+
+
+def test_a_halt_ends_the_wait_for_a_transfer(group, monkeypatch):
+    async def ask(node, *request):
+        node.halt("a test")
+        return "not yet"
+
+    group.create("founded")
+    monkeypatch.setattr(operations, "_ask", ask)
+    with pytest.raises(Halted, match="a test"):
+        group["a"].transfer_leadership()
 
 
 def test_a_failure_during_a_requested_rebuild_is_a_halt(group):
