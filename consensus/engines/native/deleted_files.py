@@ -56,14 +56,16 @@ class DeletedFiles:
     def check(self) -> None:
         """Create what is missing. It blocks, and leaves errors of the disk to the next write."""
         with contextlib.suppress(OSError, StorageError):
-            # In an emptied or another directory, the identity would belong to no data.
+            has_identity = bool(matching_files(self._data.path, IDENTITY))
+            names = [path.name for path in matching_files(self._directory, "*")]
+            # In an emptied or another directory, the identity would belong to no data. This comes
+            # after the listings, because the directory can be emptied at any time.
             if not self._has_log():
                 self._warn("the log")
                 return
-            if not matching_files(self._data.path, IDENTITY):
+            if not has_identity:
                 self._warn(IDENTITY)
                 self._data.rewrite_identity()
-            names = file_names(self._directory)
             if "snap" not in names:
                 self._warn("the folder snap")
                 make_directory(self._directory / "snap")
