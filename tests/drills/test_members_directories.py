@@ -179,3 +179,30 @@ def test_a_majority_returns_to_older_copies(group, origin, kept):
         group.run("c", force_new_cluster=True)
         group.join("d", "c")
     group.assert_whole(f"{kept}d")
+
+
+def test_a_reverted_member_that_halts_does_not_claim_to_have_the_newer_data(group):
+    group.create("founded")
+    group.stop()
+    for name in "ab":
+        shutil.copytree(group.directory / name, group.directory / f"old {name}")
+    for name in "abc":
+        group.run(name)
+    for _ in range(10):  # more terms than the others reach without c
+        group["c"].transfer_leadership()
+    group.write("c")
+    group.stop("c", "a", "b")
+    for name in "ab":
+        move(group, f"old {name}", name)
+        group.run(name)
+    group.notes["a"].add("after the return")
+    group.stop("a", "b")
+    for name in "ca":
+        group.run(name)
+    reason = group.halt_reason("a")
+    assert "a has committed entries that the leader lacks: its directory or others" in reason
+    assert reason.index("First find out which") < reason.index("To keep a's data")
+    group.stop("a")
+    group.run("c", force_new_cluster=True)
+    group.join("d", "c")
+    group.assert_whole("cd")

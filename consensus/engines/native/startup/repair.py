@@ -98,11 +98,14 @@ def repair_instructions(directory: Path, *, alone: bool) -> str:
 
 
 def reverted_reason(error: CommittedEntriesDiffer) -> str:
-    """Return why a member halts whose group has two histories. Only an operator can choose one."""
+    """Return why a member halts whose group has two histories. Only an operator can choose one.
+
+    The follower may be a reverted member itself, if one that was not reverted has been elected.
+    """
     follower = error.follower
     return (
-        f"{error}: other directories were probably replaced by older copies. To keep {follower}'s "
-        f"data, stop the others. Then start {follower} and restore its serializable backup, or "
-        f"start it with force_new_cluster (--force-new-cluster). Otherwise replace {follower}. "
-        "Writes that only the abandoned members have are lost"
+        f"{error}: its directory or others were probably replaced by older copies. First find out "
+        f"which. To keep {follower}'s data, stop the others. Then start {follower} and restore its "
+        "serializable backup, or start it with force_new_cluster (--force-new-cluster). Otherwise "
+        f"replace {follower}. Writes that only the abandoned members have are lost"
     )
