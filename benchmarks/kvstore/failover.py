@@ -22,6 +22,7 @@ from typing import Final
 
 import attrs
 import click
+import grpc
 from rich.console import Console
 from rich.table import Table
 
@@ -31,6 +32,8 @@ from benchmarks.common.peers import etcd_programs
 from benchmarks.kvstore.probers import EtcdProber, LibraryProber, Prober
 from consensus.launcher.cluster import Cluster
 from kvstore.launcher import Program
+
+TRANSFER_ATTEMPTS: Final = 3
 
 
 @attrs.frozen
@@ -76,8 +79,16 @@ async def shut_down(cluster: Cluster, prober: Prober, leader: int) -> float:
 
 async def transfer(cluster: Cluster, prober: Prober, leader: int) -> float:
     """Return the longest pause in a transfer. etcd responds long after writes have resumed."""
-    began = time.monotonic()
-    await prober.transfer(leader)
+    for attempts_left in reversed(range(TRANSFER_ATTEMPTS)):
+        began = time.monotonic()
+        try:
+            await prober.transfer(leader)
+            break
+        except grpc.aio.AioRpcError as error:  # a member has paused for an election timeout
+            if not attempts_left:
+                raise
+            click.echo(f"repeating a transfer: {error.details()}", err=True)
+            leader = await prober.settle()
     return prober.longest_gap(began, await prober.first_since(time.monotonic()))
 
 
