@@ -257,6 +257,11 @@ def tolerated_failures(server):
     return server.request("GET", "/admin/tolerated-failures").raise_for_status().json()
 
 
+def metric_of(server, name):
+    metrics = server.request("GET", "/metrics").text
+    return float(re.search(rf"(?m)^raftyard_{name}\b\S* (.*)", metrics)[1])
+
+
 def check_diagnosis_without_quorum(server):
     server.wait_for("ready", problem="no-leader")
     answer = server.request("GET", "/admin/diagnosis").raise_for_status()
@@ -563,6 +568,7 @@ def test_the_only_host_that_was_not_reverted_keeps_the_orders(versions, servers,
     load.wait_for_orders(100)  # more entries than the others log before they meet c again
     load.stop()
     load.verify(c)
+    last_term = metric_of(c, "term")
     for server in c, a, b:
         server.stop()
     for server in a, b:
@@ -570,6 +576,8 @@ def test_the_only_host_that_was_not_reverted_keeps_the_orders(versions, servers,
         (server.home / "last night").rename(server.home / "data")
         server.start(versions.first)
     a.wait_for("ready")
+    while metric_of(a, "term") <= last_term:  # after an election under load, c could win the next
+        restart(a if metric_of(a, "is_leader") else b, versions.first)
     assert len(a.orders()) < load.acknowledged
     a.wait_for("ready", "member-unreachable")
     assert "First read that member's log" in a.request("GET", "/health/ready").text

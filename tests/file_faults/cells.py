@@ -66,8 +66,9 @@ class Matrix:
             for count in (3 * SNAPSHOT_COUNT, SNAPSHOT_COUNT // 2):
                 self.servers.stop()  # for a snapshot or checkpoint
                 self._serve_all()
-                self._write(count, TIMEOUT_S)
-            self._serve_all()
+                for _ in range(count):
+                    self._write(1, TIMEOUT_S)
+                    self._serve_all()  # a member that lags would get a snapshot instead of the rows
         finally:
             self.servers.stop(signal.SIGKILL if crashed else signal.SIGTERM)
         self._first_rows = self._rows.copy()

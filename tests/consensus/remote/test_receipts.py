@@ -72,6 +72,10 @@ async def test_uploads_do_not_delay_leaving_a_member_that_freezes_in_the_next(
         limits.append((reason, link._silent_checks))
         fail(link, pending, reason)
 
+    async def freeze_in_third_upload():  # in the link's thread, so the upload cannot overtake it
+        await wait_until(lambda: link.uploaded_bytes > 660_000, 60)
+        link.frozen.add(ports[0])
+
     monkeypatch.setattr(connection.ClientConnection, "_fail", note_limit)
     with contextlib.closing(SlowLink(uplink_bytes_per_s=125_000)) as link:
         ports = link.add(endpoint), link.add(endpoint)
@@ -80,8 +84,7 @@ async def test_uploads_do_not_delay_leaving_a_member_that_freezes_in_the_next(
             for _ in range(2):
                 await notes.add.aio("x" * 280_000)
             third = asyncio.ensure_future(notes.add.aio("x" * 200_000))
-            await wait_until(lambda: link.uploaded_bytes > 660_000, 60)
-            link.frozen.add(ports[0])
+            await asyncio.to_thread(link.run, freeze_in_third_upload())
             assert await third == 3
     assert limits[0] == ("does not answer", connection.FAILOVER_CHECKS)
 

@@ -30,9 +30,9 @@ async def test_a_write_leaves_a_silent_endpoint_before_its_dial_ends(link):
 
 
 async def test_a_watch_reaches_distant_endpoints_and_unused_attempts_are_closed(link):
-    link.round_trip_s = 0.8  # two of them outlast the wait at both endpoints
+    link.round_trip_s = 2.4  # two of them outlast the wait at both endpoints
     async with (
-        AsyncClient(link.endpoints, timeout_s=60, dial_timeout_s=2.8) as client,
+        AsyncClient(link.endpoints, timeout_s=60, dial_timeout_s=8.4) as client,
         client.watch("a") as watch,
     ):
         link.round_trip_s = 0
