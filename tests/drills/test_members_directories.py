@@ -195,7 +195,8 @@ def test_a_reverted_member_that_halts_does_not_claim_to_have_the_newer_data(grou
     for name in "ab":
         move(group, f"old {name}", name)
         group.run(name)
-    group.notes["a"].add("after the return")
+    for _ in range(5):  # at a's last index, c has a later term even if some elections have failed
+        group.notes["a"].add("after the return")
     group.stop("a", "b")
     for name in "ca":
         group.run(name)

@@ -327,7 +327,9 @@ class RunningMember:
                 self._rolled_back(error)
                 return
             except CommittedEntriesDiffer as error:
-                self._halt(reverted_reason(error), f"{error}, as after a revert of other hosts")
+                self._halt(
+                    reverted_reason(error), f"{error}, as after a revert of its host or of others"
+                )
                 return
             except (InvariantViolated, InvalidConfiguration) as error:
                 self._halt(f"invalid message from {sender}: {error}")
