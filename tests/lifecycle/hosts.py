@@ -29,6 +29,7 @@ from consensus.testing.lifecycle import calls, faults
 from consensus.testing.lifecycle.arguments import Arguments
 from consensus.testing.lifecycle.history import Violation
 from consensus.testing.lifecycle.reading import keep_reading
+from consensus.testing.lifecycle.records import Records
 from consensus.testing.lifecycle.registry import Choices, operation
 from consensus.testing.lifecycle.run import TIMEOUT_S, Extension, MemberState, Run, Skip
 
@@ -76,8 +77,9 @@ class Hosts(Extension):
         self._failed: set[int] = set()
         self._passed: set[Mark] = set()
         """The marks that some member has made."""
-        self._earlier_index = run.records.last_index
-        """The marks up to this index may have been made before these hosts were watched."""
+        self._records: Records | None = None
+        self._earlier_index = 0
+        """The marks up to this index may have been made before this group's hosts were watched."""
         self._final: set[Mark] = set()
         self._failed_on: set[tuple[int, str]] = set()
         self._restarted_at: set[tuple[int, str]] = set()
@@ -87,6 +89,14 @@ class Hosts(Extension):
         """For each skipped vote, the skipped commands that its member may have applied."""
         self._lock = threading.Lock()
         self._working_s = time.monotonic()
+
+    def watch(self) -> None:
+        """Note how far the group has got before its first fault. A restore begins a new group.
+
+        Its members can run a timer before the history knows them, and ``use`` misses those marks.
+        """
+        if self._records is not self.run.records:
+            self._records, self._earlier_index = self.run.records, self.run.records.last_index
 
     def use(self, machine: Any, mark: Mark, place: str) -> None:
         for member in list(self.run.members.values()):
@@ -298,6 +308,7 @@ def break_hosts(
     if "hosts" not in run.extensions:
         hosts = Hosts(run, "memory" if error in HALTING else error)
         run.extensions["hosts"] = _Current.hosts = hosts
+    run.extensions["hosts"].watch()
     if run.records.unread is None:
         keep_reading(run)
     names = list(run.members) if members == "all" else {run.member(it).name for it in members}

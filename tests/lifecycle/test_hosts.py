@@ -94,6 +94,28 @@ def test_a_voter_keeps_its_effect_against_two_learners() -> None:
     assert not result.counts["outcome no voter has the state"]
 
 
+def test_a_timer_that_has_run_during_a_restore_can_be_skipped(monkeypatch) -> None:
+    def adopt_after_the_timer(run: Run) -> None:
+        if run.records.first_index:
+            vault = run.group.proxy(SUBJECTS["Vault"].machine, member="a")
+            wait_until_sync(vault.read_marks, 60)
+        adopt(run)
+
+    adopt = Run._adopt_founders
+    monkeypatch.setattr(Run, "_adopt_founders", adopt_after_the_timer)
+    fault = Step("break_hosts", place="timer")
+    steps = [ORDER, Step("backup"), Step("break_hosts", times=0), Step("advance_clock", seconds=2)]
+    steps += [
+        Step("restore", size=1),
+        Step("query", machine="Vault", method="read_marks", arguments={}),
+    ]
+    steps += [fault, Step("lose_power")]
+    history = History(Setup(size=1, founders=1), [it for step in steps for it in (step, SETTLE)])
+    result = Lifecycle(SUBJECTS["Vault"]).replay(history)
+    assert result.violation is None, f"{result.violation}\n{result.history}"
+    assert result.counts["outcome applied and then skipped"]
+
+
 @operation(0)
 def fail_in_replay(run: Run) -> None:
     """Only a applies a command. It crashes before b has its state, and fails in the replay."""
