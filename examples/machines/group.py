@@ -25,6 +25,19 @@ NAMES = ("n1", "n2", "n3")
 M = TypeVar("M", bound=MethodMachine)
 
 
+async def interruptible(example: Coroutine[Any, Any, None]) -> None:
+    """Run ``example``, and wake the event loop regularly so that Python runs signal handlers.
+
+    An idle loop does not notice a signal that has arrived just before it began to wait.
+    """
+
+    def wake() -> None:
+        asyncio.get_running_loop().call_later(0.5, wake)
+
+    wake()
+    await example
+
+
 def run(machine: type[M], example: Callable[[M, M, M], Coroutine[Any, Any, None]]) -> None:
     """Call ``example`` with the proxy of ``machine`` on each of three members."""
     parser = argparse.ArgumentParser(description=example.__doc__)
@@ -43,6 +56,6 @@ def run(machine: type[M], example: Callable[[M, M, M], Coroutine[Any, Any, None]
         if engine == "local":
             proxies *= len(NAMES)
         try:
-            asyncio.run(example(*proxies))
+            asyncio.run(interruptible(example(*proxies)))
         except (ConsensusError, Refused) as error:
             sys.exit(f"{parser.prog}: {error}")

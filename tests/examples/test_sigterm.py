@@ -79,6 +79,24 @@ run(Locks, wait)
     assert list(tmp_path.iterdir()) == []
 
 
+def test_the_group_of_the_short_examples_notices_a_signal_that_interrupts_no_call(tmp_path):
+    """That also happens if the signal arrives just before the event loop begins to wait."""
+    program = """
+import asyncio, signal, threading
+from examples.machines.group import run
+from statemachines import Locks
+
+async def wait(*proxies):
+    signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])  # another thread gets it
+    threading.Timer(0.1, print, ["running"]).start()
+    await asyncio.Event().wait()
+
+run(Locks, wait)
+"""
+    assert terminate_after_first_line(tmp_path, "-c", program) == "running\n"
+    assert list(tmp_path.iterdir()) == []
+
+
 @pytest.mark.parametrize(
     "server",
     [
