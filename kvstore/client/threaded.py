@@ -150,16 +150,17 @@ class ThreadedChannel:
             await self._changed.wait()
 
     async def close(self, grace: float | None = None) -> None:
-        """Close the channel after ``grace`` seconds and cancel its calls."""
+        """Close the channel after ``grace`` seconds and cancel its calls.
+
+        If you cancel this call, repeat it: the channel must stay open while gRPC polls its state.
+        """
         if grace:
             await asyncio.sleep(grace)
         self._set_state(grpc.ChannelConnectivity.SHUTDOWN)
         for call in list(self._calls):
             call.cancel()
-        try:
-            await self._stop_polling()
-        finally:
-            self._channel.close()
+        await self._stop_polling()
+        self._channel.close()
 
     async def _stop_polling(self) -> None:
         """End gRPC's thread that polls the state. It prints a traceback for a closed channel."""
