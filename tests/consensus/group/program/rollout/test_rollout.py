@@ -48,6 +48,10 @@ def codes(group):
     return {problem.code for problem in group.problems()}
 
 
+def knows_group(group, name):
+    return in_node(group, name, lambda node: node.group.rollout.knows_group)
+
+
 @both_kinds
 def test_a_group_of_one_switches_at_its_restart(replica_group, kind):
     group = started(replica_group, kind("v1", 1), size=1)
@@ -280,7 +284,8 @@ def test_the_abort_of_an_operator_is_not_undone(replica_group):
     redeploy(group, program, "a", "b")
     for name in "ab":
         wait_until_sync(lambda it=name: trial_of(group, it) == "running", WAIT_S)
-        group.replicas[name].health(WAIT_S)
+        # A member that first reaches a leader after the abort counts as restarted after it.
+        wait_until_sync(lambda it=name: knows_group(group, it), WAIT_S)
     group.replicas["c"].abort_switch()
     may_end.set()
     for name in "ab":
