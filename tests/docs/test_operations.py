@@ -160,7 +160,7 @@ def test_upgrade_and_restart(shell: Shell, tmp_path: Path) -> None:
         )
     shell.run("chmod +x old/*; PATH=$PWD/old:$PATH")
     before = start_cluster(shell, secure=False)
-    assert "Raftyard Version: 0.11.0" in shell.run("kvstore --version")
+    assert "Raftyard Version: 0.12.0" in shell.run("kvstore --version")
     shell.follow("Upgrade")
 
     def known_releases() -> list[str]:

@@ -50,14 +50,14 @@ def test_a_mixed_group_is_reported_from_each_address(tmp_path):
 
         new.transfer_leadership("b")
         report = wait_for(third.report, lambda it: has_all_members(it) and it.leader == "b")
-        assert report.members[0].release == "0.11.0"
+        assert report.members[0].release == "0.12.0"
         wait_for(third.report, lambda it: it.from_leader and it.members[0].lag == 0)
         wait_for(both.report, lambda it: "a" in it.details)
         assert both.list_timers() == ()
 
         new.transfer_leadership("a")
         wait_for(new.report, lambda it: has_all_members(it) and it.leader == "a")
-        wait_for(new.report, lambda it: it.from_leader and it.active_release == "0.11")
+        wait_for(new.report, lambda it: it.from_leader and it.active_release == "0.12")
         third.stop()
         wait_for(new.report, lambda it: Code.REDUNDANCY_LOST in [p.code for p in it.problems])
 

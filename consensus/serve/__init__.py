@@ -1,1 +1,0 @@
-"""Serves a node to clients over HTTP."""
