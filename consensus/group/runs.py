@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Collection, Sequence
-from itertools import takewhile
-from operator import itemgetter
 from typing import Any, Final
 
 from consensus.codec import ValueCodec
@@ -17,11 +15,7 @@ from consensus.machines.calls.encoding import decode_call
 from consensus.machines.router import Router
 from consensus.types import Entry
 
-SUCCESSORS_MIN: Final = 4
-"""Consecutive calls of one caller are admitted together if there are at least this many."""
-
 _new: Final = tuple.__new__
-_command_of: Final = itemgetter(3)
 PLAIN_CODEC: Final = ValueCodec()
 
 Run = tuple[str, list[Entry]]
@@ -52,11 +46,8 @@ class RunBuilder:
         durable_runs: dict[str, list[Entry]] = {}
         run: list[Entry] = []
         current, route, records = None, self._router.route_logged, self._calls.state
-        place = 0
-        while place < len(entries):
-            term, index, clock_ms, logged = entries[place]
-            place += 1
-            if is_numbered := logged.startswith(headers.NUMBERED_KIND):
+        for term, index, clock_ms, logged in entries:
+            if logged.startswith(headers.NUMBERED_KIND):
                 name, command = route(logged[headers.NUMBERED.size :])
                 original = records.admit_numbered(logged, index, clock_ms)
             else:
@@ -81,37 +72,7 @@ class RunBuilder:
                 if not run:
                     runs.append((name, run))
             run.append(_new(Entry, (term, index, clock_ms, command)))
-            if is_numbered and place + SUCCESSORS_MIN <= len(entries):
-                successors = self._admit_successors(entries, place, name, command)
-                run += successors
-                place += len(successors)
         return runs, repetitions
-
-    def _admit_successors(
-        self, entries: Sequence[Entry], start: int, name: str, previous: bytes
-    ) -> list[Entry]:
-        """Admit the calls from ``start`` on that continue the sequence of the call before them.
-
-        Their headers differ only in the sequence number. Returns the calls without headers.
-        """
-        logged = entries[start - 1].command
-        size = len(logged) - len(previous)
-        router = self._router
-        if (
-            not entries[start + SUCCESSORS_MIN - 1].command.startswith(logged[: headers.CALLER_END])
-            or not previous.startswith(b"{")
-            or not (name in router.adapters if size > headers.NUMBERED.size else router.default())
-        ):
-            return []
-        # Counts the matching headers without a loop in Python: this runs for most calls under load.
-        commands = map(_command_of, map(entries.__getitem__, range(start, len(entries))))
-        matches = map(bytes.startswith, commands, headers.successors(logged[: size + 1]))
-        found = entries[start : start + sum(takewhile(bool, matches))]
-        if not found or not self._calls.state.admit_successors(
-            logged, range(found[0].index, found[-1].index + 1), found[-1].clock_ms
-        ):
-            return []
-        return [_new(Entry, (term, index, ms, data[size:])) for term, index, ms, data in found]
 
     def decoder(self, name: str, command: bytes) -> ValueCodec | None:
         """Return the codec for the result of a repeated call; None if its caller wants text."""

@@ -12,9 +12,6 @@ from __future__ import annotations
 import hashlib
 import os
 import struct
-from collections.abc import Iterator
-from functools import partial
-from itertools import repeat
 from typing import Final
 
 from consensus.errors import InvalidCommand
@@ -39,14 +36,6 @@ def new_caller() -> bytes:
 def numbered(caller: bytes, sequence: int, finished: int, command: bytes) -> bytes:
     """Return a command that applies once. The caller's calls below ``finished`` have ended."""
     return NUMBERED.pack(NUMBERED_KIND, caller, sequence, finished) + command
-
-
-def successors(header: bytes) -> Iterator[bytes]:
-    """Yield a numbered header and the bytes after it with each of the next sequence numbers."""
-    kind, caller, sequence, finished = NUMBERED.unpack_from(header)
-    rest = header[NUMBERED.size :]
-    pack = partial(struct.pack, f"{NUMBERED.format}{len(rest)}s", kind, caller)
-    return map(pack, range(sequence + 1, 2**64), repeat(finished), repeat(rest))
 
 
 def keyed(key: str, command: bytes) -> bytes:

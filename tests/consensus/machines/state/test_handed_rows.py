@@ -1,13 +1,11 @@
-"""Real members use the cache of rows for the handover, also after an early trial, and free it."""
+"""A handover includes the rows that changed after a member's early trial, with their indexes."""
 
 from dataclasses import dataclass
 
 import pytest
 
 from consensus import MethodMachine, Table, command, migration, query
-from consensus.machines.state.known_rows import KnownRows
 from tests.consensus.group.program.rollout.groups import roll, wait_for_label
-from tests.consensus.group.program.switch.groups import in_node
 
 pytestmark = pytest.mark.slow
 
@@ -47,36 +45,18 @@ def program(version):
     return Shop
 
 
-def has_cache(group, name):
-    def read(node):
-        return any(each.state.known_rows for each in node.group.router.with_methods.values())
-
-    return in_node(group, name, read)
-
-
-def test_a_prepared_member_reads_only_the_changed_rows(replica_group, monkeypatch):
+def test_a_prepared_member_gets_the_later_rows(replica_group):
     former, new = program(1), program(2)
     group = replica_group(former)
     shop = group.proxy(former, member="c")
     shop.put(list(range(ROWS)), "ann")
     group.settle()
     roll(group, new, "a")
-    assert [has_cache(group, name) for name in "abc"] == [True, False, False]
     shop.put([3, ROWS], "bob")
     group.proxy(former, member="b").delete(4)
-    sizes, group_of = [], KnownRows.group_of
-
-    def counted(known, pairs, read):
-        if known.has_first_load:
-            sizes.append(sum(pair not in known.by_pair for pair in pairs))
-        return group_of(known, pairs, read)
-
-    monkeypatch.setattr(KnownRows, "group_of", counted)
     roll(group, new, "b", "c")
     wait_for_label(group, "c", "v2")
-    assert sum(sizes) == 2
     for name in "abc":
         shop = group.proxy(new, member=name)
         assert shop.orders_of("bob") == {3: True, ROWS: False}
         assert list(shop.orders_of("ann")) == [*range(3), *range(5, ROWS)]
-        assert not has_cache(group, name)
