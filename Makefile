@@ -22,7 +22,7 @@ $(BIN)/python:
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || { echo "Raftyard needs Python 3.11 or later; $(PYTHON) is $$($(PYTHON) --version). Set PYTHON=... to another."; exit 1; }
 	$(PYTHON) -m venv $(VENV) || { echo "python3 -m venv failed: on Debian, apt-get install python3-venv"; exit 1; }
 
-$(VENV)/.product: $(BIN)/python setup.cfg setup.py pyproject.toml constraints.txt $(wildcard kvstore/*/*.[ch])
+$(VENV)/.product: $(BIN)/python setup.cfg setup.py pyproject.toml constraints.txt
 	$(INSTALL) --constraint constraints.txt --editable .
 	@touch $@
 
@@ -81,13 +81,10 @@ docs-serve: docs ## Serve the manual at http://127.0.0.1:8000; Ctrl-C stops it
 pictures: $(VENV)/.dev ## Regenerate the manual's screenshots; needs Chromium
 	$(BIN)/python -m docs.images.screenshots
 
-# An index refuses the tag "linux". auditwheel gives the wheel with the C extension a "manylinux" tag.
 dist: $(VENV)/.dev ## Build both distributions into dist/ and check them for publishing
 	rm -rf dist
 	$(BIN)/python -m build --outdir dist library
 	$(BIN)/python -m build --outdir dist
-	$(BIN)/python -m auditwheel repair --patcher none --wheel-dir dist dist/*-linux_*.whl
-	rm dist/*-linux_*.whl
 	$(BIN)/python -m twine check --strict dist/*
 
 bench-setup: $(VENV)/.dev ## Run setup, and also install PostgreSQL, Valkey and dragonboat
@@ -112,6 +109,6 @@ upgrade: $(BIN)/python ## Install the newest packages, and write their versions 
 	mv $(VENV)/constraints.txt constraints.txt
 
 clean: ## Remove the virtual environment and caches
-	rm -rf $(VENV) .setup .mypy_cache .pytest_cache .ruff_cache .import_linter_cache .hypothesis *.egg-info library/*.egg-info library/build build dist site kvstore/*/*.so .ci/eslint/node_modules
+	rm -rf $(VENV) .setup .mypy_cache .pytest_cache .ruff_cache .import_linter_cache .hypothesis *.egg-info library/*.egg-info library/build build dist site .ci/eslint/node_modules
 
 .PHONY: help install demo run test test-all coverage setup programs check fix proto docs docs-serve pictures dist bench-setup bench upgrade clean

@@ -15,13 +15,11 @@ import httpx
 import pytest
 
 from consensus.launcher.processes import spawn, stop_all
-from kvstore.client import Client
-from kvstore.mvcc.speedups import EXTENSION
 from tests.clusters import Cluster, Program, healthy
 from tests.consensus.console.programs import Console
 from tests.examples import test_readme
 from tests.examples.readme import ROOT, programs, save_programs
-from tests.interop import free_ports, unavailable
+from tests.interop import free_ports
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600), pytest.mark.xdist_group("distributions")]
 pytestmark += [pytest.mark.new_interpreter]
@@ -49,10 +47,6 @@ def install(python, source, directory, *arguments):
     return directory / "env" / "bin"
 
 
-def has_extension(cluster):
-    return "mvcc/_speedups" in Path(f"/proc/{cluster.members[0].process.pid}/maps").read_text()
-
-
 @pytest.fixture(autouse=True)
 def cached_bytecode(monkeypatch):
     """Let the programs compile each module once, because pip compiles none."""
@@ -62,15 +56,12 @@ def cached_bytecode(monkeypatch):
 @pytest.fixture(scope="module")
 def sources(tmp_path_factory):
     """Return arguments for pip. Each wheel is built from its source archive."""
-    if EXTENSION is None:
-        unavailable("`make dist` needs a C compiler")
     clone = tmp_path_factory.mktemp("clone")
     run("git", "clone", "--config=core.symlinks=false", ROOT, ".", cwd=clone)
     output = run("make", "dist", f"VENV={sys.prefix}", f"--old-file={sys.prefix}/.dev", cwd=clone)
     assert output.count("PASSED") == 4
     return {
-        "full wheel": next(clone.glob("dist/raftyard-*manylinux*.whl")),
-        "full sdist": next(clone.glob("dist/raftyard-*.tar.gz")),
+        "full wheel": next(clone.glob("dist/raftyard-*-py3-none-any.whl")),
         "full git": f"git+{clone.as_uri()}",
         "wheel": next(clone.glob("dist/raftyard_consensus-*.whl")),
         "sdist": next(clone.glob("dist/raftyard_consensus-*.tar.gz")),
@@ -158,7 +149,6 @@ def test_each_installation_runs_its_programs(installed, source, tmp_path):
             assert run(*kvctl, "put", "/config/title", "hello", cwd=tmp_path) == "OK\n"
             assert run(*kvctl, "get", "/config/title", cwd=tmp_path) == "/config/title\nhello\n"
             assert healthy(cluster.endpoints[0], path="/ui/main.js")
-            assert has_extension(cluster)
 
 
 def test_the_wheel_keeps_the_state_when_all_members_are_killed(installed, tmp_path, monkeypatch):
@@ -212,19 +202,3 @@ def test_the_extras_provide_the_command_and_the_other_engine(sources, tmp_path):
             assert run(scripts / "raftyard", *call, cwd=tmp_path) == "1\n"
         finally:
             member.kill()
-
-
-def test_kvstore_installs_without_a_compiler(sources, tmp_path, monkeypatch):
-    monkeypatch.setenv("CC", "no-such-compiler")
-    monkeypatch.setenv("PYTHONPATH", str(tmp_path / "site"))
-    options = "--no-deps", "--no-compile", "--no-cache-dir", "--target=site"
-    run(sys.executable, "-m", "pip", "install", *options, sources["full sdist"], cwd=tmp_path)
-    assert not any(tmp_path.glob("site/kvstore/mvcc/*.so"))
-    monkeypatch.chdir(tmp_path)
-    with (
-        Cluster(Program.kvstore(), tmp_path, size=1) as cluster,
-        Client(cluster.endpoints) as client,
-    ):
-        client.put("a", "1")
-        assert [pair.value for pair in client.get_prefix("a")] == [b"1"]
-        assert not has_extension(cluster)
