@@ -55,8 +55,8 @@ def test_longer_upgrades_end_with_every_member_upgraded() -> None:
         assert any(step.catches_up and step.upgraded for step in steps)
 
 
-def test_a_process_in_the_tree_of_a_release_runs_that_release(old: Release) -> None:
+def test_a_process_in_the_tree_of_a_release_runs_that_release(previous: Release) -> None:
     """The old tree comes before the installed packages on Python's path."""
     words = [sys.executable, "-c", "import consensus, kvstore; print(kvstore.__file__)"]
-    done = subprocess.run(words, cwd=old.tree, capture_output=True, text=True, timeout=60)
-    assert Path(done.stdout.strip()).parent.parent == old.tree.resolve(), done.stderr
+    done = subprocess.run(words, cwd=previous.tree, capture_output=True, text=True, timeout=60)
+    assert Path(done.stdout.strip()).parent.parent == previous.tree.resolve(), done.stderr
