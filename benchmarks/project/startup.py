@@ -37,9 +37,9 @@ SCRIPTS: Final = Path(sys.executable).parent
 
 LIBRARIES: Final = "asyncio, attrs, google.protobuf.descriptor_pb2"
 FLOORS: Final = {
-    "server": f"{LIBRARIES}, bcrypt, google_crc32c, hpack, json, lmdb, uvloop",
+    "server": f"{LIBRARIES}, bcrypt, fastcrc, hpack, json, lmdb, uvloop",
     "client": f"{LIBRARIES}, click, grpc",
-    "library": f"{LIBRARIES}, google_crc32c, json",
+    "library": f"{LIBRARIES}, fastcrc, json",
 }
 """The libraries that each program needs before its first result."""
 

@@ -19,12 +19,12 @@ if [ -d "$target/python/lib" ]; then # micromamba uses the layout of its own sys
 fi
 
 # Newer extensions in Rust need a library that Wine 8 lacks.
-grep -viE '^(bcrypt|cryptography|hypothesis|pydantic.*|fastapi)==' constraints.txt >"$target/constraints.txt"
+grep -viE '^(bcrypt|cryptography|fastcrc|hypothesis|pydantic.*|fastapi)==' constraints.txt >"$target/constraints.txt"
 # This pip runs with any Python, so the script need not wait for the virtual environment.
 "${PYTHON:-python3}" "$packages/pip" install --quiet --no-compile --target "$packages" \
     --platform win_amd64 --python-version 3.12 --only-binary :all: --constraint "$target/constraints.txt" \
-    bcrypt==4.1.2 cryptography==42.0.5 hypothesis==6.140.0 \
-    attrs click colorama dnspython flask google-crc32c grpcio h11 hpack httpx lmdb prometheus-client \
+    bcrypt==4.1.2 cryptography==42.0.5 fastcrc==0.3.6 hypothesis==6.140.0 \
+    attrs click colorama dnspython flask grpcio h11 hpack httpx lmdb prometheus-client \
     prompt-toolkit protobuf pytest pytest-asyncio pytest-timeout pyyaml rich structlog tzdata uvicorn
 
 # Wine 8 aborts in platform.system() and in shutil.copy2. Both work without these functions.
