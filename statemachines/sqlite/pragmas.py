@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from itertools import islice
 from typing import Final
+
+from statemachines.sqlite.syntax import unquoted, words_of
 
 SCHEMA_REPORTS: Final = frozenset(
     {
@@ -43,7 +46,8 @@ TUNING: Final = ECHOED_TUNING | {
     *("page_size", "read_uncommitted", "synchronous", "temp_store", "temp_store_directory"),
     "trusted_schema",
 }
-"""Options for speed, waiting and files. An assignment is accepted and never executed."""
+"""Options for speed, waiting and files. An assignment is never executed. It is accepted, unless
+``tuning_refusal`` finds that it would have changed results."""
 
 SETTINGS: Final[Mapping[str, bool]] = {
     "automatic_index": True,
@@ -76,6 +80,30 @@ KNOWN: Final = frozenset().union(
 )
 
 _SETTING: Final = re.compile(rf"PRAGMA ({'|'.join(SETTINGS)})=([01]);")
+_WORDS_MAX: Final = 12
+_PRAGMA: Final = re.compile(
+    r"pragma(?:\0[\"'`\[]?(?:main|temp)[\"'`\]]?\0\.)?\0(?P<name>[^\0;]+)"
+    r"(?:\0(?:=|(?P<opened>\())(?:\0(?P<sign>[-+]))?\0(?P<value>[^\0;]+)"
+    r"(?:(?<=[0-9])\0\.(?:\0[0-9]+)?)?(?(opened)\0\)))?"
+)
+"""The words of a statement, joined by null characters. SQLite ignores a number's fraction."""
+_PAGES_MAX: Final = 1_073_741_823
+"""The lowest default of ``max_page_count`` in any version of SQLite."""
+
+
+def parse_pragma(sql: str) -> tuple[str, str | None]:
+    """Return the name and the value of a pragma in lower case; the name is "" for other SQL.
+
+    Logged migrations depend on the result, so it must not change.
+    """
+    if "pragma" not in sql.lower():
+        return "", None
+    words = list(islice(words_of(sql), _WORDS_MAX))
+    match = _PRAGMA.fullmatch("\0".join(words).strip("\0;"))
+    if match is None or len(words) == _WORDS_MAX:
+        return "", None
+    value = match["value"] and (match["sign"] or "") + unquoted(match["value"])
+    return unquoted(match["name"]), value
 
 
 def is_on(value: str) -> bool:
@@ -93,6 +121,30 @@ def has_no_effect(name: str, value: str | None) -> bool:
         return False
     present = FIXED.get(name, SETTINGS.get(name))
     return name in TUNING or is_on(value) is present
+
+
+def tuning_refusal(name: str, value: str, encoding: str) -> str:
+    """Return why an assignment cannot be ignored in a database with this encoding, or "".
+
+    The encoding decides how text sorts, and what it is as a BLOB. A program that limits the number
+    of pages relies on the error when the database is full.
+    """
+    if name == "encoding" and _encoding_name(value) != _encoding_name(encoding):
+        return (
+            f"changing PRAGMA encoding is not allowed: this database uses {encoding}. Remove the "
+            "statement, or import an SQLite file that has the encoding which you need"
+        )
+    if name == "max_page_count" and value.isdecimal() and 0 < float(value) < _PAGES_MAX:
+        return (
+            "PRAGMA max_page_count is not allowed: the members' files have different sizes, so "
+            "they cannot enforce it. Remove the statement"
+        )
+    return ""
+
+
+def _encoding_name(value: str) -> str:
+    name = value.lower().replace("-", "")
+    return "utf16le" if name == "utf16" else name
 
 
 def with_settings(settings: Mapping[str, bool], sql: str) -> str:

@@ -113,6 +113,18 @@ class DatabaseWrapper(base.DatabaseWrapper):
             return self.connection.cursor(_Cursor)
         return super().create_cursor(name)
 
+    def disable_constraint_checking(self) -> bool:
+        if self.connection is not None and self.connection.in_transaction:
+            # Django expects SQLite to ignore the pragma here, and the driver would raise.
+            with self.cursor() as cursor:
+                return not cursor.execute("PRAGMA foreign_keys").fetchone()[0]
+        return bool(super().disable_constraint_checking())
+
+    def enable_constraint_checking(self) -> None:
+        """Within a transaction, the code that has turned the checks off before it restores them."""
+        if self.connection is None or not self.connection.in_transaction:
+            super().enable_constraint_checking()
+
     def _set_autocommit(self, autocommit: bool) -> None:
         with self.wrap_database_errors:
             self.connection.isolation_level = None if autocommit else self.transaction_mode

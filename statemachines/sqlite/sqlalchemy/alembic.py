@@ -19,7 +19,7 @@ from alembic.util import CommandError
 from sqlalchemy import Connection, Dialect, Engine, Table, event, exc
 from sqlalchemy.pool import ConnectionPoolEntry
 
-from statemachines.sqlite import dbapi
+from statemachines.sqlite import dbapi, pragmas
 
 _SUSPENDED: Final = "raftyard_foreign_keys_suspended"
 _IS_ATOMIC: Final = "raftyard_atomic_migration"
@@ -63,8 +63,29 @@ def _suspend_foreign_keys(connection: Connection) -> None:
         return
     driver.foreign_keys = False
     connection.info[_SUSPENDED] = True
+    _check_at_commits(connection)
+
+
+def _check_at_commits(connection: Connection) -> None:
     event.listen(connection, "after_cursor_execute", _note_write)
     event.listen(connection, "commit", _check_foreign_keys)
+
+
+def _replace_enforcement(
+    connection: Connection, cursor: Any, statement: str, parameters: Any, *_: Any
+) -> tuple[str, Any]:
+    """Let a revision turn foreign keys on again, although the upgrade's transaction is open.
+
+    The driver would reject that pragma. The check before the commit takes its place: it fails if a
+    later statement has needed an ``ON DELETE`` action.
+    """
+    driver: Any = connection.connection.driver_connection
+    name, value = pragmas.parse_pragma(statement)
+    turns_on = name == "foreign_keys" and pragmas.is_on(value or "")
+    if turns_on and driver.in_transaction and not _enforces_foreign_keys(connection):
+        _check_at_commits(connection)
+        return "PRAGMA foreign_keys = OFF", parameters
+    return statement, parameters
 
 
 def _begin_migration(connection: Connection, transactional_ddl: bool | None) -> None:
@@ -76,6 +97,7 @@ def _begin_migration(connection: Connection, transactional_ddl: bool | None) -> 
     driver._state.begin_migration(follows_sqlite3=not is_atomic)
     _suspend_foreign_keys(connection)
     event.listen(connection, "before_cursor_execute", _begin_before_schema_change)
+    event.listen(connection, "before_cursor_execute", _replace_enforcement, retval=True)
 
 
 def _begin_before_schema_change(

@@ -72,7 +72,7 @@ def test_each_pragma_can_be_read_with_the_columns_of_sqlite(replica, tmp_path, l
 
 def test_tuning_is_accepted_everywhere_and_changes_nothing(replica):
     connection, database = dbapi.connect(replica), replica.database
-    for name in sorted(pragmas.TUNING):
+    for name in sorted(pragmas.TUNING - {"encoding", "max_page_count"}):
         before = database.query(f"PRAGMA {name}")
         for value in "= 1", "(-7)", "= ''":
             for run in connection.execute, database.execute, database.query:
